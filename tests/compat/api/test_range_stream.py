@@ -12,19 +12,19 @@ import pytest
 
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.api.conversation import Client, plain
+from tests.compat.api.client import Client, masked
 from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 KV, AUTH, LEASE, CLUSTER = [f"/etcdserverpb.{name}/" for name in ("KV", "Auth", "Lease", "Cluster")]
 KINDS = ["3.7", "quorate"]
-REQUEST_BYTES = 20_000  # what requests may have decides how long messages become
+REQUEST_BYTES = 20_000  # --max-request-bytes also determines the size of RangeStream messages.
 
 
 @contextmanager
 def clients(*flags: str) -> Iterator[list[tuple[Member, Client]]]:
-    """Run real etcd and ours, each with a client."""
+    """Run upstream etcd and Quorate, each with a client."""
     with running("3.7", flags=list(flags)) as upstream, running("quorate", flags=list(flags)) as quorate:
         pairs = [(member, Client(member.endpoint)) for member in (upstream, quorate)]
         yield pairs
@@ -44,8 +44,8 @@ def open_stream(client: Client, metadata: Any = (), **fields: Any) -> Any:
     return method(pb.RangeRequest(**fields), timeout=30, metadata=metadata)
 
 
-def rest(call: Any) -> list[Any]:
-    """Return what a stream still gives, and its error."""
+def read_rest(call: Any) -> list[Any]:
+    """Return the remaining messages of a stream, followed by its error if it fails."""
     messages: list[Any] = []
     try:
         for message in call:
@@ -59,14 +59,14 @@ def rest(call: Any) -> list[Any]:
 def stream(client: Client, metadata: Any = (), **fields: Any) -> list[Any]:
     """Return a stream's messages as plain data."""
     return [
-        message if isinstance(message, tuple) else {"header": message.HasField("header"), **plain(message)}
-        for message in rest(open_stream(client, metadata, **fields))
+        message if isinstance(message, tuple) else {"header": message.HasField("header"), **masked(message)}
+        for message in read_rest(open_stream(client, metadata, **fields))
     ]
 
 
 def shape(client: Client, prefix: bytes, **fields: Any) -> list[tuple[int, int, bool]]:
-    """Return records, count and `more` of each message."""
-    messages = rest(open_stream(client, key=prefix, range_end=prefix + b"\xff", **fields))
+    """Return the number of key-value pairs, `count` and `more` of each message."""
+    messages = read_rest(open_stream(client, key=prefix, range_end=prefix + b"\xff", **fields))
     return [(len(message.kvs), message.count, message.more) for message in messages]
 
 
@@ -113,8 +113,8 @@ REQUESTS: dict[str, dict[str, Any]] = {
 }
 
 
-def test_requests_are_answered_as_real_etcd_does() -> None:
-    said = []
+def test_range_stream_responses_match_upstream() -> None:
+    results = []
     with clients() as pairs:
         for _, client in pairs:
             client.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(TTL=3600, ID=77), pb.LeaseGrantResponse)
@@ -131,42 +131,42 @@ def test_requests_are_answered_as_real_etcd_does() -> None:
             fields = {"key": b"k/", "range_end": b"k0"}
             lines = {name: stream(client, **{**fields, **request}) for name, request in REQUESTS.items()}
             lines["a past api version"] = stream(client, (("client-api-version", "3.5"),), **fields, limit=1)
-            said.append(lines)
-    upstream, quorate = said
+            results.append(lines)
+    upstream, quorate = results
     for name, line in upstream.items():
         assert quorate[name] == line, name
 
 
-def test_messages_are_as_long_as_real_etcd_s() -> None:
-    """At the borders to the byte, and for values of any size."""
+def test_range_stream_splits_messages_as_upstream_does() -> None:
+    """Uses random value sizes, and sizes near the thresholds at which the number of keys per message changes."""
     rng = random.Random(7)
     sizes = {f"r{number}/".encode(): [rng.choice((0, 50, 900, 15_000)) for _ in range(60)] for number in range(8)}
-    for border in (REQUEST_BYTES // 2, REQUEST_BYTES * 2):
+    for threshold in (REQUEST_BYTES // 2, REQUEST_BYTES * 2):
         for more in range(-8, 9, 2):
-            # Ten records, of which nine have as much as makes the whole come near the border.
-            each = border // 10 - 30
-            sizes[f"b{border}{more:+}/".encode()] = [border - 9 * (each + 20) - 90 + more, *[each] * 9, *[1] * 25]
-    said = []
+            # The first ten values are sized so that the first message is close to the threshold.
+            each = threshold // 10 - 30
+            sizes[f"b{threshold}{more:+}/".encode()] = [threshold - 9 * (each + 20) - 90 + more, *[each] * 9, *[1] * 25]
+    results = []
     with clients(f"--max-request-bytes={REQUEST_BYTES}") as pairs:
         for _, client in pairs:
             for prefix, values in sizes.items():
                 for number, size in enumerate(values):
                     put(client, prefix + b"%02d" % number, b"v" * size)
-            said.append({prefix: shape(client, prefix) for prefix in sizes})
-    assert said[1] == said[0]
-    assert len({tuple(line) for line in said[0].values()}) > 4, "the borders were missed"
+            results.append({prefix: shape(client, prefix) for prefix in sizes})
+    assert results[1] == results[0]
+    assert len({tuple(line) for line in results[0].values()}) > 4, "the values did not reach the size thresholds"
 
 
 def sign_in(client: Client, name: str) -> Any:
-    answer = client.call(
+    response = client.call(
         AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="p"), pb.AuthenticateResponse
     )
-    return (("token", answer.token),)
+    return (("token", response.token),)
 
 
-def test_rights_are_as_real_etcd_has_them() -> None:
-    """They are asked for once; who has lost or got any meanwhile hears of it behind the last message."""
-    said = []
+def test_range_stream_checks_permissions_as_upstream_does() -> None:
+    """Permissions are checked at the start. An auth change during the stream causes an error after the last message."""
+    results = []
     with clients("--bcrypt-cost=4") as pairs:
         for _, client in pairs:
             for number in range(100):
@@ -189,15 +189,15 @@ def test_rights_are_as_real_etcd_has_them() -> None:
             first = next(call).range_response
             another = pb.AuthRoleAddRequest(name="another")
             client.call(AUTH + "RoleAdd", another, pb.AuthRoleAddResponse, sign_in(client, "root"))
-            later = rest(call)
+            later = read_rest(call)
             lines.append([len(first.kvs), *(len(each.kvs) for each in later[:-1]), later[-1]])
-            said.append(lines)
-    assert said[1] == said[0]
-    assert said[0][-1][-1] == ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
+            results.append(lines)
+    assert results[1] == results[0]
+    assert results[0][-1][-1] == ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
 
 
-def test_writes_in_the_middle_are_not_seen() -> None:
-    said = []
+def test_range_stream_does_not_see_concurrent_writes() -> None:
+    results = []
     with clients() as pairs:
         for _, client in pairs:
             for number in range(100):
@@ -206,15 +206,15 @@ def test_writes_in_the_middle_are_not_seen() -> None:
             first = next(call).range_response
             for number in range(95, 105):
                 put(client, b"k/%03d" % number, b"new")
-            messages = [first, *rest(call)]
+            messages = [first, *read_rest(call)]
             values = [(kv.key, len(kv.value)) for message in messages for kv in message.kvs]
-            said.append((values, messages[-1].header.revision, messages[-1].count))
-    assert said[1] == said[0]
-    assert set(said[0][0]) == {(b"k/%03d" % number, 100_000) for number in range(100)}
+            results.append((values, messages[-1].header.revision, messages[-1].count))
+    assert results[1] == results[0]
+    assert set(results[0][0]) == {(b"k/%03d" % number, 100_000) for number in range(100)}
 
 
-def test_a_learner_refuses_it() -> None:
-    said = []
+def test_learner_rejects_range_stream() -> None:
+    results = []
     for kind in KINDS:
         with running(kind) as member:
             client = Client(member.endpoint)
@@ -229,13 +229,13 @@ def test_a_learner_refuses_it() -> None:
                 learner.initial_cluster = f"m1={member.peer_url},learner={learner.peer_url}"
                 learner.initial_cluster_state = "existing"
                 learner.start(wait=False)
-                asked = Client(learner.endpoint)
-                while (answer := stream(asked, key=b"k", serializable=True))[-1][0] == "UNAVAILABLE":
+                learner_client = Client(learner.endpoint)
+                while (response := stream(learner_client, key=b"k", serializable=True))[-1][0] == "UNAVAILABLE":
                     assert learner.process is not None
                     assert learner.process.poll() is None, learner.log_tail()
-                said.append(answer)
-                asked.close()
+                results.append(response)
+                learner_client.close()
             finally:
                 learner.close()
                 client.close()
-    assert said[1] == said[0] == [("FAILED_PRECONDITION", "etcdserver: rpc not supported for learner")]
+    assert results[1] == results[0] == [("FAILED_PRECONDITION", "etcdserver: rpc not supported for learner")]

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.auth.test_directories import DENIED, Client, set_up, view, work
+from tests.compat.auth.test_directories import DENIED, Client, set_up, view, write_as_users
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.cluster.test_mixed import lead
 from tests.support.oracle import old_real, running
@@ -21,9 +21,9 @@ FLAGS = ["--bcrypt-cost=4"]
 @pytest.mark.parametrize(
     "kinds", [["quorate"] * 3, ["quorate", "upstream", "quorate"], ["upstream", "quorate", "upstream"]], ids="+".join
 )
-def test_every_member_enforces(kinds: list[str]) -> None:
-    with cluster(kinds, FLAGS) as made:
-        clients = [Client(member) for member in made.running()]
+def test_every_member_accepts_tokens_of_others_and_enforces_permissions(kinds: list[str]) -> None:
+    with cluster(kinds, FLAGS) as members:
+        clients = [Client(member) for member in members.running()]
         set_up(clients[0])
         for number in range(6):
             issuer, *others = clients[number % 3 :] + clients[: number % 3]
@@ -34,20 +34,20 @@ def test_every_member_enforces(kinds: list[str]) -> None:
                     "upstream",
                 ]:
                     continue  # our tokens are named as etcd does it from 3.5.4 on
-                # The entries that enabled authentication and made the token may not have been applied there yet.
+                # This member may not yet have applied the entries that enabled authentication and issued the token.
                 other.token = issuer.token
-                answer = other.put(b"a%d" % number)
+                response = other.put(b"a%d" % number)
                 for _ in range(100 if "upstream" in kinds else 0):
-                    if answer not in ("etcdserver: invalid auth token", "etcdserver: user name is empty"):
+                    if response not in ("etcdserver: invalid auth token", "etcdserver: user name is empty"):
                         break
                     time.sleep(0.1)
-                    answer = other.put(b"a%d" % number)
-                assert isinstance(answer, pb.PutResponse), answer
+                    response = other.put(b"a%d" % number)
+                assert isinstance(response, pb.PutResponse), response
                 assert other.put(b"b") == DENIED
             issuer.token = others[0].token = ""
             assert others[0].put(b"a") == "etcdserver: user name is empty"
         for client in clients:
-            work(client, clients.index(client))
+            write_as_users(client, clients.index(client))
         views = [view(client) for client in clients]
         assert views[0] == views[1] == views[2]
         clients[0].log_in("root", "root")
@@ -60,42 +60,42 @@ def test_every_member_enforces(kinds: list[str]) -> None:
         clients[2].call("Auth/AuthDisable", pb.AuthDisableRequest())
         for client in clients:
             client.channel.close()
-        made.agree()
+        members.agree()
 
 
 @pytest.mark.parametrize(
     "kinds", [["quorate", "quorate", "upstream"], ["quorate", "upstream", "quorate"]], ids="+".join
 )
-def test_a_snapshot_carries_users_to_a_member_that_was_away(kinds: list[str]) -> None:
-    made = Cluster(kinds, [*FLAGS, "--snapshot-count=30"])
-    for member in made.members:
+def test_raft_snapshot_transfers_users_to_lagging_member(kinds: list[str]) -> None:
+    members = Cluster(kinds, [*FLAGS, "--snapshot-count=30"])
+    for member in members.members:
         if member.kind == "quorate":
             member.flags = [*member.flags, "--snapshot-catchup-entries=5"]
     try:
-        made.start()
-        lead(made, made.members[0])
-        away = made.members[2]
-        away.stop()
-        with Client(made.members[0]) as client:
+        members.start()
+        lead(members, members.members[0])
+        lagging = members.members[2]
+        lagging.stop()
+        with Client(members.members[0]) as client:
             set_up(client)
             for number in range(4):
-                work(client, number)
+                write_as_users(client, number)
             expected = view(client)
-        away.start()
-        until(lambda: "applied snapshot" in away.log_tail(1 << 20))
-        if away.kind == "upstream" and old_real():
+        lagging.start()
+        until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
+        if lagging.kind == "upstream" and old_real():
             # It enforces what a snapshot says and then forgets every token that it makes, until it is started anew.
-            away.stop()
-            away.start()
-        with Client(away) as client:
+            lagging.stop()
+            lagging.start()
+        with Client(lagging) as client:
             assert view(client) == expected
             client.log_in("alice", "alice")
             assert client.put(b"b") == DENIED
     finally:
-        made.close()
+        members.close()
 
 
-def test_a_name_that_no_database_can_hold_never_reaches_the_log() -> None:
+def test_oversized_user_or_role_name_is_rejected_and_member_still_restarts() -> None:
     with running("quorate") as member:
         for kind in ("user", "role"):
             words = [kind, "add", "a" * 33_000, *(["--no-password"] if kind == "user" else [])]

@@ -49,11 +49,11 @@ LEASES = [11, 12, 13]
 TOKEN = re.compile(r"[a-zA-Z]{16}\.\d+\Z")
 
 Identity = tuple[str, str] | None
-"""A token for real and one for ours, None for a call without one."""
+"""The tokens for upstream and for Quorate, or None for a call without a token."""
 
 
 class Pair:
-    """Both servers, asked the same."""
+    """Sends each request to upstream and to Quorate, and compares the responses."""
 
     def __init__(self, upstream: Member, quorate: Member) -> None:
         self.channels = [grpc.insecure_channel(member.endpoint) for member in (upstream, quorate)]
@@ -62,7 +62,7 @@ class Pair:
         self.trace: list[object] = []
 
     def call(self, path: str, request: object, response: type, identity: Identity = None) -> object:
-        """Ask both; return real's answer, or (code, text)."""
+        """Call both servers; return upstream's response, or (code, text)."""
         self.trace.append((path, identity, str(request).replace("\n", " ")))
         futures = []
         for side, channel in enumerate(self.channels):
@@ -78,13 +78,13 @@ class Pair:
     def compare(self, outcomes: list[object]) -> None:
         self.count += 1
         self.refused += isinstance(outcomes[0], tuple)
-        upstream, quorate = (plain(one) for one in outcomes)
+        upstream, quorate = (masked(one) for one in outcomes)
         if upstream != quorate:
             steps = "\n".join(str(step) for step in self.trace[-80:])
-            raise AssertionError(f"{steps}\nreal: {upstream}\nours: {quorate}")
+            raise AssertionError(f"{steps}\nupstream: {upstream}\nQuorate: {quorate}")
 
     def log_in(self, name: str, password: str) -> Identity:
-        """Authenticate; both tokens, None when both refuse."""
+        """Authenticate with both servers. Returns both tokens, or None if both refuse."""
         self.trace.append(("Authenticate", name, password))
         request = pb.AuthenticateRequest(name=name, password=password)
         outcomes = []
@@ -99,7 +99,7 @@ class Pair:
         return (tokens[0], tokens[1]) if tokens else None
 
     def watch(self, request: pb.WatchRequest, identity: Identity) -> None:
-        """Create a watcher on a stream of its own and compare the answer."""
+        """Create a watch on a new stream of each server, and compare the responses."""
         self.trace.append(("Watch", identity, str(request).replace("\n", " ")))
         outcomes = []
         for side, channel in enumerate(self.channels):
@@ -110,13 +110,13 @@ class Pair:
             )
             metadata = [] if identity is None else [("token", identity[side])]
             call = method(iter([request]), timeout=15, metadata=metadata)
-            answer = next(call)
+            response = next(call)
             call.cancel()
-            if answer.canceled and "rpc error" in answer.cancel_reason:
+            if response.canceled and "rpc error" in response.cancel_reason:
                 # 3.5.1 says PermissionDenied whatever the reason, and repeats the watch id that was asked for.
-                answer.cancel_reason = "refused"
-                answer.watch_id = 0
-            outcomes.append(answer)
+                response.cancel_reason = "refused"
+                response.watch_id = 0
+            outcomes.append(response)
         self.compare(outcomes)
 
 
@@ -127,8 +127,8 @@ def outcome(future: grpc.Future) -> object:
         return error.code().name, error.details()
 
 
-def plain(one: object) -> object:
-    """Return an outcome without what names the member."""
+def masked(one: object) -> object:
+    """Return a response without its cluster ID, member ID and term."""
     if isinstance(one, tuple):
         return one
     copy = type(one).FromString(one.SerializeToString())  # type: ignore[attr-defined]
@@ -136,8 +136,8 @@ def plain(one: object) -> object:
     return str(copy)
 
 
-class Walk:
-    """The random walk over a pair."""
+class RandomWalk:
+    """A seeded random sequence of requests to both servers."""
 
     def __init__(self, pair: Pair, seed: int) -> None:
         self.pair = pair
@@ -145,21 +145,21 @@ class Walk:
         self.enabled = False
         self.root: Identity = None
         self.identities: list[Identity] = []
-        # One end for each key of a role: Go sorts a role's permissions by key alone, and differently in each release.
+        # Use one range end per role and key, because upstream's order of permissions with equal keys is unspecified.
         self.ends = {(role, key): self.range_end(key) for role in ROLES for key in KEYS}
 
     def range_end(self, key: bytes) -> bytes:
         end = self.rng.choice(ENDS)
         return end if end in (b"", b"\0") or end > key else b""
 
-    # -- Who asks
+    # Methods that choose the caller of a request
 
     def user(self) -> Identity:
         """Return the tokens of some user, which may not be valid any more."""
         return self.rng.choice(self.identities) if self.identities else self.root
 
-    def somebody(self) -> Identity:
-        """Return anybody: root, a user, nobody, or a token that never was."""
+    def any_caller(self) -> Identity:
+        """Return a random identity: root, another user, no token, or an invalid token."""
         if not self.enabled:
             return None
         pick = self.rng.random()
@@ -172,17 +172,17 @@ class Walk:
         wrong = self.rng.choice(["abc", "abc.1", "a.b.c", "", "abc.-1", "abc.18446744073709551616"])
         return wrong, wrong
 
-    def manager(self) -> Identity:
-        """Return who manages: mostly root."""
-        return self.root if self.enabled and self.rng.random() < 0.8 else self.somebody()
+    def admin_caller(self) -> Identity:
+        """Return the identity for a user or role change, which is usually root."""
+        return self.root if self.enabled and self.rng.random() < 0.8 else self.any_caller()
 
-    # -- What is asked
+    # Methods that send a random request
 
     def step(self) -> None:
         steps: list[tuple[int, Callable[[], None]]] = [
             (14, self.put), (16, self.range), (8, self.delete), (12, self.txn), (6, self.watch), (3, self.lease),
-            (3, self.maintain), (4, self.log_in), (8, self.manage_user), (12, self.manage_role), (5, self.look),
-            (1, self.switch),
+            (3, self.maintain), (4, self.log_in), (8, self.manage_user), (12, self.manage_role), (5, self.query_auth),
+            (1, self.toggle_auth),
         ]  # fmt: skip
         self.rng.choices([run for _, run in steps], [weight for weight, _ in steps])[0]()
 
@@ -201,7 +201,7 @@ class Walk:
         return request
 
     def put(self) -> None:
-        self.pair.call(KV + "Put", self.put_request(), pb.PutResponse, self.somebody())
+        self.pair.call(KV + "Put", self.put_request(), pb.PutResponse, self.any_caller())
 
     def range_request(self) -> pb.RangeRequest:
         key, end = self.key_range()
@@ -211,16 +211,16 @@ class Walk:
         )  # fmt: skip
 
     def range(self) -> None:
-        self.pair.call(KV + "Range", self.range_request(), pb.RangeResponse, self.somebody())
+        self.pair.call(KV + "Range", self.range_request(), pb.RangeResponse, self.any_caller())
 
     def delete(self) -> None:
         key, end = self.key_range()
         request = pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=self.rng.random() < 0.3)
-        self.pair.call(KV + "DeleteRange", request, pb.DeleteRangeResponse, self.somebody())
+        self.pair.call(KV + "DeleteRange", request, pb.DeleteRangeResponse, self.any_caller())
 
     def txn(self) -> None:
-        who = self.somebody()
-        free = not self.enabled or who == self.root
+        caller = self.any_caller()
+        unrestricted = not self.enabled or caller == self.root
         request = pb.TxnRequest()
         for _ in range(self.rng.randrange(3)):
             key, end = self.key_range()
@@ -230,44 +230,46 @@ class Walk:
         read_only = self.rng.random() < 0.3
         for branch in (request.success, request.failure):
             for _ in range(self.rng.randrange(3)):
-                branch.append(self.op(free, read_only, 0))
-        self.pair.call(KV + "Txn", request, pb.TxnResponse, who)
+                branch.append(self.op(unrestricted, read_only, 0))
+        self.pair.call(KV + "Txn", request, pb.TxnResponse, caller)
 
-    def op(self, free: bool, read_only: bool, depth: int) -> pb.RequestOp:
+    def op(self, unrestricted: bool, read_only: bool, depth: int) -> pb.RequestOp:
         pick = 0.0 if read_only else self.rng.random()
         if pick < 0.35:
             request = self.range_request()
             request.revision = 0
             return pb.RequestOp(request_range=request)
         if pick < 0.65:
-            return pb.RequestOp(request_put=self.put_request(plain_only=not free))
-        if pick < 0.9 or not free or depth > 1:
+            return pb.RequestOp(request_put=self.put_request(plain_only=not unrestricted))
+        if pick < 0.9 or not unrestricted or depth > 1:
             key, end = self.key_range()
             return pb.RequestOp(
                 request_delete_range=pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=self.rng.random() < 0.3)
             )
-        return pb.RequestOp(request_txn=pb.TxnRequest(success=[self.op(free, False, depth + 1)]))
+        return pb.RequestOp(request_txn=pb.TxnRequest(success=[self.op(unrestricted, False, depth + 1)]))
 
     def watch(self) -> None:
         key, end = self.key_range()
-        who = self.somebody()
-        if end == b"\0" and self.enabled and who != self.root:
+        caller = self.any_caller()
+        if end == b"\0" and self.enabled and caller != self.root:
             end = b""
-        self.pair.watch(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=end)), who)
+        self.pair.watch(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=end)), caller)
 
     def lease(self) -> None:
-        who = self.root if self.enabled else None
+        caller = self.root if self.enabled else None
         lease = self.rng.choice(LEASES)
         if self.rng.random() < 0.6:
-            self.pair.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=9999), pb.LeaseGrantResponse, who)
+            self.pair.call(
+                LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=9999), pb.LeaseGrantResponse, caller
+            )
             return
-        # Of a lease without keys, and of none, 3.5.1 asks no user at all; root may always.
-        self.pair.call(LEASE + "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse, who)
+        # Leases are revoked only as root; see the module docstring.
+        self.pair.call(LEASE + "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse, caller)
 
     def maintain(self) -> None:
-        who = self.root if self.enabled else None
-        self.pair.call(LEASE + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, who)
-        self.pair.call(MAINTENANCE + "Alarm", pb.AlarmRequest(), pb.AlarmResponse, who)
+        caller = self.root if self.enabled else None
+        self.pair.call(LEASE + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, caller)
+        self.pair.call(MAINTENANCE + "Alarm", pb.AlarmRequest(), pb.AlarmResponse, caller)
 
     def log_in(self) -> None:
         identity = self.pair.log_in(self.rng.choice([*USERS, "root", "ghost"]), self.rng.choice([*PASSWORDS, "wrong"]))
@@ -275,67 +277,68 @@ class Walk:
             self.identities = [*self.identities[-15:], identity]
 
     def manage_user(self) -> None:
-        rng, who = self.rng, self.manager()
+        rng, caller = self.rng, self.admin_caller()
         name, role, password = rng.choice([*USERS, "", "root"]), rng.choice([*ROLES, "root"]), rng.choice(PASSWORDS)
         pick = rng.random()
         if pick < 0.35:
             add = pb.AuthUserAddRequest(name=name, password=password)
             if name == "nobody":
                 add.options.no_password = True
-            self.pair.call(AUTH + "UserAdd", add, pb.AuthUserAddResponse, who)
+            self.pair.call(AUTH + "UserAdd", add, pb.AuthUserAddResponse, caller)
         elif pick < 0.45:
             delete = pb.AuthUserDeleteRequest(name=name)
             if name != "root" or self.enabled:
-                self.pair.call(AUTH + "UserDelete", delete, pb.AuthUserDeleteResponse, who)
+                self.pair.call(AUTH + "UserDelete", delete, pb.AuthUserDeleteResponse, caller)
         elif pick < 0.55:
             if name != "root":
                 change = pb.AuthUserChangePasswordRequest(name=name, password=password)
-                self.pair.call(AUTH + "UserChangePassword", change, pb.AuthUserChangePasswordResponse, who)
+                self.pair.call(AUTH + "UserChangePassword", change, pb.AuthUserChangePasswordResponse, caller)
         elif pick < 0.85:
-            # A user with the root role makes most answers alike: seldom.
+            # Grant the root role rarely, because its users pass every permission check.
             role = role if role != "root" or rng.random() < 0.2 else "r0"
             grant = pb.AuthUserGrantRoleRequest(user=name, role=role)
-            self.pair.call(AUTH + "UserGrantRole", grant, pb.AuthUserGrantRoleResponse, who)
+            self.pair.call(AUTH + "UserGrantRole", grant, pb.AuthUserGrantRoleResponse, caller)
         elif name != "root" or self.enabled:
             revoke = pb.AuthUserRevokeRoleRequest(name=name, role=role)
-            self.pair.call(AUTH + "UserRevokeRole", revoke, pb.AuthUserRevokeRoleResponse, who)
+            self.pair.call(AUTH + "UserRevokeRole", revoke, pb.AuthUserRevokeRoleResponse, caller)
 
     def manage_role(self) -> None:
-        rng, who = self.rng, self.manager()
+        rng, caller = self.rng, self.admin_caller()
         name = rng.choice([*ROLES, *ROLES, "", "root"])
         key = rng.choice(KEYS)
         end = self.ends.get((name, key), b"")
         pick = rng.random()
         if pick < 0.15:
-            self.pair.call(AUTH + "RoleAdd", pb.AuthRoleAddRequest(name=name), pb.AuthRoleAddResponse, who)
+            self.pair.call(AUTH + "RoleAdd", pb.AuthRoleAddRequest(name=name), pb.AuthRoleAddResponse, caller)
         elif pick < 0.2:
-            self.pair.call(AUTH + "RoleDelete", pb.AuthRoleDeleteRequest(role=name), pb.AuthRoleDeleteResponse, who)
+            self.pair.call(AUTH + "RoleDelete", pb.AuthRoleDeleteRequest(role=name), pb.AuthRoleDeleteResponse, caller)
         elif pick < 0.7:
             grant = pb.AuthRoleGrantPermissionRequest(name=name)
             if rng.random() < 0.97:
                 grant.perm.CopyFrom(Permission(permType=rng.randrange(3), key=key, range_end=end))
-            self.pair.call(AUTH + "RoleGrantPermission", grant, pb.AuthRoleGrantPermissionResponse, who)
+            self.pair.call(AUTH + "RoleGrantPermission", grant, pb.AuthRoleGrantPermissionResponse, caller)
         else:
             revoke = pb.AuthRoleRevokePermissionRequest(role=name, key=key, range_end=end)
-            self.pair.call(AUTH + "RoleRevokePermission", revoke, pb.AuthRoleRevokePermissionResponse, who)
+            self.pair.call(AUTH + "RoleRevokePermission", revoke, pb.AuthRoleRevokePermissionResponse, caller)
 
-    def look(self) -> None:
-        rng, who = self.rng, self.somebody()
+    def query_auth(self) -> None:
+        rng, caller = self.rng, self.any_caller()
         user, role = pb.AuthUserGetRequest(name=rng.choice([*USERS, ""])), rng.choice(ROLES)
-        looks: list[tuple[str, object, type]] = [
+        queries: list[tuple[str, object, type]] = [
             ("UserGet", user, pb.AuthUserGetResponse),
             ("RoleGet", pb.AuthRoleGetRequest(role=role), pb.AuthRoleGetResponse),
             ("UserList", pb.AuthUserListRequest(), pb.AuthUserListResponse),
             ("RoleList", pb.AuthRoleListRequest(), pb.AuthRoleListResponse),
             ("AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse),
         ]
-        name, request, response = rng.choice(looks)
-        if name == "AuthStatus":  # 3.5.1 tells it root alone
-            who = self.root
-        self.pair.call(AUTH + name, request, response, who)
+        name, request, response = rng.choice(queries)
+        # AuthStatus is compared only for root, because its permissions differ between etcd versions.
+        if name == "AuthStatus":
+            caller = self.root
+        self.pair.call(AUTH + name, request, response, caller)
 
-    def switch(self) -> None:
-        """Enable or disable; it stays enabled most of the time."""
+    def toggle_auth(self) -> None:
+        """Toggle authentication, keeping it enabled most of the time."""
         if self.enabled and self.rng.random() < 0.7:
             return
         if self.enabled:
@@ -353,7 +356,7 @@ class Walk:
             assert self.root is not None
 
     def begin(self) -> None:
-        """Be refused for the want of a root user, and get one."""
+        """Create the users and enable authentication. The first two attempts fail, because root is not set up yet."""
         self.enable()
         for name in ("root", *USERS[:4]):
             add = pb.AuthUserAddRequest(name=name, password="pw" if name == "root" else "x")
@@ -376,11 +379,11 @@ def pair() -> Iterator[Pair]:
             channel.close()
 
 
-def test_equal_answers(pair: Pair) -> None:
-    walk = Walk(pair, SEED)
+def test_random_auth_requests_get_same_responses_as_from_upstream(pair: Pair) -> None:
+    walk = RandomWalk(pair, SEED)
     walk.begin()
     while pair.count < OPERATIONS:
         walk.step()
     print(f"\n{pair.count} operations compared, {pair.refused} of them refused")
-    # Both are of some interest.
+    # The run must include enough successful requests and enough refused ones.
     assert OPERATIONS / 10 < pair.refused < OPERATIONS * 0.9

@@ -35,7 +35,7 @@ class Client(rpc.Client):
         self.token = ""
 
     def call(self, method: str, request: Any, timeout: float = 10, **how: Any) -> Any:
-        """Return the answer, or the error's text."""
+        """Return the response, or the error message."""
         metadata = [("token", self.token)] if self.token else []
         try:
             return super().call(method, request, timeout, wait_for_ready=True, metadata=metadata, **how)
@@ -45,9 +45,9 @@ class Client(rpc.Client):
     def log_in(self, name: str, password: str) -> None:
         self.token = ""
         request = pb.AuthenticateRequest(name=name, password=password)
-        answer = self.call("Auth/Authenticate", request)
-        assert isinstance(answer, pb.AuthenticateResponse), answer
-        self.token = answer.token
+        response = self.call("Auth/Authenticate", request)
+        assert isinstance(response, pb.AuthenticateResponse), response
+        self.token = response.token
 
     def put(self, key: bytes) -> object:
         return self.call("KV/Put", pb.PutRequest(key=key, value=b"v"))
@@ -70,8 +70,8 @@ def set_up(client: Client) -> None:
     client.call("Auth/AuthEnable", pb.AuthEnableRequest())
 
 
-def work(client: Client, number: int) -> None:
-    """Leave entries of several users, some of them refused when they are applied."""
+def write_as_users(client: Client, number: int) -> None:
+    """Write Raft entries as several users. Some are denied when they are applied."""
     for name in ("alice", "bob", "root"):
         client.log_in(name, name)
         outcomes = [client.put(b"%c%d" % (first, number)) for first in b"abxz"]
@@ -85,7 +85,7 @@ def work(client: Client, number: int) -> None:
 
 
 def view(client: Client) -> list[object]:
-    """Return everything that must stay, and see that strangers are refused."""
+    """Return the users, roles and keys, and the errors that unauthorized callers get."""
     client.token = ""
     found: list[object] = [
         client.put(b"a"),
@@ -111,14 +111,16 @@ def view(client: Client) -> list[object]:
 @pytest.mark.parametrize("flags", [[], ["--snapshot-count=20"]], ids=["from the WAL alone", "with snapshots"])
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
 @pytest.mark.parametrize("first", ["quorate", "3.7"])
-def test_a_directory_changes_hands(member: Member, first: str, how: int, flags: list[str]) -> None:
+def test_auth_state_survives_switch_between_quorate_and_upstream(
+    member: Member, first: str, how: int, flags: list[str]
+) -> None:
     member.kind, member.flags = first, ["--bcrypt-cost=4", *flags]
     member.start()
     with Client(member) as client:
         set_up(client)
     for number in range(2):
         with Client(member) as client:
-            work(client, number)
+            write_as_users(client, number)
             before = view(client)
         member.stop(how)
         member.kind = "3.7" if member.kind == "quorate" else "quorate"

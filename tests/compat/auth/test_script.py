@@ -91,7 +91,7 @@ def plain(text: str, member: Member) -> str:
     return re.sub(r"0x[0-9a-f]+|LocalAddr: '[^']*'", "", text)
 
 
-def test_the_script() -> None:
+def test_auth_setup_script_prints_the_same_for_both_servers() -> None:
     flags = ["--bcrypt-cost=4"]
     with running("upstream", flags=flags) as upstream:
         expected = play(upstream)

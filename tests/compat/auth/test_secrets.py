@@ -37,18 +37,18 @@ OPTIONS = [("grpc.enable_http_proxy", 0)]
 
 
 def key_pair(folder: Path) -> tuple[str, str]:
-    """Files with an RSA key and its public half."""
+    """Write an RSA private key and its public key, and return the paths."""
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     private, public = folder / "key.pem", folder / "pub.pem"
     form = serialization.PrivateFormat.PKCS8
     private.write_bytes(key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption()))
-    half = serialization.PublicFormat.SubjectPublicKeyInfo
-    public.write_bytes(key.public_key().public_bytes(serialization.Encoding.PEM, half))
+    public_format = serialization.PublicFormat.SubjectPublicKeyInfo
+    public.write_bytes(key.public_key().public_bytes(serialization.Encoding.PEM, public_format))
     return str(private), str(public)
 
 
 class Client:
-    """Calls whose outcome does not matter; every token that comes back is remembered."""
+    """A client that ignores errors and records every token that it receives."""
 
     def __init__(self, member: Member) -> None:
         self.channel = grpc.insecure_channel(member.endpoint, options=OPTIONS)
@@ -70,8 +70,8 @@ class Client:
         return answer.token
 
 
-def use(member: Member) -> list[str]:
-    """Everything that deals with secrets, well and badly; returns the secrets."""
+def send_secrets(member: Member) -> list[str]:
+    """Send valid and invalid requests that contain passwords, tokens and values. Returns those secrets."""
     root, user, following, wrong, odd = PASSWORDS
     for words in (
         ["user", "add", f"root:{root}"],
@@ -97,19 +97,27 @@ def use(member: Member) -> list[str]:
         change, AuthUserChangePasswordRequest(name="x", password=following), AuthUserChangePasswordResponse, token
     )
     client.login("u", following)
-    strange = ["not-a-token-8251", "aaaa.bbbb-8252.cccc", f"{token}x", "Bearer " + token]
-    for each in [token, *strange]:
+    invalid_tokens = ["not-a-token-8251", "aaaa.bbbb-8252.cccc", f"{token}x", "Bearer " + token]
+    for each in [token, *invalid_tokens]:
         client.call("/etcdserverpb.KV/Put", PutRequest(key=b"k", value=VALUE), PutResponse, each)
     txn = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"t", value=VALUE))])
     client.call("/etcdserverpb.KV/Txn", txn, TxnResponse, token)
-    client.call("/etcdserverpb.KV/Txn", txn, TxnResponse, strange[0])
+    client.call("/etcdserverpb.KV/Txn", txn, TxnResponse, invalid_tokens[0])
     curl = ["curl", "-s", "-H", f"Authorization: {token}", f"{member.url}/version"]
     subprocess.run(curl, capture_output=True, timeout=30, check=False)
-    curl = ["curl", "-s", "-H", f"Authorization: {strange[0]}", "-d", '{"key":"aw=="}', f"{member.url}/v3/kv/range"]
+    curl = [
+        "curl",
+        "-s",
+        "-H",
+        f"Authorization: {invalid_tokens[0]}",
+        "-d",
+        '{"key":"aw=="}',
+        f"{member.url}/v3/kv/range",
+    ]
     subprocess.run(curl, capture_output=True, timeout=30, check=False)
     client.channel.close()
     assert client.tokens
-    return [*PASSWORDS, *client.tokens, *strange, VALUE.decode()]
+    return [*PASSWORDS, *client.tokens, *invalid_tokens, VALUE.decode()]
 
 
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
@@ -119,14 +127,14 @@ def test_nothing_secret_is_logged(tmp_path, tokens):
     if tokens == "jwt":
         flags.append(f"--auth-token=jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=10m")
     with running("quorate", flags=flags) as member:
-        secrets = use(member)
-        # What is read back at the next start is not told either.
+        secrets = send_secrets(member)
+        # Restart, because replaying the WAL must not log secrets either.
         member.stop()
         member.start()
         member.stop()
         log = Path(member.log_path).read_text(errors="replace")
     assert '"level":"debug"' in log
-    assert "took too long" in log, "slow requests are to be told, without what is secret in them"
+    assert "took too long" in log, "slow requests must be logged"
     found = [secret for secret in secrets if secret and secret in log]
     found += re.findall(r"\$2[aby]\$\d\d\$\S+", log)
     lines = Path(private).read_text().splitlines()[1:-1] + Path(public).read_text().splitlines()[1:-1]
@@ -135,7 +143,7 @@ def test_nothing_secret_is_logged(tmp_path, tokens):
 
 
 def modes(folder: str) -> dict[str, str]:
-    """The mode of everything in a data directory, numbers in names left out."""
+    """Return the mode of every path in a data directory, with the numbers in file names masked."""
     found = {}
     for path, _, files in os.walk(folder):
         names = [path, *[f"{path}/{name}" for name in files]]
@@ -147,8 +155,8 @@ def modes(folder: str) -> dict[str, str]:
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("mask", [0o000, 0o027])
-def test_permissions_of_directories_and_files(mask):
-    """As real etcd makes them, whatever the umask; and its warning when a directory is open to others."""
+def test_data_directory_permissions_match_upstream(mask):
+    """Also compares the warning about a directory that other users can access."""
     seen = {}
     for kind in ("upstream", "quorate"):
         old = os.umask(mask)

@@ -14,7 +14,7 @@ from tests.unit.auth.test_tokens import Loop, keys_of
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-OLD = "etcdserver: revision of auth store is old"
+OLD_AUTH_REVISION = "etcdserver: revision of auth store is old"
 
 
 def option(folder: Path, method: str) -> str:
@@ -26,9 +26,9 @@ def option(folder: Path, method: str) -> str:
 
 
 @pytest.mark.parametrize("method", ["RS256", "PS384", "ES256", "HS512"])
-def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
+def test_jwt_tokens_are_interchangeable_with_upstream(tmp_path: Path, method: str) -> None:
     loop = Loop()
-    loop.now_ns = 1 << 60  # a clock ahead of every other
+    loop.now_ns = 1 << 60  # With the very long TTL below, tokens signed by the test never expire.
     tokens = JwtTokens(loop, method, *keys_of(method), 1 << 62)
     flags = ["--bcrypt-cost=4", option(tmp_path, method)]
     issued = {}
@@ -43,13 +43,15 @@ def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
             assert client.put(b"a") == "etcdserver: invalid auth token"
             client.token = tokens.sign("alice", 1)
             # 3.5.1 does not give this error its public form.
-            assert client.put(b"a") == ("auth: revision in header is old" if old_real() and kind == "upstream" else OLD)
+            assert client.put(b"a") == (
+                "auth: revision in header is old" if old_real() and kind == "upstream" else OLD_AUTH_REVISION
+            )
             client.token = tokens.sign("root", 1)
             status = client.call("Auth/AuthStatus", pb.AuthStatusRequest())
             assert isinstance(status, pb.AuthStatusResponse), status
             client.token = tokens.sign("alice", status.authRevision)
             assert isinstance(client.put(b"a"), pb.PutResponse)
-    loop.now_ns = 0  # and one behind, for which nothing has expired
+    loop.now_ns = 0  # Set the fake clock to 1970, so that the servers' tokens have not expired.
     for token in issued.values():
         claim = tokens.claim(token.encode())
         assert claim is not None
@@ -59,7 +61,7 @@ def test_tokens_of_either_kind(tmp_path: Path, method: str) -> None:
 @pytest.mark.parametrize(
     "text", ["jwt", "paseto", "jwt,sign-method=RS256", "jwt,sign-method=HS256,priv-key=/nowhere", "simple,x"]
 )
-def test_bad_options(text: str) -> None:
+def test_invalid_auth_token_option_fails_startup(text: str) -> None:
     reasons = []
     for kind in ("upstream", "quorate"):
         member = Member(kind, flags=[f"--auth-token={text}"])

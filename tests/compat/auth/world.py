@@ -26,7 +26,7 @@ class Call(FakeCall):
 
 
 class World:
-    """One member. `token` names who asks: b"" for nobody."""
+    """One simulated member. `token` identifies the caller, and b"" means unauthenticated."""
 
     def __init__(self, config: ServerConfig | None = None, disk: Disk | None = None) -> None:
         config = config or ServerConfig()
@@ -44,7 +44,7 @@ class World:
         return World(self.node.config, self.node.disk)
 
     def begin(self, path: str, request: object, token: bytes = b"", name: str | None = None) -> Call:
-        """Make a unary call and leave it."""
+        """Start a unary call without waiting for its response."""
         call = Call({b"token": token} if token else {}, path.encode())
         call.name = name
         method = self.router.methods[path.encode()]
@@ -53,7 +53,7 @@ class World:
         return call
 
     def finish(self, call: Call) -> bytes:
-        """Wait for the answer; raise the error."""
+        """Wait for a call to complete. Returns its response or raises its error."""
         self.loop.run_until(lambda: call.ended)
         if call.error is not None:
             raise call.error.with_traceback(None)
@@ -63,7 +63,7 @@ class World:
         return self.finish(self.begin(path, request, token, name))
 
     def error(self, path: str, request: object, token: bytes = b"", name: str | None = None) -> RpcError | None:
-        """Return the error of a call, None when it is answered."""
+        """Return the error of a call, or None if it succeeds."""
         call = self.begin(path, request, token, name)
         self.loop.run_until(lambda: call.ended)
         return call.error
@@ -79,7 +79,7 @@ class World:
         self.loop.settle()
         return call
 
-    # -- Users
+    # Helpers that manage users and roles
 
     def add_user(self, name: str, *roles: str, password: str = "pw", token: bytes = b"") -> None:
         self.call(AUTH + "UserAdd", pb.AuthUserAddRequest(name=name, password=password), token)
@@ -101,7 +101,7 @@ class World:
 
 
 def guarded(config: ServerConfig | None = None) -> tuple[World, bytes, bytes]:
-    """Return a world with authentication, and the tokens of root and of a user who may read and write [a, c)."""
+    """Return a member with auth enabled, root's token, and the token of a user who may read and write [a, c)."""
     world = World(config)
     world.add_role("r", (READWRITE, b"a", b"c"))
     world.add_user("root", "root")

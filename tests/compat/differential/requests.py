@@ -29,12 +29,12 @@ from tests.support.oracle import old_real
 MAX_TXN_OPS = 128
 INT64_MAX = (1 << 63) - 1
 INT64_MIN = -(1 << 63)
-FURTHEST = 99  # the number that stands for INT64_MAX, and negated for INT64_MIN
+EXTREME = 99  # `State.rev` maps this value to INT64_MAX, and its negation to INT64_MIN.
 
 
 @dataclass
 class State:
-    """What the run knows about both servers."""
+    """The revisions of the run so far, which are equal on both servers."""
 
     base: int = 1
     revision: int = 1
@@ -42,8 +42,8 @@ class State:
     deletions: set[int] = field(default_factory=set)
 
     def rev(self, pick: int) -> int:
-        """Turn a small number into a revision: mostly in reach, sometimes compacted, future, zero or negative."""
-        if abs(pick) == FURTHEST:
+        """Map a small number to a revision: usually a readable one, sometimes compacted, future, zero or negative."""
+        if abs(pick) == EXTREME:
             return INT64_MAX if pick > 0 else INT64_MIN
         if pick < -2:
             return pick
@@ -61,13 +61,13 @@ maybe_key = st.one_of(keys, keys, keys, keys, st.just(b""))
 ends = st.sampled_from([b"", b"", b"", b"\0", b"b", b"c", b"a2", b"a", b"zz", b"\xff", b"d", b"\0\0"])
 values = st.sampled_from([b"", b"v", b"w", b"value", b"\0\xff", b"x" * 300])
 lease_ids = st.sampled_from([0, 0, 0, 0, 1, 2, 3, 77, -5])
-rev_picks = st.sampled_from([0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 8, 12, 20, -1, -7, FURTHEST, -FURTHEST])
+rev_picks = st.sampled_from([0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 8, 12, 20, -1, -7, EXTREME, -EXTREME])
 limits = st.sampled_from([0, 0, 0, 0, 1, 1, 2, 3, 100, -1, INT64_MAX, INT64_MIN])
 flags = st.sampled_from([False, False, False, True])
 
 
 def ranges() -> st.SearchStrategy[Build]:
-    """Range with every option."""
+    """Generate Range requests with every option."""
     return st.builds(
         lambda key, end, limit, pick, order, target, ser, ko, co, bounds: (
             lambda s: pb.RangeRequest(
@@ -98,13 +98,13 @@ def ranges() -> st.SearchStrategy[Build]:
         st.one_of(
             st.just((0, 0, 0, 0)),
             st.tuples(*[st.sampled_from([0] * 8 + [1, 3, 5, 9])] * 4),
-            st.tuples(*[st.sampled_from([4, 5, 9, 12, 20, FURTHEST, -FURTHEST])] * 4),
+            st.tuples(*[st.sampled_from([4, 5, 9, 12, 20, EXTREME, -EXTREME])] * 4),
         ),
     )
 
 
 def puts() -> st.SearchStrategy[Build]:
-    """Put with every option."""
+    """Generate Put requests with every option."""
     return st.builds(
         lambda key, value, lease, prev, iv, il: (
             lambda s: pb.PutRequest(key=key, value=value, lease=lease, prev_kv=prev, ignore_value=iv, ignore_lease=il)
@@ -119,7 +119,7 @@ def puts() -> st.SearchStrategy[Build]:
 
 
 def deletes() -> st.SearchStrategy[Build]:
-    """DeleteRange."""
+    """Generate DeleteRange requests."""
     return st.builds(
         lambda key, end, prev: lambda s: pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=prev),
         maybe_key,
@@ -129,7 +129,7 @@ def deletes() -> st.SearchStrategy[Build]:
 
 
 def compares() -> st.SearchStrategy[Build]:
-    """A Compare, with unions that fit the target and some that do not."""
+    """Generate Compare messages. In some, the value field does not match the compare target."""
 
     def build(key: bytes, end: bytes, result: int, target: int, union: str, pick: int, value: bytes) -> Build:
         def make(s: State) -> pb.Compare:
@@ -168,7 +168,7 @@ def _op(kind: str, inner: Build) -> Build:
 
 
 def ops(depth: int) -> st.SearchStrategy[Build]:
-    """A RequestOp; nested transactions down to `depth`."""
+    """Generate RequestOp messages, with transactions nested up to `depth` levels."""
     choices = [
         st.builds(lambda b: _op("request_put", b), puts()),
         st.builds(lambda b: _op("request_put", b), puts()),
@@ -182,7 +182,7 @@ def ops(depth: int) -> st.SearchStrategy[Build]:
 
 
 def txns(depth: int = 3) -> st.SearchStrategy[Build]:
-    """A Txn, as deep as `depth` below the outermost."""
+    """Generate Txn requests that are nested up to `depth` levels."""
 
     def build(compare: list[Build], success: list[Build], failure: list[Build]) -> Build:
         def make(s: State) -> pb.TxnRequest:
@@ -201,7 +201,7 @@ def txns(depth: int = 3) -> st.SearchStrategy[Build]:
 
 
 def chains() -> st.SearchStrategy[Build]:
-    """A Txn with one operation on each of many levels."""
+    """Generate deeply nested Txn requests with one operation on each level."""
 
     def build(depth: int, compare: Build, inner: Build) -> Build:
         def make(s: State) -> pb.TxnRequest:
@@ -234,7 +234,7 @@ def _ignore_nothing(txn: pb.TxnRequest) -> None:
 
 
 def oversized_txns() -> st.SearchStrategy[Build]:
-    """A Txn with too many operations, or just not, at the top or, the limit being shared, in a nested one."""
+    """Generate Txn requests at and just above the operation limit, which nested transactions share."""
 
     def build(outer: int, nested: int) -> Build:
         def make(s: State) -> pb.TxnRequest:
@@ -255,7 +255,7 @@ def _put_number(prefix: bytes, number: int) -> pb.RequestOp:
 
 
 def compactions() -> st.SearchStrategy[Build]:
-    """Compact, never at a revision that holds a deletion."""
+    """Generate Compact requests, avoiding revisions that contain a deletion."""
 
     def build(pick: int, physical: bool) -> Build:
         def make(s: State) -> pb.CompactionRequest:
@@ -266,14 +266,14 @@ def compactions() -> st.SearchStrategy[Build]:
 
         return make
 
-    return st.builds(build, st.sampled_from([1, 4, 6, 9, 15, 20, 0, -7, FURTHEST, -FURTHEST]), st.just(True))
+    return st.builds(build, st.sampled_from([1, 4, 6, 9, 15, 20, 0, -7, EXTREME, -EXTREME]), st.just(True))
 
 
 watch_keys = st.tuples(maybe_key, ends)
 
 
 def watch_creates() -> st.SearchStrategy[Build]:
-    """A watch creation."""
+    """Generate watch create requests."""
     return st.builds(
         lambda span, pick, prev, filters, wid, frag: (
             lambda s: pb.WatchRequest(
@@ -341,5 +341,5 @@ def odd_bytes(strategy: st.SearchStrategy[Build]) -> st.SearchStrategy[Build]:
     return st.builds(build, strategy, st.sampled_from(FRAGMENTS), st.sampled_from([0, 0, 0, 0, 1, 2, 4]))
 
 
-# What is no request at all, on a stream.
+# Invalid protobuf messages to send on a stream.
 MALFORMED = [b"\x0a", b"\x0a\x05ab", b"\x0f", b"\x00\x00", b"\xff" * 11, b"\x08\x01\x0a", b"\x0c"]

@@ -76,7 +76,7 @@ CHECK_ERRORS = {
     ("OUT_OF_RANGE", "etcdserver: mvcc: required revision is a future revision"),
 }
 
-# A key that only `Runner.settle` writes and watches.
+# Only `Runner.settle` writes and watches this key, to detect that all watchers have caught up.
 SENTINEL = b"~settled"
 SENTINEL_ID = 1000
 
@@ -89,8 +89,8 @@ class DifferenceError(AssertionError):
     """The two servers answered differently."""
 
 
-class WatchLine:
-    """One watch stream, with everything that came back on it by watch id."""
+class RecordedWatch:
+    """One watch stream and all its responses."""
 
     def __init__(self, channel: grpc.Channel) -> None:
         self.outbox: queue.Queue[pb.WatchRequest | bytes | None] = queue.Queue()
@@ -130,7 +130,7 @@ class WatchLine:
         return {watch_id for watch_id, canceled in last.items() if not canceled}
 
     def sentinels(self, watch_id: int) -> set[int]:
-        """Return the revisions of which a watcher of the sentinel has heard."""
+        """Return the revisions of the sentinel key's events that a watcher has received."""
         return {e.kv.mod_revision for r in list(self.responses) if r.watch_id == watch_id for e in r.events}
 
     def summary(self) -> dict[int, list[object]]:
@@ -140,7 +140,7 @@ class WatchLine:
             if r.watch_id in (SENTINEL_ID, SENTINEL_ID + 1):
                 continue
             if r.watch_id == -1 and not r.created and not r.canceled:
-                continue  # 3.5.1 answers progress requests at once and unordered, 3.6 only when all are synced
+                continue  # Whether a progress request gets a response depends on timing.
             items = found.setdefault(r.watch_id, [])
             if r.created or r.canceled:
                 items.append((r.created, r.canceled, r.compact_revision, r.cancel_reason))
@@ -150,8 +150,8 @@ class WatchLine:
         return found
 
 
-class Side:
-    """One server's stubs."""
+class Stubs:
+    """The gRPC stubs for one server."""
 
     def __init__(self, member: Member) -> None:
         self.member = member
@@ -172,7 +172,7 @@ class Side:
         )
 
     def identity(self) -> tuple[int, list[str]]:
-        """Return the id and the peer URLs of the one member."""
+        """Return the ID and the peer URLs of the cluster's only member."""
         member = self.calls[CLUSTER + "MemberList"](pb.MemberListRequest(), timeout=15).members[0]
         return member.ID, list(member.peerURLs)
 
@@ -182,57 +182,58 @@ class Side:
 
 
 class Runner:
-    """Both sides and what is known about them."""
+    """Sends requests to both servers, and tracks their common state."""
 
     def __init__(self, upstream: Member, quorate: Member) -> None:
-        self.upstream = Side(upstream)
-        self.quorate = Side(quorate)
+        self.upstream = Stubs(upstream)
+        self.quorate = Stubs(quorate)
         self.state = State()
         self.operations = 0
-        self.watches: tuple[WatchLine, WatchLine] | None = None
+        self.watches: tuple[RecordedWatch, RecordedWatch] | None = None
         self.trace: list[tuple[str, object]] = []
         self.difference = ""
-        self.corrupt = False  # nothing can be written just now
-        self.watched = False  # a watcher was created in this example
-        self.new_watcher = False  # since all were last seen to be in step
+        self.corrupt = False  # True while the CORRUPT alarm blocks writes.
+        self.watched = False  # True if the current Hypothesis example has created a watcher.
+        self.new_watcher = False  # True if a watcher was created since the last call of `settle`.
 
     def close(self) -> None:
-        """Close both sides."""
+        """Close the connections to both servers."""
         self.end_watches()
         self.upstream.close()
         self.quorate.close()
 
-    def call(self, path: str, request: object, to_ours: object = None) -> tuple[object, object]:
-        """Make one call on both and compare; return both outcomes (a message, or a (code, text) pair).
+    def call(self, path: str, request: object, quorate_request: object = None) -> tuple[object, object]:
+        """Call both servers and compare. Returns both outcomes, each a message or a (code, text) pair.
 
-        A request is a message or its bytes. Ours gets `to_ours`, when that is given: the same, with the ids of ours.
+        A request is a message or its bytes. If it contains server-specific IDs, pass Quorate's as `quorate_request`.
         """
         if path == KV + "Compact":
-            self.settle()  # whether a watcher that still catches up is cancelled by it depends on timing
+            # Let watchers catch up first, because compaction cancels lagging watchers depending on timing.
+            self.settle()
         self.trace.append((path, request))
-        requests = (request, request if to_ours is None else to_ours)
+        requests = (request, request if quorate_request is None else quorate_request)
         sides = (self.upstream, self.quorate)
         futures = [side.calls[path].future(r, timeout=15) for side, r in zip(sides, requests, strict=True)]
         upstream, quorate = (_outcome(future) for future in futures)
         self.operations += 1
-        if isinstance(quorate, pb.LeaseTimeToLiveResponse) and to_ours is not None:
+        if isinstance(quorate, pb.LeaseTimeToLiveResponse) and quorate_request is not None:
             assert quorate.ID == requests[1].ID
             quorate.ID = request.ID
         if not same(path, request, upstream, quorate):
             if path == MAINTENANCE + "HashKV":
-                self.take_snapshot()  # says more about it
-            self.differ(upstream, quorate)
-        self.learn(path, request, upstream)
+                self.take_snapshot()  # Comparing snapshots shows which records cause the hash mismatch.
+            self.report_difference(upstream, quorate)
+        self.track_revisions(path, request, upstream)
         return upstream, quorate
 
-    def differ(self, upstream: object, quorate: object) -> NoReturn:
-        """Raise, with what was sent in this example."""
+    def report_difference(self, upstream: object, quorate: object) -> NoReturn:
+        """Raise DifferenceError with both responses and the last requests of this example."""
         steps = "\n".join(f"{path} {_short(request)}" for path, request in self.trace[-60:])
-        self.difference = f"{steps}\nreal: {_short(upstream, 1500)}\nours: {_short(quorate, 1500)}"
+        self.difference = f"{steps}\nupstream: {_short(upstream, 1500)}\nQuorate: {_short(quorate, 1500)}"
         raise DifferenceError(self.difference)
 
-    def learn(self, path: str, request: object, outcome: object) -> None:
-        """Follow the revisions."""
+    def track_revisions(self, path: str, request: object, outcome: object) -> None:
+        """Update the tracked revisions from a response."""
         if isinstance(outcome, tuple) or not hasattr(outcome, "header"):
             return
         before = self.state.revision
@@ -242,7 +243,7 @@ class Runner:
         if revision > before:
             self.state.revision = revision
             if path != KV + "Put":
-                self.state.deletions.add(revision)  # it may hold one
+                self.state.deletions.add(revision)  # Any write other than a Put may have deleted a key.
 
     def reset(self) -> None:
         """Start an example: one key, two leases, fresh streams; revisions in requests count from here."""
@@ -259,34 +260,39 @@ class Runner:
             self.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(TTL=100_000, ID=lease))
         self.state.base = self.state.revision
         self.watched = self.new_watcher = False
-        self.watches = (WatchLine(self.upstream.channel), WatchLine(self.quorate.channel))
+        self.watches = (RecordedWatch(self.upstream.channel), RecordedWatch(self.quorate.channel))
         request = pb.WatchCreateRequest(key=SENTINEL, watch_id=SENTINEL_ID)
-        for line in self.watches:
-            line.outbox.put(pb.WatchRequest(create_request=request))
-            _wait(lambda line=line: line.responses, line)
+        for stream in self.watches:
+            stream.outbox.put(pb.WatchRequest(create_request=request))
+            _wait(lambda stream=stream: stream.responses, stream)
 
     def watch(self, request: pb.WatchRequest) -> None:
-        """Send a watch request on both streams and wait for what must come before anything else may happen."""
+        """Send a watch request to both servers, and wait until they confirm a create or cancel request."""
         assert self.watches is not None
         cancels = request.HasField("cancel_request") and request.cancel_request.watch_id in self.watches[0].ids()
         if cancels:
-            self.settle()  # how much a watcher that still catches up has seen when it is cancelled depends on timing
+            # Let the watcher catch up first, or the events that it gets before the cancel depend on timing.
+            self.settle()
         self.trace.append(("Watch", request))
-        before = [len(line.responses) for line in self.watches]
-        for line in self.watches:
-            line.outbox.put(request)
+        before = [len(stream.responses) for stream in self.watches]
+        for stream in self.watches:
+            stream.outbox.put(request)
         self.operations += 1
         if request.HasField("create_request"):
             self.watched = self.new_watcher = True
-        if cancels or request.HasField("create_request"):  # events may overtake the answer of the real one
-            for line, count in zip(self.watches, before, strict=True):
-                _wait(lambda line=line, count=count: any(r.created or r.canceled for r in line.responses[count:]), line)
+        # Upstream may send events before the confirmation, so look at all new responses.
+        if cancels or request.HasField("create_request"):
+            for stream, count in zip(self.watches, before, strict=True):
+                _wait(
+                    lambda stream=stream, count=count: any(r.created or r.canceled for r in stream.responses[count:]),
+                    stream,
+                )
 
     def settle(self) -> None:
-        """Compare everything that the watchers of both sides have seen, when they have seen all there is so far.
+        """Wait until all watchers have caught up, and compare the events from both servers.
 
-        Watchers that are behind catch up together, so when one that is created now has, the others have as well. And
-        what a stream is sent before a new write comes before it.
+        Lagging watchers catch up together, so all are synced once a newly created one is. The event of a final write to
+        the sentinel key then arrives after all earlier events of the stream.
         """
         if self.watches is None or not self.watched or self.corrupt:
             return
@@ -295,39 +301,39 @@ class Runner:
             self.new_watcher = False
             self.call(KV + "Put", pb.PutRequest(key=SENTINEL))
             request = pb.WatchCreateRequest(key=SENTINEL, start_revision=self.state.revision, watch_id=SENTINEL_ID + 1)
-            for line in self.watches:
-                line.outbox.put(pb.WatchRequest(create_request=request))
-                _wait(lambda line=line: self.state.revision in line.sentinels(SENTINEL_ID + 1), line)
-                line.outbox.put(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=SENTINEL_ID + 1)))
+            for stream in self.watches:
+                stream.outbox.put(pb.WatchRequest(create_request=request))
+                _wait(lambda stream=stream: self.state.revision in stream.sentinels(SENTINEL_ID + 1), stream)
+                stream.outbox.put(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=SENTINEL_ID + 1)))
         self.call(KV + "Put", pb.PutRequest(key=SENTINEL))
-        for line in self.watches:
-            _wait(lambda line=line: self.state.revision in line.sentinels(SENTINEL_ID), line)
+        for stream in self.watches:
+            _wait(lambda stream=stream: self.state.revision in stream.sentinels(SENTINEL_ID), stream)
         if upstream.summary() != quorate.summary():
-            self.differ(*_unequal(upstream.summary(), quorate.summary()))
+            self.report_difference(*_unequal(upstream.summary(), quorate.summary()))
 
     def end_watches(self) -> None:
         """Close the streams."""
-        for line in self.watches or ():
-            line.close()
+        for stream in self.watches or ():
+            stream.close()
         self.watches = None
 
     def grant_any(self, ttl: int) -> list[pb.LeaseGrantResponse]:
-        """Let each side pick the id of a new lease."""
+        """Grant a lease on each server, and let the server choose its ID."""
         request = pb.LeaseGrantRequest(TTL=ttl)
         self.trace.append((LEASE + "LeaseGrant", request))
-        answers = [side.calls[LEASE + "LeaseGrant"](request, timeout=15) for side in (self.upstream, self.quorate)]
+        results = [side.calls[LEASE + "LeaseGrant"](request, timeout=15) for side in (self.upstream, self.quorate)]
         self.operations += 1
-        if not all(a.ID > 0 and ttl == a.TTL and a.header.revision == self.state.revision for a in answers):
-            self.differ(*answers)
-        return answers
+        if not all(a.ID > 0 and ttl == a.TTL and a.header.revision == self.state.revision for a in results):
+            self.report_difference(*results)
+        return results
 
-    def renew(self, ids: list[int], behind: bytes = b"") -> None:
-        """Send keepalives on both, and maybe odd bytes, and compare the answers and how it ended."""
+    def renew(self, ids: list[int], trailing: bytes = b"") -> None:
+        """Send keepalives and optional raw bytes to both servers, and compare the responses and the final status."""
         requests: list[object] = [pb.LeaseKeepAliveRequest(ID=i) for i in ids]
-        if behind:
-            requests.append(behind)
-        self.trace.append(("LeaseKeepAlive", (ids, behind)))
-        answers = []
+        if trailing:
+            requests.append(trailing)
+        self.trace.append(("LeaseKeepAlive", (ids, trailing)))
+        results = []
         for side in (self.upstream, self.quorate):
             found: list[object] = []
             try:
@@ -336,13 +342,13 @@ class Runner:
                 found.append("OK")
             except grpc.RpcError as error:
                 found.append(_status(error))
-            answers.append(found)
+            results.append(found)
         self.operations += len(requests)
-        if answers[0] != answers[1]:
-            self.differ(answers[0], answers[1])
+        if results[0] != results[1]:
+            self.report_difference(results[0], results[1])
 
     def take_snapshot(self) -> None:
-        """Stream a snapshot from ours and from real: equal in shape, whole, and with the same content."""
+        """Stream a snapshot from each server, check its chunks and checksum, and compare the contents."""
         self.trace.append(("Snapshot", ""))
         contents = []
         for side in (self.upstream, self.quorate):
@@ -361,25 +367,27 @@ class Runner:
             upstream, quorate = (content[bucket] for content in contents)
             if upstream != quorate:
                 both = set(upstream) & set(quorate)
-                self.differ((bucket, sorted(set(upstream) - both)[:5]), (bucket, sorted(set(quorate) - both)[:5]))
+                self.report_difference(
+                    (bucket, sorted(set(upstream) - both)[:5]), (bucket, sorted(set(quorate) - both)[:5])
+                )
 
     def end_stream(self, path: str, garbage: bytes) -> None:
-        """Send bytes that are no request on a new stream and compare how it ends."""
+        """Send a malformed message on a new stream of each server, and compare the final status."""
         self.trace.append((path, garbage))
         ends = []
         for side in (self.upstream, self.quorate):
             call = side.channel.stream_stream(path)
             try:
-                answers: object = list(call(iter([garbage]), timeout=5))
+                results: object = list(call(iter([garbage]), timeout=5))
             except grpc.RpcError as error:
-                answers = _status(error)
-            ends.append(answers)
+                results = _status(error)
+            ends.append(results)
         self.operations += 1
         if ends[0] != ends[1]:
-            self.differ(ends[0], ends[1])
+            self.report_difference(ends[0], ends[1])
 
     def fragments(self, values: int, prev: bool) -> None:
-        """Let a watcher catch up with a revision that exceeds a message, and compare the fragments as they came."""
+        """Watch a past revision that is too large for one message, and compare the fragments."""
         for number in range(values):
             self.call(KV + "Put", pb.PutRequest(key=b"big%d" % number, value=b"%d" % number * 700_000))
         self.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"big0", range_end=b"big:"))
@@ -389,26 +397,26 @@ class Runner:
         request = pb.WatchRequest(create_request=create)
         self.trace.append(("Watch", request))
 
-        def shape(side: Side) -> list[tuple[bool, int, int, int]]:
-            line = WatchLine(side.channel)
-            line.outbox.put(request)
-            _wait(lambda: sum(len(r.events) for r in line.responses) >= values, line)
-            line.close()
-            return [(r.fragment, r.watch_id, r.header.revision, len(r.events)) for r in line.responses]
+        def shape(side: Stubs) -> list[tuple[bool, int, int, int]]:
+            stream = RecordedWatch(side.channel)
+            stream.outbox.put(request)
+            _wait(lambda: sum(len(r.events) for r in stream.responses) >= values, stream)
+            stream.close()
+            return [(r.fragment, r.watch_id, r.header.revision, len(r.events)) for r in stream.responses]
 
         # Upstream does not fragment events that overtake the `created` response (sendLoop in v3rpc/watch.go).
         # Its usual result is the one with the most responses.
         upstream, quorate = max((shape(self.upstream) for _ in range(3)), key=len), shape(self.quorate)
         self.operations += 1
         if upstream != quorate:
-            self.differ(upstream, quorate)
-        # Give the space back.
+            self.report_difference(upstream, quorate)
+        # Compact, to free the space of the large values.
         self.call(KV + "Put", pb.PutRequest(key=b"start", value=b"1"))
         self.call(KV + "Compact", pb.CompactionRequest(revision=self.state.revision, physical=True))
 
 
 def _unequal(upstream: dict[int, list[object]], quorate: dict[int, list[object]]) -> tuple[object, object]:
-    """Return, of the first watcher that differs, what each side saw from the first difference on."""
+    """Find the first watcher that differs, and return each server's responses from the first difference onward."""
     for key in sorted(set(upstream) | set(quorate)):
         a, b = upstream.get(key, []), quorate.get(key, [])
         if a != b:
@@ -427,7 +435,7 @@ def _short(thing: object, size: int = 250) -> str:
 
 
 def _content(blob: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """Load a snapshot as the database it is, check it, and return its buckets."""
+    """Open a snapshot as a bbolt database, check its consistency, and return its buckets."""
     with tempfile.NamedTemporaryFile() as file:
         file.write(blob)
         file.flush()
@@ -445,11 +453,11 @@ def _content(blob: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
             db.close()
 
 
-def _wait(condition: object, line: WatchLine) -> None:
+def _wait(condition: object, stream: RecordedWatch) -> None:
     deadline = time.monotonic() + 60
     while not condition():
         if time.monotonic() > deadline:
-            raise DifferenceError(f"no answer to a watch request: {line.responses}")
+            raise DifferenceError(f"no answer to a watch request: {stream.responses}")
         time.sleep(0.001)
 
 
@@ -469,7 +477,7 @@ def _status(error: grpc.RpcError) -> tuple[str, str]:
 
 
 def same(path: str, request: object, upstream: object, quorate: object) -> bool:
-    """Tell whether two outcomes of one request are the same for a client."""
+    """Return whether two outcomes of one request are equivalent for a client."""
     if isinstance(upstream, tuple) or isinstance(quorate, tuple):
         if path == KV + "Range" and isinstance(request, bytes) and (text := decode_error(pb.RangeRequest, request)):
             return upstream == ("INTERNAL", "grpc: error unmarshalling request: " + text)
@@ -487,7 +495,8 @@ def same(path: str, request: object, upstream: object, quorate: object) -> bool:
     if path == KV + "Txn":
         return _same_txn(_parsed(pb.TxnRequest, request), a, b)
     if path == LEASE + "LeaseTimeToLive":
-        near = abs(a.TTL - b.TTL) <= 60  # the two are asked one after the other, at times on a busy machine
+        # The remaining TTLs may differ, because the servers do not respond at the same instant.
+        near = abs(a.TTL - b.TTL) <= 60
         a.TTL = b.TTL = 0
         a.keys.sort()
         b.keys.sort()
@@ -499,7 +508,7 @@ def same(path: str, request: object, upstream: object, quorate: object) -> bool:
             b.hash_revision = 0
         return a == b
     if path == MAINTENANCE + "Hash":
-        return a.header == b.header  # over all buckets, which hold each member's own names
+        return a.header == b.header  # The hashes differ, because they include each member's ID and URLs.
     if path == MAINTENANCE + "Status":
         return (a.header, [error.rstrip() for error in a.errors], a.isLearner, bool(a.leader)) == (
             b.header,
@@ -531,7 +540,7 @@ SORT_FIELD = {1: "version", 2: "create_revision", 3: "mod_revision", 4: "value"}
 
 
 def _same_range(request: pb.RangeRequest, a: pb.RangeResponse, b: pb.RangeResponse) -> bool:
-    """Compare; where keys tie in an unspecified order, compare what is specified."""
+    """Compare two Range responses, ignoring the order of keys that sort equal."""
     if request.keys_only and request.sort_target != pb.RangeRequest.VALUE and not any(kv.lease for kv in a.kvs):
         for kv in b.kvs:
             kv.lease = 0

@@ -18,7 +18,7 @@ LONG_TTL = 100_000
 
 
 class Step:
-    """One step. A class of its own because hypothesis prints what fails, and a closure's source says nothing."""
+    """A function with a name, which Hypothesis prints when an example fails."""
 
     def __init__(self, name: str, run: Callable[[Runner], object]) -> None:
         self.name = name
@@ -39,12 +39,12 @@ def fixed(path: str, requests: list[object]) -> st.SearchStrategy[Step]:
 
 
 def composite(run: Callable[[Runner], object]) -> st.SearchStrategy[Step]:
-    """Always this step."""
+    """Return a strategy that always yields this step."""
     return st.just(Step(run.__name__, run))
 
 
 def hash_kv(pick: int) -> Step:
-    """HashKV, except where something was compacted."""
+    """Call HashKV, unless a compaction was made at that revision."""
 
     def step(run: Runner) -> None:
         revision = run.state.rev(pick)
@@ -55,7 +55,7 @@ def hash_kv(pick: int) -> Step:
 
 
 def alarm(run: Runner) -> None:
-    """Raise NOSPACE, see writes refused, and take it back."""
+    """Activate the NOSPACE alarm, compare which requests are refused, and deactivate it."""
     raised = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=7, alarm=pb.NOSPACE)
     lowered = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=7, alarm=pb.NOSPACE)
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"refused"))
@@ -75,7 +75,7 @@ def alarm(run: Runner) -> None:
 
 
 def corrupt_alarm(run: Runner) -> None:
-    """Raise CORRUPT, see everything refused that goes through the log, and take it back."""
+    """Activate the CORRUPT alarm, compare which requests are refused, and deactivate it."""
     raised = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=9, alarm=pb.CORRUPT)
     lowered = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=9, alarm=pb.CORRUPT)
     span = pb.RangeRequest(key=b"\0", range_end=b"\0")
@@ -98,7 +98,7 @@ def corrupt_alarm(run: Runner) -> None:
 
 
 def short_lease(ttl: int) -> Step:
-    """Grant a lease whose TTL is raised to the shortest there is, look at it, and give it back."""
+    """Grant a lease with a TTL below the minimum, then query, renew and revoke it."""
 
     def step(run: Runner) -> None:
         run.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(TTL=ttl, ID=55))
@@ -110,20 +110,20 @@ def short_lease(ttl: int) -> Step:
 
 
 def lease_without_id(run: Runner) -> None:
-    """Let the servers pick the id. No keys get it, since every hash from then on would differ."""
-    answers = run.grant_any(LONG_TTL)
-    run.call(LEASE + "LeaseTimeToLive", *(pb.LeaseTimeToLiveRequest(ID=a.ID, keys=True) for a in answers))
-    run.call(LEASE + "LeaseRevoke", *(pb.LeaseRevokeRequest(ID=a.ID) for a in answers))
-    run.call(LEASE + "LeaseRevoke", *(pb.LeaseRevokeRequest(ID=a.ID) for a in answers))
+    """Let the servers choose a lease ID. No key is attached, because all later hashes would then differ."""
+    results = run.grant_any(LONG_TTL)
+    run.call(LEASE + "LeaseTimeToLive", *(pb.LeaseTimeToLiveRequest(ID=a.ID, keys=True) for a in results))
+    run.call(LEASE + "LeaseRevoke", *(pb.LeaseRevokeRequest(ID=a.ID) for a in results))
+    run.call(LEASE + "LeaseRevoke", *(pb.LeaseRevokeRequest(ID=a.ID) for a in results))
 
 
 def bad_members(run: Runner) -> None:
-    """Ask for changes of the cluster that are all refused, or change nothing."""
+    """Request membership changes that are refused or have no effect."""
 
     def call(method: str, *requests: object) -> None:
         run.call(CLUSTER + method, *requests)
-        # Real etcd drops a change, and never answers, that comes too soon after another or after a question to raft
-        # (MemberPromote). When another entry has been applied, it is ready again.
+        # Upstream silently drops a membership change that follows another one too soon. Applying an unrelated entry in
+        # between prevents that.
         run.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"absent"))
 
     for ident in (0, 12345):
@@ -141,7 +141,7 @@ def bad_members(run: Runner) -> None:
 
 
 def large_puts(run: Runner) -> None:
-    """Put what is too large for a request, and too large for a message."""
+    """Put one value above --max-request-bytes, and one above the gRPC message limit."""
     for size in (1_600_000, 2_200_000):
         run.call(KV + "Put", pb.PutRequest(key=b"a", value=b"x" * size))
 

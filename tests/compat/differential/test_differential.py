@@ -38,9 +38,9 @@ def runner() -> Iterator[Runner]:
     deadline=None,
     database=None,
     suppress_health_check=list(HealthCheck),
-    phases=[Phase.generate],  # the servers go on from where they are, so a failing example cannot be made smaller
+    phases=[Phase.generate],  # Do not shrink failing examples, because the servers keep their state between examples.
 )
-def test_equal_answers(runner: Runner, sequence: list[Step]) -> None:
+def test_random_requests_get_same_responses_as_from_upstream(runner: Runner, sequence: list[Step]) -> None:
     runner.reset()
     for step in sequence:
         step.run(runner)

@@ -44,7 +44,8 @@ def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, R
     except grpc.RpcError as error:
         if error.code() != grpc.StatusCode.RESOURCE_EXHAUSTED:
             raise
-        upstream = run("upstream")  # in rare cases its events overtake `created`, and are then not fragmented
+        # Retry: in rare cases upstream sends events before `created`, and then does not fragment them.
+        upstream = run("upstream")
     return upstream, run("quorate")
 
 

@@ -36,7 +36,7 @@ def lines(text: str) -> list[dict[str, object]]:
 
 
 def failure(done: subprocess.CompletedProcess[str]) -> tuple[int, list[object]]:
-    """What a refusal comes to: the status, and the messages and errors of the lines that say why."""
+    """Return the exit status of a failed start, and the log messages that give the reason."""
     found: list[object] = []
     for line in lines(done.stderr):
         if line["level"] in ("fatal", "panic") or line["msg"] == "failed to verify flags":
@@ -46,7 +46,7 @@ def failure(done: subprocess.CompletedProcess[str]) -> tuple[int, list[object]]:
     return done.returncode, found
 
 
-# Alike in 3.5.1 and in 3.6, which we follow.
+# Command lines that both upstream and Quorate reject.
 REFUSED = [
     ["--nosuch"],
     ["--election-timeout=abc"],
@@ -83,7 +83,7 @@ REFUSED = [
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("words", REFUSED, ids=" ".join)
-def test_refusals_are_real_etcd_s(words: list[str], tmp_path: Path) -> None:
+def test_invalid_flags_fail_as_in_upstream(words: list[str], tmp_path: Path) -> None:
     quorate = failure(run(quorate_command(), words, tmp_path))
     assert quorate[0] in (1, 2)
     assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path))
@@ -101,12 +101,14 @@ ENVIRONMENTS = [
 
 @pytest.mark.oracle
 @pytest.mark.parametrize(("env", "words"), ENVIRONMENTS)
-def test_refused_variables_are_real_etcd_s(env: dict[str, str], words: list[str], tmp_path: Path) -> None:
+def test_invalid_environment_variables_fail_as_in_upstream(
+    env: dict[str, str], words: list[str], tmp_path: Path
+) -> None:
     quorate = failure(run(quorate_command(), words, tmp_path, env))
     assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path, env))
 
 
-def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
+def test_flag_validation_added_in_3_6_has_upstream_messages(tmp_path: Path) -> None:
     cases = [
         (["word"], '"word" is not a valid flag'),
         (["--discovery-fallback=proxy", "--discovery-srv=example.org"],
@@ -131,7 +133,7 @@ def test_what_3_6_says_otherwise(tmp_path: Path) -> None:
         ["--proxy=on"],
     ],
 )
-def test_what_would_be_unsafe_to_ignore_is_refused(words: list[str], tmp_path: Path) -> None:
+def test_unsupported_v2_proxy_flag_fails_startup(words: list[str], tmp_path: Path) -> None:
     status, found = failure(run(quorate_command(), words, tmp_path))
     assert status == 1
     assert len(found) == 1
@@ -140,11 +142,12 @@ def test_what_would_be_unsafe_to_ignore_is_refused(words: list[str], tmp_path: P
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_changes_nothing_is_accepted_with_a_warning(tmp_path: Path) -> None:
-    # Variables of operators' files for older releases; the tick that is out of range ends the start.
+def test_obsolete_settings_are_accepted_with_warning(tmp_path: Path) -> None:
+    # These variables are common in configurations for older etcd releases. The invalid election timeout makes the
+    # process exit after it has logged the warnings.
     env = {
         "ETCD_ENABLE_V2": "true",
-        "ETCD_DISCOVERY_FALLBACK": "proxy",  # of use with discovery alone, and refused there
+        "ETCD_DISCOVERY_FALLBACK": "proxy",  # This value is rejected only if discovery is configured.
         "ETCD_PROXY": "off",
         "ETCD_PROXY_FAILURE_WAIT": "1000",
         "ETCD_PROXY_READ_TIMEOUT": "0",
@@ -172,21 +175,21 @@ def test_a_password_on_the_command_line_is_not_logged(words: list[str], tmp_path
     assert "hunter2" not in done.stderr
 
 
-def test_version_is_in_etcd_s_form(tmp_path: Path) -> None:
+def test_version_output_has_upstream_format(tmp_path: Path) -> None:
     done = run(quorate_command(), ["--version"], tmp_path)
     assert done.returncode == 0
     assert done.stdout.splitlines()[0] == "etcd Version: 3.7.4"
     assert done.stdout.splitlines()[1].startswith("Quorate Version: ")
 
 
-def test_help_goes_to_both_streams(tmp_path: Path) -> None:
+def test_help_prints_usage_to_stderr_and_flags_to_stdout(tmp_path: Path) -> None:
     done = run(quorate_command(), ["--help"], tmp_path)
     assert done.returncode == 0
     assert done.stderr.startswith("Usage:\n\n  etcd [flags]\n")
     assert "\nMember:\n  --name 'default'\n" in done.stdout
 
 
-def test_help_names_what_real_etcd_s_names(tmp_path: Path) -> None:
+def test_help_lists_same_subcommands_as_upstream(tmp_path: Path) -> None:
     quorate, upstream = (
         run(command, ["--help"], tmp_path).stderr for command in (quorate_command(), [upstream_binary("etcd")])
     )
@@ -195,14 +198,14 @@ def test_help_names_what_real_etcd_s_names(tmp_path: Path) -> None:
     assert [line for line in quorate.splitlines() if line.startswith("  etcd ")] == commands
 
 
-def test_an_unknown_flag_brings_the_usage(tmp_path: Path) -> None:
+def test_unknown_flag_prints_usage(tmp_path: Path) -> None:
     done = run(quorate_command(), ["--nosuch"], tmp_path)
     assert done.returncode == 2
     assert done.stdout == ""
     assert done.stderr.startswith("flag provided but not defined: -nosuch\nUsage:\n")
 
 
-def test_every_line_is_json_even_without_a_locale(tmp_path: Path) -> None:
+def test_every_log_line_is_json_even_without_locale(tmp_path: Path) -> None:
     done = run(
         quorate_command(),
         [*URLS, *ADVERTISED, "--name=ü", "--election-timeout=1"],
@@ -216,7 +219,7 @@ def test_every_line_is_json_even_without_a_locale(tmp_path: Path) -> None:
     }
 
 
-def test_used_variables_are_named(tmp_path: Path) -> None:
+def test_used_environment_variables_are_logged(tmp_path: Path) -> None:
     done = run(
         quorate_command(), [], tmp_path, {"ETCD_NAME": "x", "ETCD_ELECTION_TIMEOUT": "1", "ETCD_VERSION": "3.5.1"}
     )
@@ -226,7 +229,7 @@ def test_used_variables_are_named(tmp_path: Path) -> None:
     assert used == {"ETCD_NAME": "x", "ETCD_ELECTION_TIMEOUT": "1"}
 
 
-def test_it_imports_nothing_heavy_for_its_version() -> None:
+def test_version_flag_imports_no_slow_modules() -> None:
     code = "import sys, quorate.cli.etcd.command as e; e.run(['etcd', '--version']); print(sorted(sys.modules))"
     env = {"PYTHONPATH": str(ROOT / "src"), "PATH": os.environ["PATH"]}
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, env=env)

@@ -25,7 +25,7 @@ def write(folder: Path, text: str) -> str:
     return str(path)
 
 
-def test_values(tmp_path: Path) -> None:
+def test_config_file_values_of_every_type_are_parsed(tmp_path: Path) -> None:
     path = write(
         tmp_path,
         """
@@ -72,7 +72,7 @@ feature-gates: LeaseCheckpoint=true
     assert initial_cluster(values) == "m1=http://localhost:2380"
 
 
-def test_listening_without_advertising_is_no_error_in_a_file(tmp_path: Path) -> None:
+def test_config_file_may_set_listen_urls_without_advertise_urls(tmp_path: Path) -> None:
     given, keys = read_config_file(write(tmp_path, "name: x\nlisten-client-urls: http://127.0.0.1:1\n"))
     values = Values(given, keys, from_file=True)
     settings = resolve(values, effective_gates(values), NullLog())
@@ -80,11 +80,11 @@ def test_listening_without_advertising_is_no_error_in_a_file(tmp_path: Path) -> 
     assert settings.server.data_dir == "x.etcd"
 
 
-def test_an_empty_file_is_all_defaults(tmp_path: Path) -> None:
+def test_empty_config_file_keeps_all_defaults(tmp_path: Path) -> None:
     assert read_config_file(write(tmp_path, "")) == ({}, set())
 
 
-def test_words_and_numbers_are_read_as_go_yaml_does(tmp_path: Path) -> None:
+def test_strings_and_numbers_are_parsed_as_go_yaml_does(tmp_path: Path) -> None:
     lines = "name: 08\nproxy: off\nlog-level: ''\nlog-format: ''\nquota-backend-bytes: 8e9\nelection-timeout: 2e3\n"
     lines += "pre-vote: n\n---\n"
     given, keys = read_config_file(write(tmp_path, lines))
@@ -98,7 +98,7 @@ def test_words_and_numbers_are_read_as_go_yaml_does(tmp_path: Path) -> None:
         read_config_file(write(tmp_path, "election-timeout: 1.5"))
 
 
-def test_bad_url(tmp_path: Path) -> None:
+def test_invalid_url_in_config_file_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ExitError) as caught:
         read_config_file(write(tmp_path, "advertise-client-urls: foo\n"))
     assert str(caught.value) == (
@@ -106,7 +106,7 @@ def test_bad_url(tmp_path: Path) -> None:
     )
 
 
-def test_what_is_no_mapping(tmp_path: Path) -> None:
+def test_config_file_with_wrong_structure_is_rejected(tmp_path: Path) -> None:
     for text in ("[1]", "x", "name: [1]", "peer-transport-security: 1", "{"):
         with pytest.raises(SettingError):
             read_config_file(write(tmp_path, text))
@@ -130,7 +130,7 @@ def test_what_is_no_mapping(tmp_path: Path) -> None:
         "initial-advertise-peer-urls: http://:1",
     ],
 )
-def test_refusals_are_real_etcd_s(text: str, tmp_path: Path) -> None:
+def test_invalid_config_file_fails_as_in_upstream(text: str, tmp_path: Path) -> None:
     words = [f"--config-file={write(tmp_path, text)}"]
     quorate, upstream = (
         failure(run(command, words, tmp_path)) for command in (quorate_command(), [upstream_binary("etcd")])

@@ -20,8 +20,8 @@ from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
 from tests.support.oracle import ROOT, old_real, upstream_binary, upstream_release
 
-# Defaults that --help gives in another notation, or not at all, or as what stands for them.
-LOOSE = {
+# Defaults that upstream's --help omits, or prints in another notation.
+DEFAULTS_NOT_IN_HELP = {
     "data-dir": "", "backend-bbolt-freelist-type": "", "backend-batch-interval": "0s",
     "max-concurrent-streams": "4294967295", "grpc-keepalive-interval": "2h0m0s", "enable-grpc-gateway": "true",
     "warning-unary-request-duration": "0s", "compact-hash-check-time": "1m0s", "compaction-batch-limit": "0",
@@ -45,11 +45,11 @@ CHANGED = {
 
 
 @pytest.mark.oracle
-def test_every_flag_of_real_etcd_is_known_with_its_default() -> None:
+def test_every_upstream_flag_exists_with_same_default() -> None:
     text = subprocess.run([upstream_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
     entries = list(re.finditer(r"^  --([a-z0-9-]+)(?: +'?([^'\n]*)'?)?$", text, re.M))
     assert len(entries) > 80
-    known = CHANGED if old_real() else LOOSE
+    known = CHANGED if old_real() else DEFAULTS_NOT_IN_HELP
     wrong = {}
     for name, default in (each.groups("false") for each in entries):
         flag = FLAGS[OLD_NAMES.get(name, name)]
@@ -64,7 +64,7 @@ def test_every_flag_of_3_6_is_known() -> None:
     assert set(names) <= set(FLAGS) | set(OLD_NAMES) | set(IGNORED)
 
 
-def test_the_table_is_sound() -> None:
+def test_flag_table_has_unique_names_and_complete_entries() -> None:
     known = definitions()
     names = [each.name for each in known]
     assert len(names) == len(set(names))
@@ -78,7 +78,7 @@ def test_the_table_is_sound() -> None:
     assert sum(len(flags) for _, flags in SECTIONS) == len(FLAGS)
 
 
-def test_a_flag_fills_the_field_that_it_is_declared_with() -> None:
+def test_flag_sets_its_settings_field() -> None:
     flags = GoFlagSet(definitions())
     flags.parse(["--name=x", "--max-learners=3", "--max-concurrent-streams=7", "--cors=http://h:1"])
     values = Values(flags.values, set(flags.values), from_file=False)
@@ -96,21 +96,21 @@ def test_defaults_have_the_types_of_their_fields(settings: type) -> None:
         assert types[name].partition("[")[0] == type(flag.value).__name__, name
 
 
-def test_variables() -> None:
+def test_environment_variable_name_is_derived_from_flag_name() -> None:
     assert variable_of("initial-advertise-peer-urls") == "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 
-def test_help_is_etcd_s_and_names_what_is_our_own() -> None:
+def test_help_equals_upstream_plus_section_of_quorate_flags() -> None:
     for name in re.findall(r"^  --([a-z0-9-]+)", etcd_help.FLAGS, re.MULTILINE):
         assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name
-    own, _, etcds = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate only:")))
+    own, _, common = (text.strip() for text in reversed(etcd_help.FLAGS.partition("Quorate only:")))
     assert {name for name in FLAGS if f"--{name} '" in own} == {flag.name for flag in dict(SECTIONS)[OWN]} != set()
     upstream = subprocess.run([upstream_release("3.7", "etcd"), "--help"], capture_output=True, text=True, check=True)
-    assert etcds == upstream.stdout.strip()
+    assert common == upstream.stdout.strip()
     assert etcd_help.USAGE.strip() == upstream.stderr.strip()
 
 
-def test_flags_that_etcd_3_7_has_no_more_name_their_successors() -> None:
+def test_warning_for_flag_removed_in_3_7_names_replacement() -> None:
     assert deprecation("name") == ""
     assert deprecation("max-snapshots").startswith("--max-snapshots is deprecated in 3.6 and will be")
     for gone, successor in (
@@ -124,6 +124,6 @@ def test_flags_that_etcd_3_7_has_no_more_name_their_successors() -> None:
         )
 
 
-def test_the_page_about_settings_is_up_to_date() -> None:
+def test_generated_configuration_doc_is_up_to_date() -> None:
     command = [sys.executable, "tools/gen_config_doc.py", "--check"]
     assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

@@ -42,13 +42,13 @@ def parse(*words: str) -> FlagSet:
          {"AllAlpha": True, "LeaseCheckpoint": False}),
     ],
 )  # fmt: skip
-def test_forms(words: list[str], name: str, value: object) -> None:
+def test_go_flag_syntax_is_accepted(words: list[str], name: str, value: object) -> None:
     flags = parse(*words)
     assert flags.values == {name: value}
     assert flags.args == []
 
 
-def test_the_first_word_that_is_no_flag_ends_the_parsing() -> None:
+def test_parsing_stops_at_first_positional_argument() -> None:
     flags = parse("--strict-reconfig-check", "false", "--name=x")
     assert flags.values == {"strict-reconfig-check": True}
     assert flags.args == ["false", "--name=x"]
@@ -82,30 +82,30 @@ def test_the_first_word_that_is_no_flag_ends_the_parsing() -> None:
          'invalid value "AllBeta" for flag -feature-gates: missing bool value for AllBeta'),
     ],
 )  # fmt: skip
-def test_texts(words: list[str], text: str) -> None:
+def test_flag_errors_have_go_messages(words: list[str], text: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse(*words)
     assert str(caught.value) == text
 
 
-def test_help_is_no_flag() -> None:
+def test_every_spelling_of_help_flag_requests_help() -> None:
     for word in ("-h", "--help", "-help"):
         with pytest.raises(HelpRequestedError):
             parse(word)
 
 
-def test_words_of_long_ago_are_ignored() -> None:
+def test_legacy_flags_are_ignored() -> None:
     assert parse("--snapshot", "-vv", "--force=nonsense", "--name=x").values["name"] == "x"
 
 
 @given(st.integers(-(1 << 63), (1 << 63) - 1))
-def test_integers_read_back(value: int) -> None:
+def test_integers_are_parsed_in_every_base(value: int) -> None:
     for text in (str(value), hex(value), oct(value), bin(value)):
         assert PARSERS["int"](text) == value
 
 
 @given(st.text(max_size=12))
-def test_nothing_but_a_value_or_an_error_comes_of_any_text(text: str) -> None:
+def test_arbitrary_flag_value_parses_or_raises_flag_value_error(text: str) -> None:
     for definition in definitions():
         try:
             definition.kind.parse(text)

@@ -67,8 +67,8 @@ def upstream_error(folder: Path, content: str | bytes) -> str:
     return "invalid YAML" if error.startswith("error converting YAML to JSON: yaml:") else error
 
 
-def our_error(folder: Path) -> str:
-    """Read the file that `upstream_error` has written."""
+def quorate_error(folder: Path) -> str:
+    """Return Quorate's error for the file that `upstream_error` has written."""
     with pytest.raises(SettingError) as caught:  # noqa: PT012
         values = Values(*read_config_file(str(folder / "etcd.yaml")), from_file=True)
         resolve(values, effective_gates(values), NullLog())
@@ -79,20 +79,20 @@ def our_error(folder: Path) -> str:
 @pytest.mark.oracle
 @pytest.mark.parametrize("text", SCALARS)
 def test_scalar_reads_as_in_upstream(text: str, tmp_path: Path) -> None:
-    # The timers are checked first, and this pair is invalid for every number; the error contains the number.
+    # With this heartbeat interval every election timeout is invalid, and the error shows the parsed number.
     error = upstream_error(tmp_path, f"heartbeat-interval: 99999\nmax-wals: 1\nelection-timeout: {text}\n")
     if "unmarshal string" in error:
-        assert upstream_error(tmp_path, f"auto-compaction-mode: {text}\n") == our_error(tmp_path)
+        assert upstream_error(tmp_path, f"auto-compaction-mode: {text}\n") == quorate_error(tmp_path)
         assert isinstance(value_of(text), str)
     elif "unmarshal bool" in error:
-        assert error == our_error(tmp_path)
+        assert error == quorate_error(tmp_path)
         error = upstream_error(tmp_path, f"heartbeat-interval: 0\nenable-log-rotation: {text}\n")
         assert value_of(text) is ("--log-outputs" in error)
     elif found := re.search(r"unmarshal number (\S+)|unsupported value: (\S+)", error):
         assert repr(float(value_of(text))) == repr(float(found[1] or found[2]))
-        assert "cannot unmarshal number" in our_error(tmp_path)
+        assert "cannot unmarshal number" in quorate_error(tmp_path)
     else:
-        assert error == our_error(tmp_path)
+        assert error == quorate_error(tmp_path)
 
 
 def value_of(text: str) -> bool | int | float | str:
@@ -105,7 +105,7 @@ def value_of(text: str) -> bool | int | float | str:
 @pytest.mark.oracle
 @pytest.mark.parametrize("content", [*DOCUMENTS, "auto-compaction-mode: é\r\n".encode("utf-16"), b"name: \xe9\n"])
 def test_document_reads_as_in_upstream(content: str | bytes, tmp_path: Path) -> None:
-    assert upstream_error(tmp_path, content) == our_error(tmp_path)
+    assert upstream_error(tmp_path, content) == quorate_error(tmp_path)
 
 
 def test_errors_name_the_line() -> None:

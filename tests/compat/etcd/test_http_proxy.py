@@ -70,7 +70,7 @@ def proxy(server: Member) -> Iterator[ProxyServer]:
         ("bücher.test", "xn--bcher-kva.test bücher.test", "bucher.test"),
     ],
 )
-def test_no_proxy_rules(no_proxy: str, exempt: str, proxied: str) -> None:
+def test_no_proxy_exempts_matching_hosts(no_proxy: str, exempt: str, proxied: str) -> None:
     environ = {"HTTPS_PROXY": "proxy.test:3128", "no_proxy": no_proxy}
     hosts = [*exempt.split(), *proxied.split()]
     assert [host for host in hosts if proxy_for("https", host, 2379, environ)] == proxied.split()
@@ -102,7 +102,7 @@ def test_variable_and_default_port_depend_on_the_protocol() -> None:
         (":{port}", {}, False),
     ],
 )
-def test_etcdctl_takes_the_same_route_as_upstream(
+def test_etcdctl_uses_proxy_in_same_cases_as_upstream(
     server: Member, proxy: ProxyServer, endpoints: str, variables: dict[str, str], proxied: bool
 ) -> None:
     env = environment({name: value.format(proxy=proxy.address) for name, value in variables.items()})
@@ -190,14 +190,14 @@ def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
         for member in members:
             member.wait_healthy()
         lease = members[0].etcdctl("lease", "grant", "600").stdout.split()[1]
-        for member in members:  # the follower forwards this to the leader
+        for member in members:  # The follower forwards the keepalive to the leader through the proxy.
             assert "TTL(600)" in member.etcdctl("lease", "keep-alive", "--once", lease).stdout
         for proxy in proxies:
             assert proxy.seen
             assert {each.method for each in proxy.seen} <= methods
             assert {each.credentials for each in proxy.seen} == {"me:pw"}
             assert all(each.target.startswith("http://0.0.0.0:") for each in proxy.seen if each.method == "GET")
-        if "GET" in methods:  # the request that a member makes before it starts
+        if "GET" in methods:  # The /members request that a member sends during bootstrap must use the proxy too.
             assert any(each.target == f"{urls[0]}/members" for each in proxies[1].seen)
 
 

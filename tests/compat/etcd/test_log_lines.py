@@ -27,23 +27,23 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-TIMES = ("ts", "start time", "time spent", "took", "caller", "remote")
+VARYING_FIELDS = ("ts", "start time", "time spent", "took", "caller", "remote")
 
 
 def lines_of(member: Member, message: str) -> list[dict[str, Any]]:
-    """The lines with this message, without what differs from run to run; every line must be an object of JSON."""
+    """Return the log lines with this message, without fields that vary. Asserts that Quorate logs only JSON."""
     found = []
     for text in Path(member.log_path).read_text().splitlines():
         if member.kind != "quorate" and not text.startswith("{"):
-            continue  # real etcd's gRPC library writes lines of its own
+            continue  # Upstream's gRPC library writes lines that are not JSON.
         line = json.loads(text)
         assert {"level", "ts", "caller", "msg"} <= set(line), text
         if line["msg"] == message:
-            found.append({name: value for name, value in line.items() if name not in TIMES})
+            found.append({name: value for name, value in line.items() if name not in VARYING_FIELDS})
     return found
 
 
-def work(member: Member) -> None:
+def send_requests(member: Member) -> None:
     member.etcdctl("put", "a", "secret", "--prev-kv")
     member.etcdctl("put", "b", "x", "--lease=4d2")
     member.etcdctl("get", "a", "--prefix", "--limit=3", "--order=DESCEND", "--sort-by=KEY")
@@ -58,27 +58,27 @@ ANOTHER_FORM = "3.5.1 writes requests in another form"
 
 
 @today_only(ANOTHER_FORM)
-def test_requests_at_level_debug_are_said_as_real_etcd_says_them() -> None:
-    said = {}
+def test_debug_request_log_matches_upstream() -> None:
+    logged = {}
     for kind in ("upstream", "quorate"):
         with running(kind, flags=["--log-level=debug"]) as member:
-            work(member)
-            said[kind] = [line for line in lines_of(member, "request stats") if "KV" in line["response type"]]
-            assert "secret" not in "".join(json.dumps(line) for line in said[kind])
-    for line in said["upstream"] + said["quorate"]:
-        # The response's header has ids of random length, and protobuf no zeros.
+            send_requests(member)
+            logged[kind] = [line for line in lines_of(member, "request stats") if "KV" in line["response type"]]
+            assert "secret" not in "".join(json.dumps(line) for line in logged[kind])
+    for line in logged["upstream"] + logged["quorate"]:
+        # The response size varies, because the header contains random IDs of variable length.
         assert isinstance(line.pop("response size"), int)
-    health = [line for line in said["quorate"] if line["response type"] == "/etcdserverpb.KV/Compact"]
-    assert len(health) == 1
-    assert said["quorate"] == said["upstream"]
+    compactions = [line for line in logged["quorate"] if line["response type"] == "/etcdserverpb.KV/Compact"]
+    assert len(compactions) == 1
+    assert logged["quorate"] == logged["upstream"]
 
 
-def test_a_slow_request_is_said_without_its_values() -> None:
+def test_slow_request_is_logged_without_values() -> None:
     with running("quorate", flags=["--warning-unary-request-duration=1ns"]) as member:
-        work(member)
-        said = lines_of(member, "request stats")
-        assert {line["level"] for line in said} == {"warn"}
-        assert said[0]["request content"] == 'key:"a" value_size:6 prev_kv:true '
+        send_requests(member)
+        logged = lines_of(member, "request stats")
+        assert {line["level"] for line in logged} == {"warn"}
+        assert logged[0]["request content"] == 'key:"a" value_size:6 prev_kv:true '
         assert "secret" not in Path(member.log_path).read_text()
 
 
@@ -95,7 +95,7 @@ def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> No
 
 
 @today_only(ANOTHER_FORM)
-def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
+def test_slow_apply_warning_formats_requests_as_upstream_does() -> None:
     odd = b"k\x00\xff\xc3\xa9\n\"\\'\x7f\x1b\xc2\x85"
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"z", range_end=b"\x00"))
     txn = pb.TxnRequest(
@@ -117,7 +117,7 @@ def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
         "Auth/UserAdd": pb.AuthUserAddRequest(name="u", password="hidden", options={"no_password": False}),
         "Auth/UserChangePassword": pb.AuthUserChangePasswordRequest(name="u", password="hidden"),
     }
-    said = []
+    logged = []
     for kind in ("upstream", "quorate"):
         with running(kind, flags=["--warning-apply-duration=1ns"]) as member:
             with Client(member.endpoint) as client:
@@ -125,23 +125,23 @@ def test_requests_of_all_kinds_are_written_as_real_etcd_writes_them() -> None:
                     client.call(method, request)
             lines = [str(line["request"]) for line in lines_of(member, "apply request took too long")]
             assert "hidden" not in "".join(lines)
-            said.append(
+            logged.append(
                 [re.sub(r"ID:\d+", "ID:N", re.sub(" +", " ", line)) for line in lines if "cluster_" not in line]
             )
-    assert said[1][-len(requests) :] == said[0][-len(requests) :]
+    assert logged[1][-len(requests) :] == logged[0][-len(requests) :]
 
 
 @today_only(ANOTHER_FORM)
-def test_a_refused_entry_is_said_as_real_etcd_says_it() -> None:
-    said = {}
+def test_failed_apply_is_logged_as_upstream_does() -> None:
+    logged = {}
     for kind in ("upstream", "quorate"):
         with running(kind) as member:
-            work(member)
-            said[kind] = lines_of(member, "failed to apply request")
-    for line in said["upstream"] + said["quorate"]:
+            send_requests(member)
+            logged[kind] = lines_of(member, "failed to apply request")
+    for line in logged["upstream"] + logged["quorate"]:
         line["request"] = re.sub(r"ID:\d+", "ID:N", line["request"])
-    assert said["quorate"] == said["upstream"]
-    assert len(said["quorate"]) == 2
+    assert logged["quorate"] == logged["upstream"]
+    assert len(logged["quorate"]) == 2
 
 
 @pytest.mark.parametrize(
@@ -158,24 +158,24 @@ def test_a_refused_entry_is_said_as_real_etcd_says_it() -> None:
     ],
     ids=["journal", "default", "missing", "no-file", "two-files", "cut-config", "no-json", "bad-json"],
 )
-def test_outputs_that_cannot_be(flags: list[str], tmp_path: Path) -> None:
-    said = []
+def test_invalid_log_outputs_fail_as_in_upstream(flags: list[str], tmp_path: Path) -> None:
+    logged = []
     for command in ([upstream_binary("etcd")], quorate_command()):
         done = subprocess.run(
             [*command, *flags], capture_output=True, text=True, timeout=60, check=False, cwd=tmp_path, env=environment()
         )
         assert done.returncode == 1
         lines = [json.loads(line) for line in done.stderr.splitlines()]
-        said.append([line["error"] for line in lines if line["msg"] == "failed to verify flags"])
+        logged.append([line["error"] for line in lines if line["msg"] == "failed to verify flags"])
     if old_real():
-        said[0] = [error.removeprefix("couldn't ") for error in said[0]]  # as later versions of zap say it
-    assert said[1] == said[0]
-    assert len(said[0]) == 1
+        logged[0] = [error.removeprefix("couldn't ") for error in logged[0]]  # as later versions of zap say it
+    assert logged[1] == logged[0]
+    assert len(logged[0]) == 1
 
 
 @pytest.mark.skipif(Path("/run/systemd/journal/socket").exists(), reason="there is a journal here")
-def test_a_missing_journal(tmp_path: Path) -> None:
-    test_outputs_that_cannot_be(["--log-outputs=systemd/journal"], tmp_path)
+def test_journal_output_without_journald_fails_as_in_upstream(tmp_path: Path) -> None:
+    test_invalid_log_outputs_fail_as_in_upstream(["--log-outputs=systemd/journal"], tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,7 @@ def test_a_missing_journal(tmp_path: Path) -> None:
         ("etcdutl", "etcdutl.main", ["snapshot", "restore", "missing", "--data-dir=new"]),
     ],
 )
-def test_lines_of_tools_have_local_time(tool: str, module: str, words: list[str], tmp_path: Path) -> None:
+def test_etcdctl_and_etcdutl_log_in_local_time(tool: str, module: str, words: list[str], tmp_path: Path) -> None:
     zones = []
     for command in ([upstream_release("3.7", tool)], [sys.executable, "-m", f"quorate.cli.{module}"]):
         env = environment({"TZ": "Asia/Kolkata"})

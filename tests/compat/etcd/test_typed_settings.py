@@ -70,7 +70,7 @@ SIZES = {
 
 
 @pytest.mark.parametrize(("text", "size"), SIZES.items())
-def test_sizes(start: Start, text: str, size: int) -> None:
+def test_sizes_with_units_are_accepted(start: Start, text: str, size: int) -> None:
     assert [each.server.quota_bytes for each in start.everywhere({"quota-backend-bytes": text})] == [size] * 3
     flags = FlagSet([number("max-recv-bytes", "")])
     flags.parse([f"--max-recv-bytes={text}"])
@@ -78,14 +78,14 @@ def test_sizes(start: Start, text: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["GB", "8XB", "8i", "1,5GB", "-8GB", "8GBs", "0.5", "9999999999TB", "1e99", "5s"])
-def test_invalid_sizes(start: Start, text: str) -> None:
+def test_invalid_sizes_are_rejected(start: Start, text: str) -> None:
     with pytest.raises(UsageError, match="quota-backend-bytes"):
         start.flags(f"--quota-backend-bytes={text}")
     with pytest.raises(SettingError, match="quota-backend-bytes"):
         start.file(f"quota-backend-bytes: {text}")
 
 
-def test_durations_and_other_units(start: Start) -> None:
+def test_durations_and_megabyte_settings_accept_units(start: Start) -> None:
     given = {"heartbeat-interval": "50ms", "election-timeout": "1.5s", "experimental-corrupt-check-time": "1m30s"}
     given |= {"bootstrap-defrag-threshold-megabytes": "1Gi"}
     for settings in start.everywhere(given):
@@ -134,7 +134,7 @@ def test_key_that_exists_only_as_a_flag_warns(start: Start) -> None:
     assert "only as a flag" in start.warnings[0]
 
 
-def test_successor_wins_over_a_removed_setting(start: Start) -> None:
+def test_replacement_setting_overrides_removed_setting(start: Start) -> None:
     given = {
         "experimental-corrupt-check-time": "1s", "corrupt-check-time": "2s",
         "experimental-initial-corrupt-check": "true", "feature-gates": "InitialCorruptCheck=false",
@@ -159,7 +159,7 @@ def test_removed_setting_alone_still_works(start: Start) -> None:
 
 
 @pytest.mark.parametrize("text", ["junk", "on", "true", "0", "-1", "''", "[a]"])
-def test_no_value_of_a_removed_variable_or_key_is_refused(start: Start, text: str) -> None:
+def test_invalid_value_of_removed_setting_does_not_fail_startup(start: Start, text: str) -> None:
     for name in REMOVED:
         start.flags(**{variable_of(name): text})
         assert start.variables[variable_of(name)] in ("used", "unknown")
@@ -172,13 +172,14 @@ def test_no_value_of_a_removed_variable_or_key_is_refused(start: Start, text: st
 @pytest.mark.oracle
 def test_removed_settings_are_those_that_upstream_lacks(tmp_path: Path) -> None:
     env = {variable_of(flag.name): "0" for flag in definitions() if flag.name not in ("config-file", "version")}
-    log = run([upstream_release("3.7", "etcd")], [], tmp_path, env).stderr  # fails: 0 is not a URL
+    # Upstream logs the unknown variables and then exits, because "0" is not a valid URL.
+    log = run([upstream_release("3.7", "etcd")], [], tmp_path, env).stderr
     unknown = {variable for variable in env if f'"{variable}=' in log}
     own = {variable_of(flag.name) for flag in dict(SECTIONS)[OWN]}
     assert unknown - own == {variable_of(name) for name in REMOVED}
 
 
-def test_variable_may_repeat_its_flag(start: Start) -> None:
+def test_environment_variable_with_same_value_as_flag_is_accepted(start: Start) -> None:
     words = ["--name=a", "--pre-vote", "--quota-backend-bytes=1Ki", "--corrupt-check-time=60s", "--wal-dir="]
     env = {"ETCD_NAME": "a", "ETCD_PRE_VOTE": "1", "ETCD_QUOTA_BACKEND_BYTES": "1024", "ETCD_CORRUPT_CHECK_TIME": "1m"}
     start.flags(*words, **env, ETCD_WAL_DIR="")

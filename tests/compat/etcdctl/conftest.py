@@ -1,4 +1,4 @@
-"""A pair of tools and servers for each test module."""
+"""Fixtures that start the compared servers once for each test module."""
 
 from __future__ import annotations
 

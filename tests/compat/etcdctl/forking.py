@@ -22,19 +22,19 @@ from typing import IO, NoReturn
 from tests.support.oracle import ROOT
 from tests.support.waiting import until
 
-LOADED = (
+PRELOADED = (
     "auth", "connect", "endpoint", "kv", "lease", "lock", "maintenance", "member", "offline", "printers.fields",
     "printers.gojson", "printers.simple", "printers.table", "session", "snapshot", "txn", "watch", "v2.members",
 )  # fmt: skip
 
 
 class Run:
-    """One run, with what tests use of subprocess.Popen."""
+    """A process that the fork server started, with the part of the subprocess.Popen interface that tests use."""
 
     def __init__(self, connection: socket.socket) -> None:
-        self._answers = connection.makefile("r")
+        self._replies = connection.makefile("r")
         self._connection = connection
-        self.pid = int(self._answers.readline())
+        self.pid = int(self._replies.readline())
         self.returncode: int | None = None
 
     def poll(self) -> int | None:
@@ -55,11 +55,11 @@ class Run:
             end_s = time.monotonic() + timeout
             self._connection.settimeout(timeout)
             try:
-                self.returncode = int(self._answers.readline())
+                self.returncode = int(self._replies.readline())
             except TimeoutError:
                 raise subprocess.TimeoutExpired("etcdctl", timeout) from None
             assert time.monotonic() < end_s + 1
-            self._answers.close()
+            self._replies.close()
             self._connection.close()
         return self.returncode
 
@@ -72,7 +72,7 @@ class Run:
 
 
 class ForkServer:
-    """The server and the way to it."""
+    """Starts the fork server and asks it to run commands."""
 
     def __init__(self) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="quorate-fork-")
@@ -104,7 +104,7 @@ def serve(path: str) -> NoReturn:
     """Serve until killed."""
     from quorate.cli.etcdctl import main as etcdctl
 
-    for name in LOADED:
+    for name in PRELOADED:
         import_module(f"quorate.cli.etcdctl.{name}")
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(path + ".new")
@@ -116,12 +116,12 @@ def serve(path: str) -> NoReturn:
         if os.fork() == 0:
             listener.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            os._exit(one(connection, etcdctl.main))
+            os._exit(run_request(connection, etcdctl.main))
         connection.close()
 
 
-def one(connection: socket.socket, main: object) -> int:
-    """Do one run; return 0."""
+def run_request(connection: socket.socket, main: object) -> int:
+    """Run one requested command in a child process, and report its pid and exit status. Returns 0."""
     _, handles, _, _ = socket.recv_fds(connection, 1, 3)
     with connection.makefile("rb") as lines:
         request = json.loads(lines.readline())

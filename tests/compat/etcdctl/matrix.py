@@ -16,20 +16,20 @@ from dataclasses import dataclass
 
 from tests.support.oracle import old_real, upstream_binary
 
-BEFORE = (
+SETUP_COMMANDS = (
     *[f"put k/1 version{number}" for number in range(2, 7)], "compaction 2",
     "role add r", "role grant-permission r read a", "role grant-permission r write b --prefix",
     "role grant-permission r readwrite c --from-key", "role add given", "user add u:p", "user grant-role u given",
 )  # fmt: skip
-"""What was done before the first run. Of the revisions, 2 is compacted and 6 stays."""
+"""Commands that run once before the comparisons. They compact at revision 2 and leave revision 6 readable."""
 
 KEYS = "\nput k/1 v1\nput k/2 v2\nput k/3 v3\n\n\n"
-"""The transaction before each command's runs."""
+"""The transaction that resets the keys before each command's runs."""
 
 
 @dataclass(frozen=True)
 class Run:
-    """One comparison: words after the command, stdin, environment."""
+    """One comparison: the arguments after the command name, stdin and environment variables."""
 
     words: str
     stdin: str = ""
@@ -139,48 +139,48 @@ GLOBALS: dict[str, list[Run]] = {
 }  # fmt: skip
 
 ELSEWHERE: dict[str, str] = {
-    "auth enable": "test_cluster.py::test_authentication",
-    "check datascale": "test_check.py::test_check",
-    "check datascale --auto-compact": "test_check.py::test_check",
-    "check datascale --auto-defrag": "test_check.py::test_check",
-    "check datascale --prefix": "test_check.py::test_a_prefix_with_keys",
-    "check perf": "test_check.py::test_check",
-    "check perf --auto-compact": "test_check.py::test_check",
-    "check perf --auto-defrag": "test_check.py::test_check",
-    "check perf --prefix": "test_check.py::test_a_prefix_with_keys",
-    "elect": "test_running.py::test_elect",
-    "lease keep-alive": "test_running.py::test_keep_alive",
-    "lock": "test_running.py::test_lock",
-    "make-mirror": "test_running.py::test_make_mirror",
-    "make-mirror --prefix": "test_running.py::test_make_mirror",
-    "make-mirror --dest-user": "test_running.py::test_make_mirror_with_a_user",
-    "make-mirror --dest-password": "test_running.py::test_make_mirror_with_a_user",
-    "move-leader": "test_cluster.py::test_move_leader",
-    "watch": "test_running.py::test_watch",
-    "watch --interactive": "test_running.py::test_interactive_watch",
-    "debug": "test_flags.py::test_debug_shows_what_flags_and_variables_came_to",
-    "cacert": "test_flags.py::test_tls",
-    "cert": "test_flags.py::test_tls",
-    "key": "test_flags.py::test_tls",
-    "insecure-transport": "test_flags.py::test_tls",
-    "insecure-skip-tls-verify": "test_flags.py::test_tls",
-    "discovery-srv": "test_flags.py::test_discovery",
-    "discovery-srv-name": "test_flags.py::test_discovery",
-    "insecure-discovery": "test_flags.py::test_discovery",
-    "keepalive-time": "test_flags.py::test_a_silent_server_is_left",
-    "keepalive-timeout": "test_flags.py::test_a_silent_server_is_left",
-    "user": "test_cluster.py::test_authentication",
-    "password": "test_cluster.py::test_authentication",
+    "auth enable": "test_cluster.py::test_commands_with_auth_enabled_match_upstream",
+    "check datascale": "test_check.py::test_check_output_matches_upstream",
+    "check datascale --auto-compact": "test_check.py::test_check_output_matches_upstream",
+    "check datascale --auto-defrag": "test_check.py::test_check_output_matches_upstream",
+    "check datascale --prefix": "test_check.py::test_check_refuses_prefix_that_already_has_keys",
+    "check perf": "test_check.py::test_check_output_matches_upstream",
+    "check perf --auto-compact": "test_check.py::test_check_output_matches_upstream",
+    "check perf --auto-defrag": "test_check.py::test_check_output_matches_upstream",
+    "check perf --prefix": "test_check.py::test_check_refuses_prefix_that_already_has_keys",
+    "elect": "test_long_running.py::test_elect_passes_leadership_to_next_candidate_and_notifies_observer",
+    "lease keep-alive": "test_long_running.py::test_keep_alive_renews_lease_until_it_is_revoked",
+    "lock": "test_long_running.py::test_signal_releases_lock_to_next_waiter",
+    "make-mirror": "test_long_running.py::test_make_mirror_copies_existing_keys_and_later_changes",
+    "make-mirror --prefix": "test_long_running.py::test_make_mirror_copies_existing_keys_and_later_changes",
+    "make-mirror --dest-user": "test_long_running.py::test_make_mirror_authenticates_to_destination",
+    "make-mirror --dest-password": "test_long_running.py::test_make_mirror_authenticates_to_destination",
+    "move-leader": "test_cluster.py::test_move_leader_errors_match_upstream",
+    "watch": "test_long_running.py::test_watch_output_matches_upstream",
+    "watch --interactive": "test_long_running.py::test_interactive_watch_skips_invalid_lines_and_exits_at_end_of_input",
+    "debug": "test_flags.py::test_debug_prints_effective_flag_values",
+    "cacert": "test_flags.py::test_tls_flag_combinations_match_upstream",
+    "cert": "test_flags.py::test_tls_flag_combinations_match_upstream",
+    "key": "test_flags.py::test_tls_flag_combinations_match_upstream",
+    "insecure-transport": "test_flags.py::test_tls_flag_combinations_match_upstream",
+    "insecure-skip-tls-verify": "test_flags.py::test_tls_flag_combinations_match_upstream",
+    "discovery-srv": "test_flags.py::test_endpoints_are_discovered_from_srv_records",
+    "discovery-srv-name": "test_flags.py::test_endpoints_are_discovered_from_srv_records",
+    "insecure-discovery": "test_flags.py::test_endpoints_are_discovered_from_srv_records",
+    "keepalive-time": "test_flags.py::test_watch_fails_over_from_unresponsive_server",
+    "keepalive-timeout": "test_flags.py::test_watch_fails_over_from_unresponsive_server",
+    "user": "test_cluster.py::test_commands_with_auth_enabled_match_upstream",
+    "password": "test_cluster.py::test_commands_with_auth_enabled_match_upstream",
 }  # fmt: skip
 
 HOLES: dict[str, str] = {}
 
 OLDER: dict[str, str] = {
-    "snapshot restore": "test_offline.py::test_restore",
-    "snapshot status": "test_offline.py::test_status",
-    "defrag --data-dir": "test_offline.py::test_defrag_of_a_directory",
+    "snapshot restore": "test_offline.py::test_snapshot_restore_matches_etcdctl_3_5",
+    "snapshot status": "test_offline.py::test_snapshot_status_matches_etcdctl_3_5",
+    "defrag --data-dir": "test_offline.py::test_defrag_of_data_directory_matches_etcdctl_3_5",
     **{
-        f"snapshot restore --{name}": "test_offline.py::test_restore"
+        f"snapshot restore --{name}": "test_offline.py::test_snapshot_restore_matches_etcdctl_3_5"
         for name in (
             "data-dir", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token", "name",
             "skip-hash-check", "wal-dir",
@@ -222,7 +222,7 @@ else:
     GLOBALS |= NEWER_GLOBALS
 
 
-def real_help(*path: str) -> str:
+def upstream_help(*path: str) -> str:
     done = subprocess.run(
         [upstream_binary("etcdctl"), *path, "--help"], capture_output=True, text=True, check=True, env={}
     )
@@ -234,13 +234,13 @@ def section(text: str, name: str) -> str:
     return found[1] if found else ""
 
 
-def real_commands(*path: str) -> list[str]:
-    """Return every command of the real tool below a path, that have none below them."""
-    text = real_help(*path)
+def upstream_commands(*path: str) -> list[str]:
+    """Return the leaf commands of upstream's etcdctl below a command path."""
+    text = upstream_help(*path)
     if old_real():
         return [line.strip().split("\t")[0] for line in section(text, "COMMANDS").splitlines()]
     names = [name for group in re.findall(r" [Cc]ommands:?\n((?:  \S.*\n)+)", text) for name in first_words(group)]
-    return [command for name in names for command in real_commands(*path, name)] or [" ".join(path)]
+    return [command for name in names for command in upstream_commands(*path, name)] or [" ".join(path)]
 
 
 def first_words(text: str) -> list[str]:
@@ -252,49 +252,49 @@ def flags_in(text: str) -> list[str]:
 
 
 def global_flags() -> list[str]:
-    """Return those that all commands of the real tool have."""
+    """Return the global flags of upstream's etcdctl."""
     if old_real():
-        return flags_in(section(real_help(), "OPTIONS"))
+        return flags_in(section(upstream_help(), "OPTIONS"))
     command = [upstream_binary("etcdctl"), "options"]
     return flags_in(subprocess.run(command, capture_output=True, text=True, check=True, env={}).stdout)
 
 
-def real_flags(command: str) -> list[str]:
-    """Return a command's own flags in the real tool, and those of its group; no command: the global ones."""
+def upstream_flags(command: str) -> list[str]:
+    """Return upstream's flags for a command and its parent command, or the global flags if `command` is empty."""
     known = global_flags()
     if not command:
         return known
-    text = real_help(*command.split())
+    text = upstream_help(*command.split())
     titles = ("OPTIONS", "GLOBAL OPTIONS") if old_real() else ("Flags", "Global Flags")
     found = [name for title in titles for name in flags_in(section(text, title))]
     return [name for name in found if name not in known and name != "help"]
 
 
 def covers(found: list[Run], flag: str) -> bool:
-    """Tell whether a run uses a flag."""
+    """Return whether any of the runs uses a flag."""
     long = re.compile(rf"(^|\s)--{flag}(=|\s|$)")
     return any(long.search(run.words) for run in found)
 
 
-def proof(command: str, flag: str = "") -> str:
-    """Return where a command, or a flag of it, is compared; "" for a hole without a reason."""
+def covered_by(command: str, flag: str = "") -> str:
+    """Return the tests that compare a command or one of its flags, or the reason for having none, or ""."""
     name = f"{command} --{flag}" if command and flag else flag or command
     found = GLOBALS.get(flag, []) if not command else RUNS.get(command, [])
-    told = ELSEWHERE.get(name, "")
+    other_test = ELSEWHERE.get(name, "")
     ran = bool(found) if not (command and flag) else covers(found, flag)
-    parts = [part for part in ("test_matrix.py" if ran else "", told, HOLES.get(name, "")) if part]
+    parts = [part for part in ("test_matrix.py" if ran else "", other_test, HOLES.get(name, "")) if part]
     return ", ".join(parts)
 
 
-def table(say: Callable[[str], object] = print) -> None:
+def table(output: Callable[[str], object] = print) -> None:
     """Print the matrix."""
-    say("| command | flag | compared in |\n|---|---|---|")
-    for flag in real_flags(""):
-        say(f"| (all) | `--{flag}` | {proof('', flag) or '**nowhere**'} |")
-    for command in real_commands():
-        say(f"| `{command}` | | {proof(command) or '**nowhere**'} |")
-        for flag in real_flags(command):
-            say(f"| | `--{flag}` | {proof(command, flag) or '**nowhere**'} |")
+    output("| command | flag | compared in |\n|---|---|---|")
+    for flag in upstream_flags(""):
+        output(f"| (all) | `--{flag}` | {covered_by('', flag) or '**nowhere**'} |")
+    for command in upstream_commands():
+        output(f"| `{command}` | | {covered_by(command) or '**nowhere**'} |")
+        for flag in upstream_flags(command):
+            output(f"| | `--{flag}` | {covered_by(command, flag) or '**nowhere**'} |")
 
 
 if __name__ == "__main__":

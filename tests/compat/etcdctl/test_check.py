@@ -13,7 +13,7 @@ STEP = re.compile(r"(?m)^ \d+ / \d+ +\d+\.\d\d%( \d\dm\d\ds| (\d+m)?\d+s)?")
 
 
 @pytest.mark.parametrize("name", ["perf", "datascale"])
-def test_a_prefix_with_keys(twins: Twins, name: str) -> None:
+def test_check_refuses_prefix_that_already_has_keys(twins: Twins, name: str) -> None:
     twins.run("put", "p/1", "v", code=0)
     twins.run("check", name, "--prefix=p/", code=3)
     twins.run("check", name, "ignored", "--prefix=p/", "--load=small", code=3)
@@ -23,12 +23,12 @@ def test_a_prefix_with_keys(twins: Twins, name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["perf", "datascale"])
-def test_check(twins: Twins, name: str) -> None:
+def test_check_output_matches_upstream(twins: Twins, name: str) -> None:
     shown = []
-    for tool in twins.tools:  # one after the other: they measure
+    for tool in twins.tools:  # Run sequentially, because the commands measure performance.
         done = tool.run(["check", name, "--auto-compact", "--auto-defrag", "--prefix=c/"], limit_s=300)
         assert done.code == 0, done
-        # The real one may say what comes next before its bar is full, and on the bar's line.
+        # Upstream may print its next message on the progress bar's line, before the bar reaches 100%.
         out = done.stdout.replace("\r", "\n")
         steps = [match[0] for match in STEP.finditer(out)]
         assert steps[0].endswith("  0.00%")
@@ -37,5 +37,5 @@ def test_check(twins: Twins, name: str) -> None:
         shown.append([re.sub(r"\d+(\.\d+)?", "#", line) for line in rest])
     assert shown[1] == shown[0]
     assert shown[2] == shown[0]
-    for tool in twins.tools:  # how many keys there were is a matter of speed
+    for tool in twins.tools:  # The number of written keys depends on speed, so check only that all were deleted.
         assert '"Count" : 0' in tool.run(["get", "c/", "--prefix", "--count-only", "-w", "fields"]).stdout

@@ -21,7 +21,7 @@ def no_zero_revision(text: str) -> str:
     return re.sub(r'("MemberID" : \S+\n)("RaftTerm")', r'\1"Revision" : 0\n\2', text)
 
 
-def test_lease(twins: Twins) -> None:
+def test_lease_commands_match_upstream(twins: Twins) -> None:
     for mode in MODES:
         twins.run("lease", "grant", "1000", "-w", mode)
         twins.run("lease", "timetolive", "7777", "-w", mode)
@@ -48,7 +48,7 @@ def test_lease(twins: Twins) -> None:
         twins.run("lease", *args)
 
 
-def test_lease_list(twins: Twins) -> None:
+def test_lease_list_matches_upstream(twins: Twins) -> None:
     for lease in twins.tools:
         for line in lease.run(("lease", "list")).stdout.split()[3:]:
             lease.run(("lease", "revoke", line))
@@ -58,11 +58,11 @@ def test_lease_list(twins: Twins) -> None:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_member_list(twins: Twins, mode: str) -> None:
+def test_member_list_matches_upstream(twins: Twins, mode: str) -> None:
     twins.run("member", "list", "-w", mode, change=no_zero_revision if mode == "fields" else str)
 
 
-def test_member_changes(twins: Twins) -> None:
+def test_member_add_update_promote_and_remove_match_upstream(twins: Twins) -> None:
     for args in (
         ["add"],
         ["add", "m2"],
@@ -109,7 +109,7 @@ def fields_of_3_5(text: str) -> str:
     return re.sub(r',"storageVersion".*"downgradeInfo":\{\}', "", text)
 
 
-def test_endpoint_status(twins: Twins) -> None:
+def test_endpoint_status_matches_upstream(twins: Twins) -> None:
     twins.run("endpoint", "status", change=columns_of_3_5)
     twins.run("endpoint", "status", "--cluster", change=columns_of_3_5)
     twins.run("endpoint", "status", "-w", "json", own=fields_of_3_5)
@@ -119,18 +119,19 @@ def test_endpoint_status(twins: Twins) -> None:
 
 @today_only("3.5.1 shows less")
 @pytest.mark.parametrize("mode", ["fields", "table"])
-def test_endpoint_status_in_full(twins: Twins, mode: str) -> None:
+def test_endpoint_status_as_fields_and_table_matches_upstream(twins: Twins, mode: str) -> None:
     twins.run("endpoint", "status", "-w", mode, code=0)
 
 
-def test_endpoint_health_and_hash(twins: Twins) -> None:
+def test_endpoint_health_and_hashkv_match_upstream(twins: Twins) -> None:
     for mode in ("simple", "json", "fields"):
         twins.run("endpoint", "health", "-w", mode)
         twins.run("endpoint", "health", "--cluster", "-w", mode)
     twins.run("endpoint", "health", "-w", "protobuf")
     twins.run("endpoint", "health", "--endpoints=127.0.0.1:1", "--command-timeout=300ms", endpoint=False)
     twins.run("put", "k", "v")
-    for tool in twins.tools[1:]:  # of one server: hashes differ with the ids of leases
+    # Both clients query the same server, because the hash depends on its random lease IDs.
+    for tool in twins.tools[1:]:
         quorate = tool.run(["endpoint", "hashkv"]).stdout
         words = [upstream_binary("etcdctl"), "endpoint", "hashkv", f"--endpoints={tool.member.endpoint}"]
         upstream = subprocess.run(words, capture_output=True, text=True, check=True).stdout
@@ -140,7 +141,7 @@ def test_endpoint_health_and_hash(twins: Twins) -> None:
     twins.run("endpoint", "hashkv", "--rev=99999", code=1)
 
 
-def test_alarm_and_defrag(twins: Twins) -> None:
+def test_alarm_and_defrag_match_upstream(twins: Twins) -> None:
     twins.run("alarm", "list")
     twins.run("alarm", "list", "-w", "json")
     twins.run("alarm", "list", "x")
@@ -151,7 +152,7 @@ def test_alarm_and_defrag(twins: Twins) -> None:
     twins.run("defrag", "--cluster", change=lambda text: text.partition(". took")[0] + "\n")
 
 
-def test_snapshot_save(twins: Twins) -> None:
+def test_snapshot_save_matches_upstream_and_writes_valid_file(twins: Twins) -> None:
     twins.run("put", "k", "v" * 100_000)
     twins.run("snapshot", "save", "snap.db", code=0)
     path = Path(twins.quorate.member.owned) / "snap.db"
@@ -165,13 +166,13 @@ def test_snapshot_save(twins: Twins) -> None:
     assert twins.quorate.run(("snapshot", "save")).code == 128
 
 
-def test_move_leader(twins: Twins) -> None:
+def test_move_leader_errors_match_upstream(twins: Twins) -> None:
     twins.run("move-leader")
     twins.run("move-leader", "zz")
     twins.run("move-leader", "1234")
 
 
-def test_users_and_roles(twins: Twins) -> None:
+def test_user_and_role_commands_match_upstream(twins: Twins) -> None:
     for mode in MODES:
         out = ["-w", mode]
         for args in (
@@ -208,7 +209,7 @@ def test_users_and_roles(twins: Twins) -> None:
             twins.run(*args, *out)
 
 
-def test_user_and_role_arguments(twins: Twins) -> None:
+def test_user_and_role_argument_errors_match_upstream(twins: Twins) -> None:
     for words in (
         "role add", "role delete", "role get", "role list x", "role grant-permission r1 read",
         "role grant-permission r1 bogus k", "role grant-permission r1 read k e --prefix",
@@ -219,7 +220,7 @@ def test_user_and_role_arguments(twins: Twins) -> None:
         twins.run(*words.split(), stdin="")
 
 
-def test_passwords_from_stdin(twins: Twins) -> None:
+def test_passwords_are_read_from_stdin_as_upstream_does(twins: Twins) -> None:
     twins.run("user", "add", "p1", "--interactive=false", stdin="secret more\n", code=0)
     twins.run("user", "passwd", "p1", "--interactive=false", stdin="other\n", code=0)
     twins.run("user", "add", "p2", stdin="one\none\n")
@@ -228,7 +229,7 @@ def test_passwords_from_stdin(twins: Twins) -> None:
     twins.run("user", "delete", "p2")
 
 
-def test_authentication(twins: Twins) -> None:
+def test_commands_with_auth_enabled_match_upstream(twins: Twins) -> None:
     twins.run("auth", "enable", code=1)
     twins.run("user", "add", "root:pw", code=0)
     twins.run("--user=root:pw", "get", "k")

@@ -18,63 +18,63 @@ from tests.support.fakes.dns_server import DnsServer
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
-LIMIT = "--command-timeout=600ms"
+SHORT_TIMEOUT = "--command-timeout=600ms"
 
 
-class World:
-    """Servers with mutual TLS, and the files that clients may show."""
+class TlsServers:
+    """Servers with mutual TLS, and trusted and untrusted certificate files for clients."""
 
     def __init__(self, folder: Path) -> None:
         authority = Authority(folder)
         server, client = authority.issue("server"), authority.issue("client")
-        stranger = Authority(folder / "other", "other").issue("stranger")
+        untrusted = Authority(folder / "other", "other").issue("stranger")
         self.files = {
             "ca": authority.cert, "cert": client.cert, "key": client.key, "other": folder / "other/other.pem",
-            "badcert": stranger.cert, "badkey": stranger.key,
+            "badcert": untrusted.cert, "badkey": untrusted.key,
         }  # fmt: skip
         flags = [*server.flags(), "--client-cert-auth", f"--trusted-ca-file={authority.cert}"]
         self.twins = Twins(make=lambda kind, more: TlsMember(kind, authority, flags=[*flags, *more], client=client))
 
 
 @pytest.fixture(scope="module")
-def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    made = World(tmp_path_factory.mktemp("tls"))
+def tls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsServers]:
+    servers = TlsServers(tmp_path_factory.mktemp("tls"))
     try:
-        made.twins.start()
-        yield made
+        servers.twins.start()
+        yield servers
     finally:
-        made.twins.close()
+        servers.twins.close()
 
 
 TLS = {
-    "all three": ("--cacert=CA --cert=CERT --key=KEY", 0),
-    "any time to connect": ("--cacert=CA --cert=CERT --key=KEY --dial-timeout=0s", 0),
+    "CA, certificate and key": ("--cacert=CA --cert=CERT --key=KEY", 0),
+    "no dial timeout": ("--cacert=CA --cert=CERT --key=KEY --dial-timeout=0s", 0),
     "no client certificate": ("--cacert=CA", 1),
-    "a stranger's certificate": ("--cacert=CA --cert=BADCERT --key=BADKEY", 1),
-    "another authority": ("--cacert=OTHER --cert=CERT --key=KEY", 1),
-    "no authority": ("--cert=CERT --key=KEY", 1),
+    "untrusted client certificate": ("--cacert=CA --cert=BADCERT --key=BADKEY", 1),
+    "wrong CA": ("--cacert=OTHER --cert=CERT --key=KEY", 1),
+    "no CA": ("--cert=CERT --key=KEY", 1),
     "no verification": ("--insecure-skip-tls-verify --cert=CERT --key=KEY", 0),
     "no verification, no certificate": ("--insecure-skip-tls-verify --insecure-transport=false", 1),
     "secure only": ("--insecure-transport=false", 1),
-    "nothing": ("", 1),
-    "half a pair": ("--cert=CERT", 128),
-    "the other half": ("--key=KEY", 128),
-    "not a pair": ("--cert=CERT --key=BADKEY", 128),
+    "no TLS flags": ("", 1),
+    "certificate without key": ("--cert=CERT", 128),
+    "key without certificate": ("--key=KEY", 128),
+    "mismatched key": ("--cert=CERT --key=BADKEY", 128),
     "no such file": ("--cacert=none.pem", 128),
     "no such pair": ("--cert=none.pem --key=none.pem", 128),
 }
 
 
 @pytest.mark.parametrize("name", TLS)
-def test_tls(world: World, name: str) -> None:
+def test_tls_flag_combinations_match_upstream(tls: TlsServers, name: str) -> None:
     text, code = TLS[name]
-    for word, path in world.files.items():
+    for word, path in tls.files.items():
         text = re.sub(rf"={word.upper()}\b", f"={path}", text)
     for scheme in ("", "https://"):
-        # On a busy machine a short limit may end within a handshake, before there is a reason.
-        for limit in (LIMIT, "--command-timeout=5s", "--command-timeout=30s"):
+        # On a busy machine the timeout may expire before the handshake fails, so retry with longer timeouts.
+        for limit in (SHORT_TIMEOUT, "--command-timeout=5s", "--command-timeout=30s"):
             words = [f"--endpoints={scheme}ENDPOINT", limit if code == 1 else "--dial-timeout=5s", *text.split()]
-            found = world.twins.run(*words, "put", "k", "v", endpoint=False, code=code)
+            found = tls.twins.run(*words, "put", "k", "v", endpoint=False, code=code)
             reasons = [re.findall(r'desc = \\"transport: ([^"]*)\\"', each.stderr) for each in found]
             if not any("timed out" in each[-1] for each in reasons if each):
                 break
@@ -86,22 +86,22 @@ def test_tls(world: World, name: str) -> None:
         for word in text.split():
             flag, _, value = word[2:].partition("=")
             env["ETCDCTL_" + flag.upper().replace("-", "_")] = value or "true"
-        world.twins.run("get", "k", "--endpoints=https://ENDPOINT", endpoint=False, code=0, env=env)
-        world.twins.run("get", "k", "--endpoints=http://ENDPOINT", *words[1:], LIMIT, endpoint=False, code=1)
+        tls.twins.run("get", "k", "--endpoints=https://ENDPOINT", endpoint=False, code=0, env=env)
+        tls.twins.run("get", "k", "--endpoints=http://ENDPOINT", *words[1:], SHORT_TIMEOUT, endpoint=False, code=1)
 
 
-def test_an_authority_without_certificates(world: World) -> None:
-    """Real etcd says what its parser missed in the first block; ours, that there is no certificate."""
-    for tool in world.twins.tools:
-        done = tool.run([f"--cacert={world.files['key']}", "get", "k"])
+def test_ca_file_without_certificates_is_rejected(tls: TlsServers) -> None:
+    """The messages differ: upstream reports a parse error, and Quorate reports that there is no certificate."""
+    for tool in tls.twins.tools:
+        done = tool.run([f"--cacert={tls.files['key']}", "get", "k"])
         assert (done.code, done.stderr[:7]) == (128, "Error: ")
 
 
-def test_cluster_health_of_old_with_tls(world: World) -> None:
-    """The operators' line: --ca-file --cert-file --key-file --endpoints https://... cluster-health."""
-    files = {name: world.files[name] for name in ("ca", "cert", "key")}
+def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
+    """Deployment scripts run `etcdctl --ca-file --cert-file --key-file --endpoints https://... cluster-health`."""
+    files = {name: tls.files[name] for name in ("ca", "cert", "key")}
     flags = [word for name, path in files.items() for word in (f"--{name}-file", str(path))]
-    for tool in world.twins.tools[1:]:
+    for tool in tls.twins.tools[1:]:
         words = [*flags, "--endpoints", f"https://{tool.member.endpoint}"]
         health = tool.run([*words, "cluster-health"], env={"ETCDCTL_API": "2"}, endpoint=False)
         pattern = (
@@ -110,7 +110,7 @@ def test_cluster_health_of_old_with_tls(world: World) -> None:
         assert re.fullmatch(pattern, health.stdout), health
         listed = tool.run([*words, "member", "list"], env={"ETCDCTL_API": "2"}, endpoint=False)
         assert listed.stdout.endswith(f"clientURLs=https://{tool.member.endpoint} isLeader=true\n")
-        wrong = [*words[:1], str(world.files["other"]), *words[2:], "cluster-health"]
+        wrong = [*words[:1], str(tls.files["other"]), *words[2:], "cluster-health"]
         refused = tool.run(wrong, env={"ETCDCTL_API": "2"}, endpoint=False)
         assert (refused.code, refused.stdout) == (4, "cluster may be unhealthy: failed to list members\n")
         assert (
@@ -119,8 +119,8 @@ def test_cluster_health_of_old_with_tls(world: World) -> None:
         )
 
 
-def test_discovery(twins: Twins) -> None:
-    """SRV records instead of endpoints. Real etcdctl asks only the machine's resolver, so its words are compared."""
+def test_endpoints_are_discovered_from_srv_records(twins: Twins) -> None:
+    """Upstream's etcdctl cannot use the fake DNS server, so only a failed lookup is compared with it."""
     twins.run("put", "k", "v", code=0)
     for tool in twins.tools[1:]:
         port = tool.member.client_port
@@ -138,7 +138,7 @@ def test_discovery(twins: Twins) -> None:
                 assert found.stdout == "k\nv\n", found
             found = tool.run(["get", "k"], env={**env, "ETCDCTL_DISCOVERY_SRV": "a.test"}, endpoint=False)
             assert found.stdout == "k\nv\n"
-            plain = ["get", "k", "--discovery-srv=a.test", "--insecure-discovery=false", LIMIT]
+            plain = ["get", "k", "--discovery-srv=a.test", "--insecure-discovery=false", SHORT_TIMEOUT]
             refused = tool.run([*plain, "--endpoints=127.0.0.1:1"], env=env, endpoint=False)
             assert refused.code == 1
             ignored = f'ignoring discovered insecure endpoint "http://localhost.:{port}"'
@@ -156,8 +156,8 @@ def test_discovery(twins: Twins) -> None:
     twins.run("get", "k", "--discovery-srv=nowhere.invalid", endpoint=False, code=1)
 
 
-@pytest.mark.slow  # grpc-go pings no more often than every ten seconds
-def test_a_silent_server_is_left(twins: Twins) -> None:
+@pytest.mark.slow  # grpc-go sends keepalive pings at most every 10 s
+def test_watch_fails_over_from_unresponsive_server(twins: Twins) -> None:
     """A watch on a server that hangs goes to the next endpoint when a ping is not answered in time."""
     other = twins.own
     tool = twins.quorate
@@ -181,7 +181,7 @@ def test_a_silent_server_is_left(twins: Twins) -> None:
         job.end(signal.SIGINT)
 
 
-def test_debug_shows_what_flags_and_variables_came_to(twins: Twins) -> None:
+def test_debug_prints_effective_flag_values(twins: Twins) -> None:
     env = {"ETCDCTL_DIAL_TIMEOUT": "90s", "ETCDCTL_HEX": "true"}
     found = twins.all("get", "k", "--debug", "--user=u", "--password=p", env=env)
     shown = [
@@ -195,13 +195,13 @@ def test_debug_shows_what_flags_and_variables_came_to(twins: Twins) -> None:
         assert [line for line in lines if not line.startswith(new)] == shown[0]
 
 
-def test_a_variable_beside_its_flag(twins: Twins) -> None:
+def test_environment_variable_that_conflicts_with_flag_is_fatal(twins: Twins) -> None:
     for name, flag in (("ETCDCTL_HEX", "--hex"), ("ETCDCTL_WRITE_OUT", "-w=json"), ("ETCDCTL_USER", "--user=u:p")):
         found = twins.all("get", "k", flag, env={name: ""})
-        said = [json.loads(each.stderr.splitlines()[0]) for each in found]
-        for line in said:
+        logged = [json.loads(each.stderr.splitlines()[0]) for each in found]
+        for line in logged:
             line.pop("ts")
             line.pop("stacktrace", None)
             line["caller"] = line["caller"].partition(":")[0]
-        assert said[1:] == 2 * said[:1]
+        assert logged[1:] == 2 * logged[:1]
         assert [each.code for each in found] == [1, 1, 1]

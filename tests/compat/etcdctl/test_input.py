@@ -53,7 +53,7 @@ def test_endpoints_are_a_csv_record(twins: Twins, text: str) -> None:
     twins.run(f"--endpoints={text}", "get", "none", endpoint=False, code=0)
 
 
-def test_quotes_around_all_endpoints(twins: Twins) -> None:
+def test_quoted_endpoint_list_is_split_at_commas(twins: Twins) -> None:
     found = twins.own.run(["endpoint", "status"], None, {"ETCDCTL_ENDPOINTS": '"ENDPOINT,http://ENDPOINT"'}, False)
     assert (found.code, len(found.stdout.splitlines())) == (0, 2)
 
@@ -64,7 +64,7 @@ def test_unbalanced_quote_does_not_fall_back_to_the_default_endpoint(monkeypatch
         apply_environment(Context(find(ROOT, ["get"])[0]))
 
 
-def test_variable_may_repeat_its_flag(twins: Twins) -> None:
+def test_environment_variable_with_same_value_as_flag_is_accepted(twins: Twins) -> None:
     found = twins.own.run(["get", "none", "--hex"], None, {"ETCDCTL_ENDPOINTS": "ENDPOINT", "ETCDCTL_HEX": "1"})
     assert (found.code, found.stderr) == (0, "")
 

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 @pytest.fixture
 def handlers() -> Iterator[None]:
-    """What the command leaves behind in its process."""
+    """Restore the signal handlers, which etcdctl replaces when it runs in the test process."""
     numbers = (signal.SIGINT, signal.SIGTERM)
     before = [signal.getsignal(number) for number in numbers]
     yield
@@ -29,8 +29,8 @@ def handlers() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("handlers")
-def test_an_interrupted_lock_is_given_back(capsys: pytest.CaptureFixture[str]) -> None:
-    """Before it has the lock it says "context canceled"; once it has shown its key, all is well."""
+def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]) -> None:
+    """The command fails with "context canceled" before it holds the lock, and exits 0 once it has printed its key."""
     statuses = []
     is_shown = is_queued = False
 
@@ -41,13 +41,14 @@ def test_an_interrupted_lock_is_given_back(capsys: pytest.CaptureFixture[str]) -
         signal.raise_signal(signal.SIGINT)
 
     with running("upstream") as member, BlockingClient(member.endpoint) as client:
-        assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0  # everything is imported now
+        # The first run imports all modules, so that later runs are not interrupted during an import.
+        assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0
         for at in count(step=29):
             signal.signal(signal.SIGINT, signal.default_int_handler)
             try:
                 with Moments(at, interrupt):
                     status = run([f"--endpoints={member.endpoint}", "lock", "moment"])
-            except KeyboardInterrupt:  # before there was anything to give back
+            except KeyboardInterrupt:  # The interrupt came before the lock key was created.
                 assert not is_queued
                 continue
             assert client.range("moment/", prefix=True).count == 0
@@ -61,7 +62,7 @@ def test_an_interrupted_lock_is_given_back(capsys: pytest.CaptureFixture[str]) -
 
 @pytest.mark.usefixtures("handlers")
 @pytest.mark.parametrize("words", [["lock", "early"], ["elect", "early", "me"], ["elect", "-l", "early"]])
-def test_an_interrupt_while_the_command_is_loaded(
+def test_interrupt_during_command_import_reports_context_canceled(
     words: list[str], monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     load = Command.load

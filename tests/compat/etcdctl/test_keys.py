@@ -16,9 +16,9 @@ MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_put_get_del(twins: Twins, mode: str) -> None:
+def test_put_get_and_del_match_upstream_in_every_output_format(twins: Twins, mode: str) -> None:
     out = f"--write-out={mode}"
-    raw = mode == "protobuf"  # ids cannot be told from other bytes
+    raw = mode == "protobuf"  # Member and cluster IDs cannot be masked in binary output.
     for args in (
         ["put", "k", "v1"],
         ["put", "k", "v2", "--prev-kv"],
@@ -40,7 +40,7 @@ def test_put_get_del(twins: Twins, mode: str) -> None:
             twins.run(*args, out)
 
 
-def test_put_forms(twins: Twins) -> None:
+def test_put_arguments_and_size_limits_match_upstream(twins: Twins) -> None:
     twins.run("put", "k", stdin="from stdin\n", code=0)
     twins.run("get", "k")
     for args in (
@@ -67,7 +67,7 @@ def fill(twins: Twins) -> None:
         twins.run("put", key, f"value {number}")
 
 
-def test_get_forms(twins: Twins) -> None:
+def test_get_flags_match_upstream(twins: Twins) -> None:
     fill(twins)
     revision = twins.revision()
     twins.run("put", "a", "later")
@@ -102,7 +102,7 @@ def test_get_forms(twins: Twins) -> None:
             twins.run("get", *args, "-w", mode)
 
 
-def test_3_6_revision_filters(twins: Twins) -> None:
+def test_get_filters_by_create_and_mod_revision(twins: Twins) -> None:
     fill(twins)
     upstream, *_ = twins.run("get", "a", "-w", "fields")
     created = upstream.stdout.split('"CreateRevision" : ')[1].split()[0]
@@ -116,7 +116,7 @@ def test_3_6_revision_filters(twins: Twins) -> None:
     assert (bad.code, bad.stderr) == (4, "Error: getMinModRev(=9) > getMaxModRev(=1)\n")
 
 
-def test_del_forms(twins: Twins) -> None:
+def test_del_flags_match_upstream(twins: Twins) -> None:
     fill(twins)
     for args in (["a", "a2"], ["b", "--prefix", "--prev-kv"], [], ["a", "b", "c"], ["a", "b", "--prefix"]):
         twins.run("del", *args)
@@ -149,13 +149,13 @@ TXNS = (
 
 
 @pytest.mark.parametrize("text", TXNS)
-def test_txn(twins: Twins, text: str) -> None:
+def test_txn_input_is_parsed_as_upstream_does(twins: Twins, text: str) -> None:
     twins.run("put", "a", "value 0")
     twins.run("txn", stdin=text)
     twins.run("txn", "-w", "json", stdin=text)
 
 
-def test_txn_forms(twins: Twins) -> None:
+def test_txn_flags_match_upstream(twins: Twins) -> None:
     text = "\nput a 1\nget a\ndel a\n\n\n"
     twins.run("txn", "-i", stdin=text)
     twins.run("txn", "-w", "fields", stdin=text)
@@ -163,7 +163,7 @@ def test_txn_forms(twins: Twins) -> None:
     twins.run("txn", "x")
 
 
-def test_compaction(twins: Twins) -> None:
+def test_compaction_matches_upstream(twins: Twins) -> None:
     twins.run("put", "k", "v")
     revision = twins.revision()
     twins.run("compaction", str(revision - 1), code=0)
@@ -175,13 +175,13 @@ def test_compaction(twins: Twins) -> None:
     twins.run("get", "k", "--rev=1")
 
 
-def test_large_answers(twins: Twins) -> None:
+def test_get_of_large_value_matches_upstream(twins: Twins) -> None:
     twins.run("put", "large", stdin="v" * 100_000)
     twins.run("get", "large", code=0)
     twins.run("get", "large", "--print-value-only", "--hex", code=0)
 
 
-SHORT = """
+LIST_SLOW_IMPORTS = """
 import sys
 from quorate.cli.etcdctl.main import run
 assert run(sys.argv[1:]) == 0
@@ -191,10 +191,10 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 
 
 @pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"]])
-def test_short_commands_load_nothing_heavy(twins: Twins, args: list[str]) -> None:
-    """Scripts call them by the hundred, and what they load takes longer than what they do."""
+def test_put_get_and_del_import_no_slow_modules(twins: Twins, args: list[str]) -> None:
+    """Scripts run these commands hundreds of times, and imports take longer than the request."""
     env = {**os.environ, "PYTHONPATH": quorate_path()}
     for tool in twins.tools:
-        command = [sys.executable, "-c", SHORT, f"--endpoints={tool.member.endpoint}", *args]
+        command = [sys.executable, "-c", LIST_SLOW_IMPORTS, f"--endpoints={tool.member.endpoint}", *args]
         done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)
         assert done.stdout.splitlines()[-1] == ""

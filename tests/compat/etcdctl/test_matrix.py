@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 
 @pytest.fixture(scope="module")
 def prepared(twins: Twins) -> Twins:
-    for line in matrix.BEFORE:
+    for line in matrix.SETUP_COMMANDS:
         twins.run(*line.split(), code=0)
     return twins
 
@@ -43,49 +43,49 @@ def compare(twins: Twins, before: list[str], run: Run) -> None:
 
 
 @pytest.mark.parametrize("command", list(RUNS))
-def test_command(filled: Twins, command: str) -> None:
+def test_command_matches_upstream(filled: Twins, command: str) -> None:
     for run in RUNS[command]:
         compare(filled, command.split(), run)
 
 
 @pytest.mark.parametrize("flag", list(GLOBALS))
-def test_global_flag(filled: Twins, flag: str) -> None:
+def test_global_flag_matches_upstream(filled: Twins, flag: str) -> None:
     for run in GLOBALS[flag]:
         compare(filled, [], run)
 
 
-def test_nothing_is_left_out() -> None:
-    """A hole needs a reason in HOLES, and a reason needs a hole."""
-    names = {"": ["", *matrix.real_flags("")]}
-    for command in matrix.real_commands():
-        names[command] = ["", *matrix.real_flags(command)]
-    nowhere = [
+def test_every_upstream_command_and_flag_is_tested() -> None:
+    """An untested command or flag needs a reason in HOLES, and the tables may name only existing ones."""
+    names = {"": ["", *matrix.upstream_flags("")]}
+    for command in matrix.upstream_commands():
+        names[command] = ["", *matrix.upstream_flags(command)]
+    untested = [
         f"{command} --{flag}" if flag else command
         for command, flags in names.items()
         for flag in flags
-        if (command or flag) and not matrix.proof(command, flag)
+        if (command or flag) and not matrix.covered_by(command, flag)
     ]
-    assert nowhere == []
+    assert untested == []
     assert set(RUNS) | set(ELSEWHERE) | set(HOLES) <= {
         *names, *names[""], *[f"{command} --{flag}" for command, flags in names.items() for flag in flags if command],
     }  # fmt: skip
 
 
-def test_the_named_tests_exist() -> None:
+def test_tests_named_in_coverage_matrix_exist() -> None:
     for where in {*ELSEWHERE.values()}:
         file, _, test = where.partition("::")
         assert f"\ndef {test}(" in (HERE / file).read_text(), where
 
 
-def test_what_ours_has_more_is_named() -> None:
-    """What help hides is ours alone; what it shows beyond real etcd's is a newer etcd's."""
+def test_help_shows_only_known_additions_to_upstream_commands_and_flags() -> None:
+    """Commands that only Quorate has must be hidden from the help."""
     quorate = {path: flags for path, flags, _ in walk(ROOT)}
     hidden = {path for path, _, own in walk(ROOT) if own}
-    upstream = {command: set(matrix.real_flags(command)) for command in matrix.real_commands()}
+    upstream = {command: set(matrix.upstream_flags(command)) for command in matrix.upstream_commands()}
     assert set(upstream) <= set(quorate)
     more = {command: quorate[command] - flags for command, flags in upstream.items() if quorate[command] != flags}
     assert all(flags <= quorate[command] for command, flags in upstream.items())
-    own_globals = {flag.name for flag in GLOBAL_FLAGS} - set(matrix.real_flags(""))
+    own_globals = {flag.name for flag in GLOBAL_FLAGS} - set(matrix.upstream_flags(""))
     if old_real():
         assert set(quorate) - set(upstream) - hidden == set(matrix.NEWER) - set(RUNS)
         assert more == {
@@ -98,14 +98,14 @@ def test_what_ours_has_more_is_named() -> None:
         assert own_globals == set(matrix.NEWER_GLOBALS)
     else:
         assert set(quorate) - set(upstream) - hidden == set()
-        assert more == {"defrag": {"data-dir"}}  # until 3.5
+        assert more == {"defrag": {"data-dir"}}  # Upstream had this flag until 3.5.
         assert own_globals == set()
 
 
 def walk(
     command: Command, path: str = "", above: Sequence[Flag] = (), hidden: bool = False
 ) -> Iterator[tuple[str, set[str], bool]]:
-    """Yield the path of each command below one, its flags that help shows, and whether help hides the command."""
+    """Yield each leaf command's path, its visible flags, and whether the command is hidden from the help."""
     flags = [] if command is ROOT else [*above, *command.flags]
     if not command.commands:
         yield path, {flag.name for flag in flags if not flag.hidden}, hidden

@@ -17,43 +17,43 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 @pytest.fixture(scope="module")
 def offline() -> Iterator[Twins]:
-    """Tools whose folders hold a snapshot and the directory of a stopped member; no server runs any more."""
-    made = Twins(version="3.5")
+    """A comparison without running servers. Each working directory holds a snapshot and a data directory."""
+    comparison = Twins(version="3.5")
     try:
-        member = made.upstream.member.start()
+        member = comparison.upstream.member.start()
         words = [upstream_release("3.5", "etcdctl"), f"--endpoints={member.endpoint}"]
         for number in range(5):
             subprocess.run([*words, "put", f"k{number}", "v" * 1000], check=True, capture_output=True)
         subprocess.run([*words, "snapshot", "save", f"{member.owned}/snap.db"], check=True, capture_output=True)
         member.stop()
-        for tool in made.tools[1:]:
+        for tool in comparison.tools[1:]:
             shutil.copytree(member.data_dir, tool.member.data_dir)
             shutil.copy(f"{member.owned}/snap.db", f"{tool.member.owned}/snap.db")
-        yield made
+        yield comparison
     finally:
-        made.close()
+        comparison.close()
 
 
-def notices(twins: Twins, *args: str) -> None:
-    """Run, and compare what stands on stderr before the first log line too."""
+def compare_with_notice(twins: Twins, *args: str) -> None:
+    """Compare a command, including the deprecation notice at the start of stderr."""
     found = twins.run(*args, endpoint=False)
     first = [outcome.stderr.partition("\n\n")[0].partition("\nUsage:")[0] for outcome in found]
     assert first[1:] == 2 * first[:1]
 
 
 @pytest.mark.parametrize("mode", ["simple", "json", "fields", "table", "protobuf", "nonsense"])
-def test_status(offline: Twins, mode: str) -> None:
-    notices(offline, "snapshot", "status", "snap.db", "-w", mode)
-    notices(offline, f"--write-out={mode}", "--endpoints=unused:1", "snap", "stat", "snap.db")
+def test_snapshot_status_matches_etcdctl_3_5(offline: Twins, mode: str) -> None:
+    compare_with_notice(offline, "snapshot", "status", "snap.db", "-w", mode)
+    compare_with_notice(offline, f"--write-out={mode}", "--endpoints=unused:1", "snap", "stat", "snap.db")
 
 
-def test_status_in_vain(offline: Twins) -> None:
+def test_snapshot_status_errors_match_etcdctl_3_5(offline: Twins) -> None:
     for args in (["nope.db"], [], ["a", "b"], ["snap.db", "--nope"]):
-        notices(offline, "snapshot", "status", *args)
+        compare_with_notice(offline, "snapshot", "status", *args)
 
 
-def restored(twins: Twins, folder: str, *args: str, code: int = 0) -> None:
-    """Restore with all; what stands on stdout, in errors and in the new directory is the same."""
+def compare_restore(twins: Twins, folder: str, *args: str, code: int = 0) -> None:
+    """Restore in every setup, and compare stdout, errors and the names of the created files."""
     twins.run(*args, endpoint=False, code=code)
     trees = []
     for tool in twins.tools:
@@ -63,11 +63,11 @@ def restored(twins: Twins, folder: str, *args: str, code: int = 0) -> None:
     assert bool(trees[0]) == (code == 0)
 
 
-def test_restore(offline: Twins) -> None:
-    restored(offline, "default.etcd", "--endpoints", "10.2.0.9:2379", "snapshot", "restore", "snap.db")
-    restored(offline, "before", "--data-dir", "before", "snapshot", "restore", "snap.db")
+def test_snapshot_restore_matches_etcdctl_3_5(offline: Twins) -> None:
+    compare_restore(offline, "default.etcd", "--endpoints", "10.2.0.9:2379", "snapshot", "restore", "snap.db")
+    compare_restore(offline, "before", "--data-dir", "before", "snapshot", "restore", "snap.db")
     urls = "--initial-cluster=m=http://127.0.0.1:7380,n=http://127.0.0.1:7381"
-    restored(
+    compare_restore(
         offline, "all", "snapshot", "restore", "snap.db", "--data-dir=all", "--wal-dir=all-wal", "--name=m", urls,
         "--initial-cluster-token=t", "--initial-advertise-peer-urls=http://127.0.0.1:7380", "--skip-hash-check",
     )  # fmt: skip
@@ -77,11 +77,11 @@ def test_restore(offline: Twins) -> None:
         [],
         ["snap.db", "--data-dir=none", "--name=x"],
     ):
-        notices(offline, "snapshot", "restore", *args)
+        compare_with_notice(offline, "snapshot", "restore", *args)
 
 
-def test_a_restored_directory_starts(offline: Twins) -> None:
-    """Ours, with 3.6's flags, and the restored member counts on from the raised revision."""
+def test_member_restored_with_bump_revision_continues_from_bumped_revision(offline: Twins) -> None:
+    """etcdctl 3.5.1 has no --bump-revision, so this runs only Quorate's etcdctl."""
     tool = offline.own
     member = Member("quorate", data_dir=f"{tool.member.owned}/raised", name="r")
     done = tool.run(
@@ -98,16 +98,16 @@ def test_a_restored_directory_starts(offline: Twins) -> None:
         member.close()
 
 
-def test_defrag_of_a_directory(offline: Twins) -> None:
-    # 3.5.1 then goes on to the endpoints, which nobody wants of it: let there be none.
-    nobody = ["--endpoints=127.0.0.1:1", "--command-timeout=100ms"]
-    upstream, *quorate = offline.all("defrag", "--data-dir", "data", *nobody, endpoint=False)
+def test_defrag_of_data_directory_matches_etcdctl_3_5(offline: Twins) -> None:
+    # etcdctl 3.5.1 also defragments the endpoints after the directory, so pass an unreachable endpoint.
+    unreachable = ["--endpoints=127.0.0.1:1", "--command-timeout=100ms"]
+    upstream, *quorate = offline.all("defrag", "--data-dir", "data", *unreachable, endpoint=False)
     assert [each.stderr.partition("\n\n")[0] for each in quorate] == 2 * [upstream.stderr.partition("\n\n")[0]]
     assert [(each.stdout, each.code) for each in quorate] == 2 * [(upstream.stdout, 0)]
     for tool in offline.tools:
         again = tool.run(["snapshot", "status", "data/member/snap/db"], endpoint=False)
         assert again.code == 0
-    # Of a folder that is none the real one dies with a Go trace.
+    # Upstream panics if the directory does not exist, so only Quorate's error is checked.
     found = offline.own.run(["defrag", "--data-dir=none"], endpoint=False)
     assert found.code == 1
     assert found.stderr.endswith(

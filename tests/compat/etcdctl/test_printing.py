@@ -8,13 +8,13 @@ from quorate.proto import kv_pb2, rpc_pb2
 
 
 class Part(bytes):
-    """A piece of the output that says when what came before it is copied."""
+    """A piece of output that fails the test if it is appended with `+`, which copies the earlier output."""
 
     def __radd__(self, before: bytes) -> bytes:
         raise AssertionError("copied")
 
 
-def test_many_events_are_not_copied_once_for_each(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_printing_watch_events_does_not_copy_output_for_each_event(monkeypatch: pytest.MonkeyPatch) -> None:
     written: list[bytes] = []
     monkeypatch.setattr(simple, "write", written.append)
     printer = make_printer("simple", False)

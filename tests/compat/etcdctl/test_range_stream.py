@@ -43,7 +43,7 @@ def run(member: Member, command: list[str], *words: str) -> tuple[int, str, list
     ],
     ids=" ".join,
 )
-def test_it_prints_the_same(member: Member, words: list[str]) -> None:
+def test_get_stream_matches_upstream(member: Member, words: list[str]) -> None:
     upstream = run(member, [upstream_release("3.7", "etcdctl")], "get", "--stream", *words)
     quorate = run(member, [sys.executable, "-m", "quorate.cli.etcdctl.main"], "get", "--stream", *words)
     assert quorate == upstream

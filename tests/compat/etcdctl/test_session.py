@@ -16,8 +16,10 @@ from quorate.testing import EmbeddedMember
 from quorate.wire import frames
 
 
-def test_a_deadline_that_passes_while_we_are_stopped(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The server has then given the call up before we look at the clock."""
+def test_deadline_that_passes_while_process_is_paused_reports_deadline_exceeded(
+    etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server's stream reset then arrives before the client checks its own deadline."""
 
     def pump(conn: DirectConnection, until_s: float) -> None:
         time.sleep(max(until_s - time.monotonic(), 0) + 0.1)
@@ -33,8 +35,8 @@ def test_a_deadline_that_passes_while_we_are_stopped(etcd: EmbeddedMember, monke
     session.close()
 
 
-def test_a_member_that_hangs_costs_little(etcd: EmbeddedMember) -> None:
-    """It takes connections and says nothing."""
+def test_call_skips_hung_endpoint_without_waiting_for_dial_timeout(etcd: EmbeddedMember) -> None:
+    """The first endpoint accepts connections but never responds."""
     with socket.create_server(("127.0.0.1", 0)) as hung:
         endpoints = [f"127.0.0.1:{hung.getsockname()[1]}", etcd.endpoint]
         session = Session(endpoints, None, False, 600, client_limits())

@@ -15,13 +15,13 @@ from quorate.client import BlockingClient
 from quorate.testing import EmbeddedMember
 from tests.compat.etcdctl.twins import environment
 
-OURS = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 
 
 def save(member: EmbeddedMember, path: object, bytes_left: int = resource.RLIM_INFINITY) -> tuple[int, bytes, str]:
     """Return the exit code, what went to stdout, and the last line of stderr."""
     done = subprocess.run(
-        [*OURS, f"--endpoints={member.endpoint}", "snapshot", "save", str(path)],
+        [*ETCDCTL, f"--endpoints={member.endpoint}", "snapshot", "save", str(path)],
         capture_output=True,
         check=False,
         env=environment(None),
@@ -30,11 +30,11 @@ def save(member: EmbeddedMember, path: object, bytes_left: int = resource.RLIM_I
     return done.returncode, done.stdout, done.stderr.decode().splitlines()[-1]
 
 
-def is_whole(data: bytes) -> bool:
+def has_valid_checksum(data: bytes) -> bool:
     return hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
-def test_a_file_that_cannot_be_is_named(etcd: EmbeddedMember, tmp_path: Path) -> None:
+def test_write_and_rename_errors_name_the_snapshot_file(etcd: EmbeddedMember, tmp_path: Path) -> None:
     path = tmp_path / "s.db"
     reason = f"Error: could not write snapshot: write {path}.part: file too large"
     assert save(etcd, path, 5000) == (5, b"", reason)
@@ -44,12 +44,14 @@ def test_a_file_that_cannot_be_is_named(etcd: EmbeddedMember, tmp_path: Path) ->
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_the_snapshot_alone_goes_into_a_pipe(etcd: EmbeddedMember) -> None:
+def test_snapshot_saved_to_stdout_is_not_mixed_with_messages(etcd: EmbeddedMember) -> None:
     code, data, last = save(etcd, "/proc/self/fd/1")
-    assert (code, is_whole(data), last[:14]) == (0, True, "Server version")
+    assert (code, has_valid_checksum(data), last[:14]) == (0, True, "Server version")
 
 
-def test_no_file_takes_the_place_of_a_pipe_or_a_link(etcd_client: BlockingClient, tmp_path: Path) -> None:
+def test_snapshot_is_written_through_fifo_or_symlink_without_replacing_it(
+    etcd_client: BlockingClient, tmp_path: Path
+) -> None:
     pipe, link, target = (tmp_path / name for name in ("pipe", "link", "target"))
     os.mkfifo(pipe)
     link.symlink_to(target)
@@ -59,15 +61,15 @@ def test_no_file_takes_the_place_of_a_pipe_or_a_link(etcd_client: BlockingClient
             data = reader.communicate(timeout=20)[0]
         finally:
             reader.kill()
-    assert (len(data), is_whole(data), pipe.is_fifo()) == (size, True, True)
+    assert (len(data), has_valid_checksum(data), pipe.is_fifo()) == (size, True, True)
     etcd_client.snapshot(link)
-    assert (link.is_symlink(), is_whole(target.read_bytes())) == (True, True)
+    assert (link.is_symlink(), has_valid_checksum(target.read_bytes())) == (True, True)
     assert sorted(tmp_path.iterdir()) == [link, pipe, target]
 
 
-@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="a device of Linux")
-def test_a_full_device_is_named(etcd_client: BlockingClient, tmp_path: Path) -> None:
-    link = tmp_path / "full"  # so that a client that takes the place of what it finds does no harm
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs Linux's /dev/full")
+def test_disk_full_error_names_the_snapshot_file(etcd_client: BlockingClient, tmp_path: Path) -> None:
+    link = tmp_path / "full"  # Use a symlink, so that a bug that replaces the destination cannot replace /dev/full.
     link.symlink_to("/dev/full")
     with pytest.raises(OSError, match=f"No space left on device: '{link}'"):
         etcd_client.snapshot(link)

@@ -22,59 +22,59 @@ V2 = {"ETCDCTL_API": "2"}
 
 
 @pytest.fixture(scope="module")
-def both() -> Iterator[Twins]:
-    made = Twins(["--enable-v2"], version="3.5")
+def v2_clients() -> Iterator[Twins]:
+    comparison = Twins(["--enable-v2"], version="3.5")
     try:
-        yield made.start()
+        yield comparison.start()
     finally:
-        made.close()
+        comparison.close()
 
 
-def seen(tool: Tool, outcome: Outcome) -> Outcome:
-    """Everything but ids, versions and the endpoint; what stands in the order of ids is sorted."""
+def normalized(tool: Tool, outcome: Outcome) -> Outcome:
+    """Return the outcome with IDs, versions and the endpoint masked, and with the members sorted by name."""
     out = tool.side.normal(outcome.stdout).replace("VERSION", "3.5.1").replace("3.7.4", "3.5.1")
     out = re.sub(r'"(m2=[^,"]*),(m1=[^,"]*)"', r'"\2,\1"', out)
     return Outcome(out, tool.side.normal(outcome.stderr), outcome.code)
 
 
-def same(both: Twins, *args: str, code: int | None = None, env: dict[str, str] | None = None) -> list[Outcome]:
-    """Run with all and compare everything."""
+def compare(v2_clients: Twins, *args: str, code: int | None = None, env: dict[str, str] | None = None) -> list[Outcome]:
+    """Run a v2 command in every setup, and compare stdout, stderr and exit code."""
     given = [] if env else ["--endpoints=http://ENDPOINT"]
-    found = both.all(*given, *args, env={**V2, **(env or {})}, endpoint=False)
-    views = [seen(tool, outcome) for tool, outcome in zip(both.tools, found, strict=True)]
-    assert views[1] == views[0], (args, "a real server")
-    assert views[2] == views[0], (args, "our server")
+    found = v2_clients.all(*given, *args, env={**V2, **(env or {})}, endpoint=False)
+    views = [normalized(tool, outcome) for tool, outcome in zip(v2_clients.tools, found, strict=True)]
+    assert views[1] == views[0], (args, "upstream server")
+    assert views[2] == views[0], (args, "Quorate server")
     if code is not None:
         assert found[0].code == code, found[0]
     return found
 
 
-def test_health_and_list(both: Twins) -> None:
-    same(both, "cluster-health", code=0)
-    same(both, "cluster-health", "ignored", code=0)
-    same(both, "member", "list", code=0)
-    same(both, "--no-sync", "-o", "json", "--timeout=1s", "--total-timeout", "3s", "member", "list", code=0)
-    same(both, "cluster-health", env={"ETCDCTL_ENDPOINTS": "http://ENDPOINT"}, code=0)
-    same(both, "cluster-health", env={"ETCDCTL_ENDPOINT": "http://ENDPOINT"}, code=0)
-    same(both, "member", "list", env={"ETCDCTL_PEERS": "http://ENDPOINT"}, code=0)
+def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: Twins) -> None:
+    compare(v2_clients, "cluster-health", code=0)
+    compare(v2_clients, "cluster-health", "ignored", code=0)
+    compare(v2_clients, "member", "list", code=0)
+    compare(v2_clients, "--no-sync", "-o", "json", "--timeout=1s", "--total-timeout", "3s", "member", "list", code=0)
+    compare(v2_clients, "cluster-health", env={"ETCDCTL_ENDPOINTS": "http://ENDPOINT"}, code=0)
+    compare(v2_clients, "cluster-health", env={"ETCDCTL_ENDPOINT": "http://ENDPOINT"}, code=0)
+    compare(v2_clients, "member", "list", env={"ETCDCTL_PEERS": "http://ENDPOINT"}, code=0)
     for form in (["-endpoints=http://ENDPOINT"], ["--peers", "http://ENDPOINT"], ["-C", "http://ENDPOINT"]):
-        same(both, *form, "member", "list", env={"ETCDCTL_FORM": "1"}, code=0)
-    same(both, "--endpoint=http://ENDPOINT", "member", "list", env={"ETCDCTL_FORM": "1"}, code=0)
+        compare(v2_clients, *form, "member", "list", env={"ETCDCTL_FORM": "1"}, code=0)
+    compare(v2_clients, "--endpoint=http://ENDPOINT", "member", "list", env={"ETCDCTL_FORM": "1"}, code=0)
 
 
-def test_members_come_and_go() -> None:
-    """The order matters: a second member that never starts takes the quorum, so what is refused comes first."""
-    both = Twins(["--enable-v2"], version="3.5")
+def test_member_add_update_and_remove_match_etcdctl_3_5() -> None:
+    """The successful `member add` comes last, because the new member never starts and the cluster loses quorum."""
+    v2_clients = Twins(["--enable-v2"], version="3.5")
     try:
-        add_in_vain(both.start())
+        compare_member_changes(v2_clients.start())
     finally:
-        both.close()
+        v2_clients.close()
 
 
-def add_in_vain(both: Twins) -> None:
-    (first,) = {len(re.findall(r"^(\w+): name=m1", each.stdout)) for each in same(both, "member", "list")}
+def compare_member_changes(v2_clients: Twins) -> None:
+    (first,) = {len(re.findall(r"^(\w+): name=m1", each.stdout)) for each in compare(v2_clients, "member", "list")}
     assert first == 1
-    both.save("m1", r"^(\w+): name=m1", same(both, "member", "list"))
+    v2_clients.save("m1", r"^(\w+): name=m1", compare(v2_clients, "member", "list"))
     for args in (
         ["add"],
         ["add", "m2"],
@@ -94,18 +94,17 @@ def add_in_vain(both: Twins) -> None:
         ["remove", "1234"],
         ["remove", "m1"],
     ):
-        same(both, "member", *args, code=1)
-    same(both, "member", "update", "{m1}", "PEERURL", code=0)
+        compare(v2_clients, "member", *args, code=1)
+    compare(v2_clients, "member", "update", "{m1}", "PEERURL", code=0)
     peer = f"http://127.0.0.1:{free_port()}"
-    both.save("m2", r"with ID (\w+) to", same(both, "member", "add", "m2", peer, code=0))
+    v2_clients.save("m2", r"with ID (\w+) to", compare(v2_clients, "member", "add", "m2", peer, code=0))
 
 
-def test_v2_members_are_v3_members(both: Twins) -> None:
-    """Two members of ours: the second is added, started and removed again by the old words."""
+def test_v2_commands_add_monitor_and_remove_quorate_member(v2_clients: Twins) -> None:
     second = Member("quorate", name="m3")
     plain = Member("quorate", name="m1", flags=["--strict-reconfig-check=false"])
     plain.start()
-    tool = Tool(plain, both.forks)
+    tool = Tool(plain, v2_clients.forks)
     try:
         added = tool.run(
             ["--endpoints=http://ENDPOINT", "member", "add", "m3", second.peer_url], env=V2, endpoint=False
@@ -131,7 +130,7 @@ def test_v2_members_are_v3_members(both: Twins) -> None:
         second.start()
         until(
             lambda: tool.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False).code == 0
-        )  # a removal needs both
+        )  # Removing a member needs quorum, so both members must be healthy.
         removed = tool.run(["--endpoints=http://ENDPOINT", "member", "remove", number], env=V2, endpoint=False)
         assert (removed.stdout, removed.code) == (f"Removed member {number} from cluster\n", 0), removed
     finally:
@@ -139,7 +138,7 @@ def test_v2_members_are_v3_members(both: Twins) -> None:
         plain.close()
 
 
-def test_nobody_there(both: Twins) -> None:
+def test_unreachable_endpoint_errors_match_etcdctl_3_5(v2_clients: Twins) -> None:
     dead = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]
     for args, code in (
         ("cluster-health", 4),
@@ -147,25 +146,25 @@ def test_nobody_there(both: Twins) -> None:
         ("member add a http://a:1", 2),
         ("member remove 1", 2),
     ):
-        found = same(both, f"--endpoints={dead[0]}", *args.split(), env={"ETCDCTL_FORM": "1"}, code=code)
+        found = compare(v2_clients, f"--endpoints={dead[0]}", *args.split(), env={"ETCDCTL_FORM": "1"}, code=code)
         assert "connection refused" in found[1].stderr
-    # The real one shuffles its endpoints.
-    upstream, *quorate = both.all(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
+    # Upstream's etcdctl tries the endpoints in random order, so the ports are masked.
+    upstream, *quorate = v2_clients.all(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
     wanted = re.sub(r":\d+: connect", ":PORT: connect", upstream.stderr)
     assert [re.sub(r":\d+: connect", ":PORT: connect", each.stderr) for each in quorate] == [wanted, wanted]
-    found = both.all(f"--endpoints={dead[0]},http://ENDPOINT", "cluster-health", env=V2, endpoint=False)
+    found = v2_clients.all(f"--endpoints={dead[0]},http://ENDPOINT", "cluster-health", env=V2, endpoint=False)
     assert len({each.code for each in found[:2]}) == 1
 
 
-def test_words_and_help(both: Twins) -> None:
+def test_help_and_usage_errors_match_etcdctl_3_5(v2_clients: Twins) -> None:
     for words in (
         "--version", "-v", "", "-h", "help", "help cluster-health", "member", "member -h", "member list -h",
         "member add --help", "cluster-health -h", "foo", "member foo", "--nope member list", "member list --nope",
         "cluster-health --ca-file x", "-u", "member --nope list", "--timeout=x member list",
         "--ca-file x cluster-health", "--ca-file x member list", "--cert-file x cluster-health",
     ):  # fmt: skip
-        found = both.all(*words.split(), env=V2, endpoint=False)
-        views = [seen(tool, outcome) for tool, outcome in zip(both.tools, found, strict=True)]
+        found = v2_clients.all(*words.split(), env=V2, endpoint=False)
+        views = [normalized(tool, outcome) for tool, outcome in zip(v2_clients.tools, found, strict=True)]
         assert views[1] == views[0], words
         assert views[2] == views[0], words
 
@@ -183,15 +182,15 @@ def test_words_and_help(both: Twins) -> None:
         ("user list", "ETCDCTL_API=3 etcdctl user list"),
     ],
 )
-def test_the_v2_store_is_refused_with_what_to_do(both: Twins, words: str, instead: str) -> None:
-    found = both.own.run(["--endpoints=http://ENDPOINT", *words.split()], env=V2, endpoint=False)
+def test_v2_store_commands_fail_and_suggest_v3_replacement(v2_clients: Twins, words: str, instead: str) -> None:
+    found = v2_clients.own.run(["--endpoints=http://ENDPOINT", *words.split()], env=V2, endpoint=False)
     assert (found.stdout, found.stderr) == ("", f"Error:  the v2 store is not served; use instead: {instead}\n")
     assert found.code == 4
 
 
-def test_other_versions(both: Twins) -> None:
+def test_etcdctl_api_values_other_than_2_match_etcdctl_3_5(v2_clients: Twins) -> None:
     for version, code in (("4", 1), ("x", 1), ("", 0), ("3", 0)):
-        found = both.all("version", env={"ETCDCTL_API": version}, endpoint=False)
+        found = v2_clients.all("version", env={"ETCDCTL_API": version}, endpoint=False)
         assert [(each.code, each.stderr) for each in found[1:]] == 2 * [(found[0].code, found[0].stderr)]
         assert found[0].code == code
 
@@ -207,5 +206,5 @@ def test_other_versions(both: Twins) -> None:
         ("put a --cert=b", False),
     ],
 )
-def test_flags_of_v2_alone_choose_v2_when_nobody_said(line: str, v2: bool) -> None:
+def test_flags_that_exist_only_in_v2_are_detected(line: str, v2: bool) -> None:
     assert has_v2_flags(line.split()) is v2

@@ -18,14 +18,14 @@ from tests.support.oracle import ROOT, real_version, upstream_release
 TIMEOUT = (
     "      --timeout duration   time to wait to obtain a file lock on db file, 0 to block indefinitely (default 10s)\n"
 )
-"""A flag that 3.5 does not have."""
+"""The help line of --timeout, which etcdutl 3.5 does not have."""
 
 OURS = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
 
 
 @dataclass
 class Outcome:
-    """What an operator sees; `log` is level, message and fields of each log line."""
+    """A command's output and exit code. `log` has the level, message and fields of each log line."""
 
     stdout: bytes
     code: int
@@ -47,7 +47,7 @@ def run(command: list[str], folder: Path, *args: str) -> Outcome:
     for line in done.stderr.decode("utf-8", "surrogateescape").splitlines():
         parts = line.split("\t")
         if re.match(r"\d{4}-\d\d-\d\dT", line) and len(parts) >= 4:
-            if parts[2] != "bbolt":  # the real one's library for the database has lines of its own
+            if parts[2] != "bbolt":  # Skip the log lines of upstream's bbolt library.
                 log.append((parts[1], parts[3], _fields(parts[4] if parts[-1][:1] == "{" else "{}")))
         else:
             errors.append(line)
@@ -56,7 +56,7 @@ def run(command: list[str], folder: Path, *args: str) -> Outcome:
 
 def _fields(text: str) -> str:
     fields = json.loads(text)
-    # Sizes hang on how a writer fills its pages. 3.5.1 gives a stack, and lacks two others.
+    # Drop fields that vary between runs or versions, and mask sizes, which depend on how pages are filled.
     for name in ("stack", "initial-memory-map-size", "added-peer-is-learner", "took"):
         fields.pop(name, None)
     return json.dumps({name: "SIZE" if "size" in name else value for name, value in fields.items()})
@@ -71,7 +71,7 @@ def upstream(folder: Path, *args: str) -> Outcome:
 
 
 class Pair:
-    """Two folders. Files made by `snapshot` and `directory` are alike in both."""
+    """One working directory for each etcdutl. `snapshot` and `directory` create the same files in both."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
@@ -89,29 +89,29 @@ class Pair:
         return content
 
     def directory(self, name: str = "data") -> None:
-        """Restore the snapshot as a directory, by the real tool."""
+        """Create a data directory by restoring the snapshot with upstream's etcdutl."""
         self.snapshot()
         assert upstream(self.folders["upstream"], "snapshot", "restore", "snap.db", f"--data-dir={name}").code == 0
         shutil.copytree(self.folders["upstream"] / name, self.folders["quorate"] / name)
 
     def run(self, *args: str) -> tuple[Outcome, Outcome]:
-        """Run both; return ours, real."""
+        """Run both tools; return Quorate's outcome and upstream's."""
         return quorate(self.folders["quorate"], *args), upstream(self.folders["upstream"], *args)
 
-    def same(self, *args: str, code: int | None = None, log: bool = True, version: str = "") -> Outcome:
-        """Run both and compare stdout, stderr's lines, the exit status, and the log.
+    def compare(self, *args: str, code: int | None = None, log: bool = True, version: str = "") -> Outcome:
+        """Run both tools and compare stdout, stderr, the exit status and the log.
 
-        `version` is the real one's, for what only an old one has.
+        `version` selects an older upstream etcdutl, for commands that 3.7 has removed.
         """
         version = version or real_version()
-        seen = quorate(self.folders["quorate"], *args)
-        wanted = run([upstream_release(version, "etcdutl")], self.folders["upstream"], *args)
-        found, errors = seen.stdout.decode(), seen.errors
+        actual = quorate(self.folders["quorate"], *args)
+        expected = run([upstream_release(version, "etcdutl")], self.folders["upstream"], *args)
+        found, errors = actual.stdout.decode(), actual.errors
         if version == "3.5":
             found, errors = level(found).replace(TIMEOUT, ""), errors.replace(TIMEOUT, "")
-        assert (found, errors, seen.code) == (wanted.stdout.decode(), wanted.errors, wanted.code), args
+        assert (found, errors, actual.code) == (expected.stdout.decode(), expected.errors, expected.code), args
         if log:
-            assert seen.log == wanted.log, args
+            assert actual.log == expected.log, args
         if code is not None:
-            assert wanted.code == code, args
-        return seen
+            assert expected.code == code, args
+        return actual

@@ -36,7 +36,8 @@ def test_every_command_reads_a_compressed_snapshot(pair: Pair, kind: str, monkey
     content, folder, scratch = pair.snapshot(), pair.folders["quorate"], pair.base / "scratch"
     scratch.mkdir()
     monkeypatch.setenv("TMPDIR", str(scratch))
-    pair.put("packed", FORMATS[kind](content[:5000]) + FORMATS[kind](content[5000:]))  # as parallel compressors write
+    # Parallel compressors write several concatenated streams, like this file.
+    pair.put("packed", FORMATS[kind](content[:5000]) + FORMATS[kind](content[5000:]))
     for words in (["snapshot", "status"], ["hashkv"], ["verify"]):
         plain, packed = quorate(folder, *words, "snap.db"), quorate(folder, *words, "packed")
         assert (packed.code, packed.stdout.replace(b"packed", b"snap.db")) == (0, plain.stdout)
@@ -47,7 +48,7 @@ def test_every_command_reads_a_compressed_snapshot(pair: Pair, kind: str, monkey
 
 
 @pytest.mark.parametrize("kind", FORMATS)
-def test_truncated_and_corrupt_archives(pair: Pair, kind: str) -> None:
+def test_truncated_or_corrupt_compressed_snapshot_is_rejected(pair: Pair, kind: str) -> None:
     packed, folder = FORMATS[kind](pair.snapshot()), pair.folders["quorate"]
     pair.put("truncated", packed[:-3])
     pair.put("corrupt", packed[:4] + b"\xff" * 60 + packed[64:])
@@ -60,7 +61,7 @@ def test_truncated_and_corrupt_archives(pair: Pair, kind: str) -> None:
         assert (verified.code, problem in verified.stdout.decode()) == (2, True)
 
 
-def test_other_archives_are_named(tmp_path: Path) -> None:
+def test_error_names_unsupported_archive_format(tmp_path: Path) -> None:
     tar, path = io.BytesIO(), tmp_path / "backup"
     with tarfile.open(fileobj=tar, mode="w:gz") as archive:
         archive.addfile(tarfile.TarInfo("snap.db"))
@@ -78,7 +79,7 @@ def test_unusable_temporary_directory_is_explained(tmp_path: Path, monkeypatch: 
         SnapshotDisk(str(path), 0).open(str(path), read_only=True)
 
 
-def test_restore_onto_a_new_volume(pair: Pair) -> None:
+def test_restore_accepts_data_dir_that_holds_only_lost_and_found(pair: Pair) -> None:
     pair.snapshot()
     pair.put("bad.db", b"hello")
     folder = pair.folders["quorate"]
@@ -89,10 +90,10 @@ def test_restore_onto_a_new_volume(pair: Pair) -> None:
     assert "not empty" in quorate(folder, "snapshot", "restore", "snap.db", "--data-dir=volume").errors
 
 
-def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
+def test_restore_accepts_wal_dir_that_holds_only_lost_and_found(pair: Pair) -> None:
     class FailingDisk(OsDisk):
         def rename(self, old: str, new: str) -> None:
-            if new.endswith("/member"):  # the last step, after the WAL was written
+            if new.endswith("/member"):  # Fail the last step of the restore, after the WAL was written.
                 raise OSError("injected")
             super().rename(old, new)
 
@@ -115,12 +116,14 @@ def test_restore_with_the_wal_on_a_new_volume(pair: Pair) -> None:
         ("[2001:DB8::1]:2380", "[2001:db8:0::1]:2380", 0),
         ("127.0.0.1:2380", "[::ffff:127.0.0.1]:2380", 0),
         ("127.0.0.1:2380", "127.0.0.1:02380", 0),
-        ("127.0.0.1:2380", "LOCALHOST:2380", 0),  # only "localhost" in lower case is exempt from the lookup
+        ("127.0.0.1:2380", "LOCALHOST:2380", 0),  # Only lower-case "localhost" is exempt from name resolution.
         ("127.0.0.1:2380", "localhost:2380", 1),
         ("[::1]:2380", "[0::2]:2380", 1),
     ],
 )
-def test_peer_url_spellings(pair: Pair, advertised: str, listed: str, code: int) -> None:
+def test_restore_compares_equivalent_peer_urls_as_upstream_does(
+    pair: Pair, advertised: str, listed: str, code: int
+) -> None:
     pair.snapshot()
     flags = [f"--initial-advertise-peer-urls=http://{advertised}", f"--initial-cluster=default=http://{listed}"]
     found = pair.run("snapshot", "restore", "snap.db", *flags)
@@ -129,6 +132,6 @@ def test_peer_url_spellings(pair: Pair, advertised: str, listed: str, code: int)
     assert members[0] == members[1]
 
 
-def test_equal_addresses_need_no_lookup() -> None:
+def test_equal_peer_urls_need_no_dns_lookup() -> None:
     urls = ["http://name.test:1", "http://[::1]:1"]
     assert difference(urls, ["http://[0::1]:1", "http://name.test:1"], no_address) == ""

@@ -17,7 +17,7 @@ from tests.compat.offline.history import saved
 from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
-DB, FINE, BLIND, DAMAGED = "member/snap/db", 0, 1, 2
+DB, EXIT_OK, EXIT_CANNOT_CHECK, EXIT_CORRUPT = "member/snap/db", 0, 1, 2
 
 
 @pytest.fixture(scope="module", params=["quorate", "upstream"])
@@ -49,7 +49,7 @@ def verify(folder: Path, *args: str) -> tuple[int, dict[str, Any]]:
     done = quorate(folder, "verify", "-w", "json", *(args or ("--data-dir=d",)))
     assert done.errors == "", done
     found: dict[str, Any] = json.loads(done.stdout)
-    assert found["damaged"] == (done.code == DAMAGED)
+    assert found["damaged"] == (done.code == EXIT_CORRUPT)
     return done.code, found
 
 
@@ -59,33 +59,33 @@ def change(path: Path, offset: int, data: bytes) -> None:
         file.write(data)
 
 
-def spoil(path: Path, offset: int) -> None:
+def flip_byte(path: Path, offset: int) -> None:
     change(path, offset, bytes([path.read_bytes()[offset] ^ 0xFF]))
 
 
-def bad(found: dict[str, Any]) -> list[tuple[str, int, str]]:
+def problems(found: dict[str, Any]) -> list[tuple[str, int, str]]:
     for each in found["findings"]:
         assert each["advice"], each
     return [(each["path"], each["offset"], each["text"]) for each in found["findings"] if each["level"] == "bad"]
 
 
-def test_a_healthy_directory(folder: Path) -> None:
+def test_verify_accepts_healthy_directory(folder: Path) -> None:
     code, found = verify(folder)
-    assert (code, bad(found)) == (FINE, [])
+    assert (code, problems(found)) == (EXIT_OK, [])
     assert set(found["facts"]) == {"log", "snapshots", "member", "entries", "database", "history"}
     assert re.search(r"last index \d+, last term [1-9]", found["facts"]["entries"])
     done = quorate(folder, "verify", "--data-dir=d")
-    assert done.code == FINE
+    assert done.code == EXIT_OK
     assert done.stdout.decode().endswith("fine: no problems found\n")
     assert b"\x1b" not in done.stdout
 
 
-def test_corruption_in_the_wal(folder: Path) -> None:
+def test_verify_locates_wal_corruption(folder: Path) -> None:
     log = next((folder / "d/member/wal").glob("*.wal"))
-    spoil(log, 300)
+    flip_byte(log, 300)
     code, found = verify(folder)
-    assert code == DAMAGED
-    path, offset, text = bad(found)[0]
+    assert code == EXIT_CORRUPT
+    path, offset, text = problems(found)[0]
     assert path == f"d/member/wal/{log.name}"
     assert 200 < offset <= 300
     assert text.startswith("wal: ")
@@ -94,12 +94,12 @@ def test_corruption_in_the_wal(folder: Path) -> None:
     assert re.search(r"\nbad: \d+ problems? found\n$", done.stdout.decode())
 
 
-def test_a_torn_tail_is_not_corruption(folder: Path) -> None:
+def test_torn_wal_tail_is_not_corruption(folder: Path) -> None:
     log = max((folder / "d/member/wal").glob("*.wal"))
     content = log.read_bytes().rstrip(b"\0")
     log.write_bytes(content + bytes(-len(content) % 8) + (500).to_bytes(8, "little") + b"\x08\x02\x10")
     code, found = verify(folder)
-    assert (code, bad(found)) == (FINE, [])
+    assert (code, problems(found)) == (EXIT_OK, [])
     notes = [
         each
         for each in found["findings"]
@@ -109,49 +109,49 @@ def test_a_torn_tail_is_not_corruption(folder: Path) -> None:
     assert notes[0]["offset"] == len(content) + -len(content) % 8
 
 
-def test_wal_that_ends_before_the_consistent_index(folder: Path) -> None:
+def test_verify_detects_wal_that_ends_before_consistent_index(folder: Path) -> None:
     log = max((folder / "d/member/wal").glob("*.wal"))
     content = log.read_bytes()
     log.write_bytes(content[: len(content.rstrip(b"\0")) // 2])
     code, found = verify(folder)
-    assert code == DAMAGED
-    assert any("snapshot not found" in text or "lost" in text for _, _, text in bad(found))
+    assert code == EXIT_CORRUPT
+    assert any("snapshot not found" in text or "lost" in text for _, _, text in problems(found))
 
 
-def test_corruption_in_snap_files(folder: Path) -> None:
+def test_verify_detects_corrupt_snap_file(folder: Path) -> None:
     newest = max((folder / "d/member/snap").glob("*.snap"))
-    spoil(newest, 60)
+    flip_byte(newest, 60)
     code, found = verify(folder)
-    assert code == DAMAGED
-    assert bad(found)[0] == (f"d/member/snap/{newest.name}", -1, "snap: crc mismatch")
+    assert code == EXIT_CORRUPT
+    assert problems(found)[0] == (f"d/member/snap/{newest.name}", -1, "snap: crc mismatch")
 
 
-def test_corruption_in_the_database(folder: Path) -> None:
+def test_verify_detects_corrupt_or_missing_database(folder: Path) -> None:
     path = folder / "d" / DB
     content = path.read_bytes()
     metas = [parse_meta(content[at : at + 80]) for at in (0, 4096)]
     root = max((each.txid, each.root) for each in metas if isinstance(each, Meta))[1]
     change(path, root * 4096, (root + 1).to_bytes(8, "little"))
     code, found = verify(folder)
-    assert code == DAMAGED
-    assert bad(found)[0][:2] == (f"d/{DB}", root * 4096)
-    assert "has the wrong ID" in bad(found)[0][2]
+    assert code == EXIT_CORRUPT
+    assert problems(found)[0][:2] == (f"d/{DB}", root * 4096)
+    assert "has the wrong ID" in problems(found)[0][2]
     path.write_bytes(content)
-    spoil(path, PAGE_HEADER_SIZE + 60)
-    spoil(path, 4096 + PAGE_HEADER_SIZE + 60)
+    flip_byte(path, PAGE_HEADER_SIZE + 60)
+    flip_byte(path, 4096 + PAGE_HEADER_SIZE + 60)
     code, found = verify(folder)
-    assert code == DAMAGED
-    assert bad(found)[0][0] == f"d/{DB}"
-    assert "both meta pages are invalid" in bad(found)[0][2]
+    assert code == EXIT_CORRUPT
+    assert problems(found)[0][0] == f"d/{DB}"
+    assert "both meta pages are invalid" in problems(found)[0][2]
     path.unlink()
-    assert (f"d/{DB}", -1, "database file is missing") in bad(verify(folder)[1])
+    assert (f"d/{DB}", -1, "database file is missing") in problems(verify(folder)[1])
 
 
-def test_no_log_and_no_directory(folder: Path) -> None:
+def test_verify_reports_missing_wal_and_invalid_arguments(folder: Path) -> None:
     shutil.rmtree(folder / "d/member/wal")
-    assert bad(verify(folder)[1])[0] == ("d/member/wal", -1, "no WAL files found")
+    assert problems(verify(folder)[1])[0] == ("d/member/wal", -1, "no WAL files found")
     done = quorate(folder, "verify", "--data-dir=nope")
-    assert done.code == BLIND
+    assert done.code == EXIT_CANNOT_CHECK
     assert "is not the data directory of a member" in done.errors
     assert quorate(folder, "verify").code == 128
     assert quorate(folder, "verify", "a", "--data-dir=d").code == 128
@@ -159,33 +159,34 @@ def test_no_log_and_no_directory(folder: Path) -> None:
     assert quorate(folder, "verify", "nope.db").errors == "Error: stat nope.db: no such file or directory"
 
 
-def test_snapshot_files(tmp_path: Path) -> None:
+def test_verify_checks_snapshot_checksum(tmp_path: Path) -> None:
     content = saved("quorate")[0].read_bytes()
     pair = Pair(tmp_path)
     folder = pair.folders["quorate"]
     pair.put("snap.db", content)
-    assert verify(folder, "snap.db")[0] == FINE
+    assert verify(folder, "snap.db")[0] == EXIT_OK
     pair.put("copied.db", content[:-32])
     code, found = verify(folder, "copied.db")
-    assert (code, [each["text"] for each in found["findings"]]) == (FINE, ["file has no SHA-256 checksum"])
+    assert (code, [each["text"] for each in found["findings"]]) == (EXIT_OK, ["file has no SHA-256 checksum"])
     at = content.rindex(b"29 of 1")
     pair.put("value.db", content[:at] + b"?" + content[at + 1 :])
     code, found = verify(folder, "value.db")
-    assert code == DAMAGED
-    assert bad(found) == [("value.db", len(content) - 32, "SHA-256 checksum mismatch")]
+    assert code == EXIT_CORRUPT
+    assert problems(found) == [("value.db", len(content) - 32, "SHA-256 checksum mismatch")]
     assert "--skip-hash-check" in found["findings"][0]["advice"]
     assert quorate(folder, "snapshot", "restore", "value.db", "--data-dir=r", "--skip-hash-check").code == 0
 
 
-def test_inconsistent_records(tmp_path: Path) -> None:
+def test_verify_detects_inconsistent_key_history(tmp_path: Path) -> None:
     """A changed key in a file without a checksum leaves the pages valid, so only the record check finds it."""
     content = saved("quorate")[0].read_bytes()[:-32]
-    at = content.rindex(b"\n\x03k29\x10")  # key, then create_revision
+    # These bytes are the protobuf field with the key "k29" and the tag of create_revision.
+    at = content.rindex(b"\n\x03k29\x10")
     (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])
     code, found = verify(tmp_path, "bad.db")
-    assert code == DAMAGED
-    assert all(offset >= 0 for _, offset, _ in bad(found))
-    assert any("follows" in text for _, _, text in bad(found))
+    assert code == EXIT_CORRUPT
+    assert all(offset >= 0 for _, offset, _ in problems(found))
+    assert any("follows" in text for _, _, text in problems(found))
     # Restore rejects this file even with --skip-hash-check, so the advice must not suggest that flag.
     assert not any("--skip-hash-check" in each["advice"] for each in found["findings"] if each["level"] == "bad")
     restored = quorate(tmp_path, "snapshot", "restore", "bad.db", "--data-dir=r", "--skip-hash-check")
@@ -193,4 +194,4 @@ def test_inconsistent_records(tmp_path: Path) -> None:
     assert restored.errors.startswith("Error: snapshot file integrity check failed. ")
     status = quorate(tmp_path, "snapshot", "status", "bad.db")
     assert status.code == 0
-    assert [message for _, message, _ in status.log] == ["snapshot has an inconsistent record"] * len(bad(found))
+    assert [message for _, message, _ in status.log] == ["snapshot has an inconsistent record"] * len(problems(found))

@@ -1,15 +1,15 @@
-"""A server with its gateway."""
+"""A fixture that runs a server for gateway requests."""
 
 from collections.abc import Iterator
 
 import pytest
 
-from tests.compat.gateway.side import KINDS, Side
+from tests.compat.gateway.client import KINDS, GatewayClient
 from tests.support.oracle import running
 
 
 @pytest.fixture(params=KINDS)
-def side(request: pytest.FixtureRequest) -> Iterator[Side]:
+def gateway(request: pytest.FixtureRequest) -> Iterator[GatewayClient]:
     """Run a server for one test."""
     with running(request.param) as member:
-        yield Side(member)
+        yield GatewayClient(member)

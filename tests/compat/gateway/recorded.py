@@ -32,7 +32,7 @@ def put(key: str, value: str, **more: Any) -> str:
 
 
 def token(name: str) -> Callable[[Memory], dict[str, str]]:
-    """Return the header that says who asks."""
+    """Return a function that builds the Authorization header from a saved Authenticate response."""
     return lambda memory: {"Authorization": memory[name]["token"]}
 
 
@@ -447,7 +447,8 @@ CLUSTER: list[Request] = [
     ("add nothing", "/v3/cluster/member/add", "{}", {}),
     ("add bad", "/v3/cluster/member/add", of(peerURLs=["nonsense"]), {}),
     ("add learner", "/v3/cluster/member/add", of(peerURLs=["http://127.0.0.1:1"], isLearner=True), {"keep": "learner"}),
-    ("settle 0", "/v3/kv/put", put("settled", "x"), {}),  # real etcd drops a change that follows too soon
+    # This put separates two membership changes, because upstream drops one that follows too soon.
+    ("settle 0", "/v3/kv/put", put("settled", "x"), {}),
     ("add its URL again", "/v3/cluster/member/add", of(peerURLs=["http://127.0.0.1:4", "http://127.0.0.1:1"]), {}),
     ("promote", "/v3/cluster/member/promote", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
     (
@@ -459,9 +460,9 @@ CLUSTER: list[Request] = [
         {},
     ),
     ("update unknown", "/v3/cluster/member/update", of(ID="5", peerURLs=["http://127.0.0.1:3"]), {}),
-    ("settle 1", "/v3/kv/put", put("settled", "x"), {}),  # real etcd drops a change that follows too soon
+    ("settle 1", "/v3/kv/put", put("settled", "x"), {}),  # This put separates two membership changes.
     ("remove", "/v3/cluster/member/remove", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
-    ("settle 2", "/v3/kv/put", put("settled", "x"), {}),  # real etcd drops a change that follows too soon
+    ("settle 2", "/v3/kv/put", put("settled", "x"), {}),  # This put separates two membership changes.
     ("remove again", "/v3/cluster/member/remove", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
     ("promote unknown", "/v3/cluster/member/promote", of(ID=5), {}),
     ("alarms", "/v3/maintenance/alarm", "{}", {}),

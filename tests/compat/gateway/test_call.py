@@ -1,4 +1,4 @@
-"""A call through the gateway: long answers, and those that cannot be made into JSON."""
+"""Gateway calls: large responses, concurrency limits, and responses that cannot be converted to JSON."""
 
 from __future__ import annotations
 
@@ -38,24 +38,24 @@ from tests.unit.server.world import MS, SECOND, FakeLoop, Node
 
 
 class Reply(HttpReply):
-    """Keeps what is answered."""
+    """Records the status and the body chunks that the gateway writes."""
 
     def __init__(self) -> None:
         self.ended = False
         self.on_end = None
         self.on_drain = None
-        self.said: list[object] = []
+        self.written: list[object] = []
         self.waiting = 0
         self.full = False
 
     def respond(self, status: int, headers: list[Field], body: bytes) -> None:
-        self.said += [status, body]
+        self.written += [status, body]
 
     def start(self, status: int, headers: list[Field]) -> None:
-        self.said.append(status)
+        self.written.append(status)
 
     def write(self, chunk: bytes) -> None:
-        self.said.append(chunk)
+        self.written.append(chunk)
         self.waiting += len(chunk)
 
     def queued_bytes(self) -> int:
@@ -89,7 +89,7 @@ def call_of(
 
 
 def deep_response(levels: int) -> bytes:
-    """Return a TxnResponse in a TxnResponse, and so on."""
+    """Return a serialized TxnResponse that is nested `levels` deep."""
     inner = b""
     for _ in range(levels):
         for tag in (b"\x22", b"\x1a"):
@@ -98,21 +98,21 @@ def deep_response(levels: int) -> bytes:
     return inner
 
 
-def test_an_answer_that_is_no_json_is_an_internal_error() -> None:
+def test_response_that_cannot_be_converted_to_json_is_internal_error() -> None:
     call, reply, failures = call_of(ROUTES["/v3/kv/txn"])
     call.resolve(deep_response(60))
-    assert reply.said == [500, b'{"code":13,"message":"internal error"}']
+    assert reply.written == [500, b'{"code":13,"message":"internal error"}']
     assert len(failures) == 1
     call, reply, failures = call_of(ROUTES["/v3/kv/txn"])
     call.resolve(deep_response(3))
-    assert reply.said[0] == 200
+    assert reply.written[0] == 200
     assert not failures
 
 
-def test_a_stream_ends_with_the_error() -> None:
+def test_invalid_response_message_ends_stream_with_internal_error() -> None:
     call, reply, failures = call_of(ROUTES["/v3/watch"])
     call.guarded(call.send)(b"\xff")
-    assert reply.said[0] == 500
+    assert reply.written[0] == 500
     assert call.ended
     assert len(failures) == 1
 
@@ -121,7 +121,7 @@ def records(count: int) -> list[KeyValue]:
     return [KeyValue(key=b"k%d" % number, value=b"v" * 100, mod_revision=number, version=1) for number in range(count)]
 
 
-def test_a_long_answer_is_written_as_it_is_read() -> None:
+def test_large_response_is_written_only_as_fast_as_client_reads() -> None:
     listed = RangeResponse(header=ResponseHeader(revision=7), kvs=records(5000), count=5000)
     response = TxnResponse(succeeded=True, responses=[ResponseOp(response_range=listed), ResponseOp()])
     call, reply, _ = call_of(ROUTES["/v3/kv/txn"])
@@ -133,11 +133,11 @@ def test_a_long_answer_is_written_as_it_is_read() -> None:
         reply.read()
         writes += 1
     assert writes > 5
-    assert reply.said[0] == 200
-    assert b"".join(reply.said[1:]) == to_json(response).encode()  # type: ignore[arg-type]
+    assert reply.written[0] == 200
+    assert b"".join(reply.written[1:]) == to_json(response).encode()  # type: ignore[arg-type]
 
 
-def test_a_range_may_come_in_parts() -> None:
+def test_range_response_sent_in_parts_forms_one_json_object() -> None:
     parts = [
         RangeResponse(header=ResponseHeader(revision=7)),
         RangeResponse(kvs=records(3)),
@@ -150,10 +150,10 @@ def test_a_range_may_come_in_parts() -> None:
         call.send_part(part.SerializeToString())
     call.end_response()
     whole = RangeResponse.FromString(b"".join(part.SerializeToString() for part in parts))
-    assert b"".join(reply.said[1:]) == to_json(whole).encode()  # type: ignore[arg-type]
+    assert b"".join(reply.written[1:]) == to_json(whole).encode()  # type: ignore[arg-type]
 
 
-def test_the_keys_of_a_lease_take_less_and_less_memory_while_they_are_read() -> None:
+def test_lease_keys_response_releases_memory_as_client_reads() -> None:
     node = Node().start()
     node.grant(7, 600)
     keys = [b"%02d" % number + b"k" * 50_000 for number in range(40)]
@@ -169,12 +169,12 @@ def test_the_keys_of_a_lease_take_less_and_less_memory_while_they_are_read() -> 
         node.loop.advance(SECOND)
     assert held == sorted(held, reverse=True)
     assert len(set(held)) > 5
-    answer = json.loads(b"".join(reply.said[1:]))  # type: ignore[arg-type]
+    answer = json.loads(b"".join(reply.written[1:]))  # type: ignore[arg-type]
     assert [b64decode(key) for key in answer["keys"]] == keys
     assert answer["grantedTTL"] == "600"
 
 
-def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
+def test_txn_response_counts_against_memory_limit_until_client_reads_it() -> None:
     node = Node(config=ServerConfig(max_response_memory_bytes=400_000)).start()
     for number in range(40):
         node.put(b"k%02d" % number, b"v" * 10_000)
@@ -183,7 +183,7 @@ def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
     for call, _, _ in calls:
         node.server.reads.txn(request, call)
         node.loop.advance(SECOND)
-    assert [reply.said[0] for _, reply, _ in calls] == [200, 200, 429, 429, 429]
+    assert [reply.written[0] for _, reply, _ in calls] == [200, 200, 429, 429, 429]
     assert len(node.server.store.pins) == 0
     calls[0][0].lost()
     while not calls[1][0].ended:
@@ -193,35 +193,35 @@ def test_a_transaction_has_its_memory_until_the_client_has_read_it() -> None:
     assert node.server.reads.responses.memory.used == 0
 
 
-def test_calls_wait_for_their_places() -> None:
-    """As on the one connection of etcd's gateway, with --max-concurrent-streams."""
+def test_calls_above_concurrency_limit_wait_in_order() -> None:
+    """Upstream's gateway uses one gRPC connection, so --max-concurrent-streams limits all its calls together."""
     slots = CallSlots(2)
     calls = [call_of(ROUTES["/v3/watch"], slots=slots)[0] for _ in range(5)]
-    heard: list[list[bytes]] = []
+    received_by_call: list[list[bytes]] = []
     for number, call in enumerate(calls):
-        told: list[bytes] = []
+        received: list[bytes] = []
 
-        def serve(call: ServerCall, told: list[bytes] = told) -> None:
-            told.append(b"begun")
-            call.on_message = told.append
-            call.on_half_close = lambda: told.append(b"half closed")
+        def serve(call: ServerCall, received: list[bytes] = received) -> None:
+            received.append(b"begun")
+            call.on_message = received.append
+            call.on_half_close = lambda: received.append(b"half closed")
 
         call._method = Method(call.path, "bidi_stream", None, serve)
-        heard.append(told)
+        received_by_call.append(received)
         call.begin(None)
         call.take(b"%d" % number)
         call.half_close()
     whole = [[b"begun", b"%d" % number, b"half closed"] for number in range(5)]
-    assert heard == [*whole[:2], [], [], []]
+    assert received_by_call == [*whole[:2], [], [], []]
     calls[2].lost()
     calls[0].finish()
-    assert heard == [*whole[:2], [], whole[3], []]
+    assert received_by_call == [*whole[:2], [], whole[3], []]
     calls[1].lost()
-    assert heard == [*whole[:2], [], *whole[3:]]
+    assert received_by_call == [*whole[:2], [], *whole[3:]]
 
 
 @pytest.mark.parametrize(("count", "size"), [(5, 1 << 20), (20_000, 0)])
-def test_who_waits_for_a_place_may_not_send_without_end(count: int, size: int) -> None:
+def test_queued_call_that_sends_too_much_gets_status_429(count: int, size: int) -> None:
     slots = CallSlots(1)
     call_of(ROUTES["/v3/watch"], slots=slots)[0].begin(None)
     call, reply, _ = call_of(ROUTES["/v3/watch"], slots=slots)
@@ -229,10 +229,10 @@ def test_who_waits_for_a_place_may_not_send_without_end(count: int, size: int) -
     for _ in range(count):
         call.take(bytes(size))
     assert call.ended
-    assert reply.said[0] == 429
+    assert reply.written[0] == 429
 
 
-def test_calls_that_end_at_once_let_any_number_in() -> None:
+def test_thousands_of_queued_calls_complete_without_stack_overflow() -> None:
     slots = CallSlots(1)
     first = call_of(ROUTES["/v3/kv/range"], slots=slots)[0]
     first._method = Method(first.path, "unary", lambda call, message: None, None)
@@ -247,7 +247,7 @@ def test_calls_that_end_at_once_let_any_number_in() -> None:
 
 
 def watch_through(node: Node, count: int, **fields: object) -> list[tuple[GatewayCall, Reply]]:
-    """Start so many watches, each with a call of its own, and read their `created`."""
+    """Start `count` watches on separate gateway calls, and discard their `created` responses."""
     method = Method(b"", "", None, WatchService(node.server).watch)
     shared = Shared(node.loop, node.server.budgets, CallSlots(0))
     calls = []
@@ -257,14 +257,14 @@ def watch_through(node: Node, count: int, **fields: object) -> list[tuple[Gatewa
         call.begin(None)
         call.take(WatchRequest(create_request=WatchCreateRequest(**fields)).SerializeToString())
         reply.read()
-        reply.said.clear()
+        reply.written.clear()
         calls.append((call, reply))
     return calls
 
 
 @pytest.mark.parametrize("size", [1, 40_000, 1_400_000])
 @pytest.mark.parametrize("count", [1, 5])
-def test_each_message_is_one_write(size: int, count: int) -> None:
+def test_each_watch_response_is_written_as_one_chunk(size: int, count: int) -> None:
     node = Node().start()
     for number in range(count):
         node.put(b"<k%d>" % number, b"v" * size)
@@ -273,7 +273,7 @@ def test_each_message_is_one_write(size: int, count: int) -> None:
     txn.delete_range(b"<", b"=", False)
     txn.end()
     node.loop.advance(SECOND)
-    (line,) = reply.said
+    (line,) = reply.written
     assert line.count(b"\n") == 1
     assert [len(b64decode(event["prev_kv"]["value"])) for event in json.loads(line)["result"]["events"]] == [
         size
@@ -281,18 +281,18 @@ def test_each_message_is_one_write(size: int, count: int) -> None:
     assert (node.server.budgets.unsent.used, node.server.budgets.watch_revisions.used) == (0, 0)
 
 
-def test_events_that_many_watchers_get_are_translated_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_event_for_many_watchers_is_converted_to_json_once(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node().start()
     calls = watch_through(node, 6, key=b"k")
     translated = []
     monkeypatch.setattr(lines_module, "to_json", lambda message: translated.append(message) or to_json(message))
     node.put(b"k", b"v" * 800_000)
     node.loop.advance(SECOND)
-    assert [len(reply.said) for _, reply in calls] == [1] * 6
+    assert [len(reply.written) for _, reply in calls] == [1] * 6
     assert sum(len(message.events) for message in translated) == 1
 
 
-def test_messages_that_wait_for_translation_are_charged_once_and_freed_with_their_calls() -> None:
+def test_events_awaiting_json_conversion_count_once_against_budget_and_are_freed() -> None:
     node = Node().start()
     txn = node.server.store.begin()
     for number in range(6):
@@ -308,18 +308,18 @@ def test_messages_that_wait_for_translation_are_charged_once_and_freed_with_thei
     assert budget.used == 0
 
 
-def test_watchers_of_long_values_take_turns() -> None:
+def test_large_event_is_sent_to_watchers_over_several_loop_iterations() -> None:
     node = Node().start()
     replies = [reply for _, reply in watch_through(node, 40, key=b"k")]
     node.put(b"k", b"v" * 300_000)
-    told = [0]
-    while told[-1] < len(replies):
+    received = [0]
+    while received[-1] < len(replies):
         assert node.loop.step()
-        told.append(sum(reply.waiting > 400_000 for reply in replies))
-    assert max(after - before for before, after in pairwise(told)) < 35
+        received.append(sum(reply.waiting > 400_000 for reply in replies))
+    assert max(after - before for before, after in pairwise(received)) < 35
 
 
-def test_a_very_long_message_of_a_stream_is_translated_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_watch_response_is_converted_to_json_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     events = [Event(type="DELETE", prev_kv=KeyValue(key=b"%d" % number, value=b"v" * 9000)) for number in range(500)]
     responses = [
         WatchResponse(header=ResponseHeader(revision=2), events=events),
@@ -336,16 +336,16 @@ def test_a_very_long_message_of_a_stream_is_translated_in_steps(monkeypatch: pyt
     assert not reply.ended
     LOOP.settle()
     assert reply.ended
-    assert reply.said[0] == 200
+    assert reply.written[0] == 200
     assert max(sizes) < STEP_BYTES + 10_000
-    assert reply.said[1:] == [b'{"result":%s}\n' % to_json(response).encode() for response in responses]
+    assert reply.written[1:] == [b'{"result":%s}\n' % to_json(response).encode() for response in responses]
 
 
-def test_a_very_long_message_that_is_no_json_ends_its_stream() -> None:
+def test_large_invalid_watch_response_ends_stream_with_internal_error() -> None:
     call, reply, failures = call_of(ROUTES["/v3/watch"])
     call.send(message_field(WatchResponse.EVENTS_FIELD_NUMBER, bytes(3 << 20)))
     LOOP.settle()
-    assert (call.ended, reply.said[0]) == (True, 500)
+    assert (call.ended, reply.written[0]) == (True, 500)
     assert len(failures) == 1
 
 

@@ -13,8 +13,8 @@ import h2.connection
 import h2.events
 import pytest
 
+from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
-from tests.compat.gateway.side import KINDS, Side, expect
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import client_context, tls_member
 
@@ -24,9 +24,9 @@ pytestmark = pytest.mark.process
 class Http2:
     """One connection with one request."""
 
-    def __init__(self, side: Side, context: ssl.SSLContext, path: str) -> None:
-        self.side = side
-        plain = socket.create_connection(("127.0.0.1", side.member.client_port), 20)
+    def __init__(self, gateway: GatewayClient, context: ssl.SSLContext, path: str) -> None:
+        self.gateway = gateway
+        plain = socket.create_connection(("127.0.0.1", gateway.member.client_port), 20)
         self.socket = context.wrap_socket(plain, server_hostname="127.0.0.1")
         assert self.socket.selected_alpn_protocol() == "h2"
         self.h2 = h2.connection.H2Connection(h2.config.H2Configuration(client_side=True, header_encoding="utf-8"))
@@ -56,43 +56,45 @@ class Http2:
         self._flush()
 
     def line(self) -> str:
-        """Read the next line, made comparable."""
+        """Read the next line of the response, and normalize it."""
         while b"\n" not in self.data:
             assert not self.ended, self.data
             self._receive()
         line, _, self.data = self.data.partition(b"\n")
-        return self.side.normal(line.decode())
+        return self.gateway.normalize(line.decode())
 
     def rest(self) -> list[Any]:
-        """Read to the end."""
+        """Read the rest of the response, and return its headers and body."""
         while not self.ended:
             self._receive()
-        return [self.seen_headers(), self.side.normal(self.data.decode())]
+        return [self.seen_headers(), self.gateway.normalize(self.data.decode())]
 
     def seen_headers(self) -> dict[str, str]:
-        """Return what is comparable of the headers: over TLS real etcd repeats those of its own inner answer."""
+        """Return the headers to compare. Over TLS, upstream adds those of its internal gRPC call, which are omitted."""
         unlike = ("date", "content-length", "grpc-metadata-")
         return {name: value for name, value in self.headers.items() if not name.startswith(unlike)}
 
 
 @pytest.fixture(params=KINDS)
-def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Side, ssl.SSLContext]]:
+def tls_gateway(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[GatewayClient, ssl.SSLContext]]:
     authority = Authority(tmp_path)
     with tls_member(request.param, authority, authority.issue("server", "server").flags()) as member:
-        yield Side(member), client_context(authority, alpn=("h2",))
+        yield GatewayClient(member), client_context(authority, alpn=("h2",))
 
 
-def test_requests_and_watches(world: tuple[Side, ssl.SSLContext]) -> None:
-    side, context = world
+def test_unary_and_streaming_calls_over_http2_match_recorded_responses(
+    tls_gateway: tuple[GatewayClient, ssl.SSLContext],
+) -> None:
+    gateway, context = tls_gateway
 
     def ask(path: str, body: str) -> list[Any]:
-        request = Http2(side, context, path)
+        request = Http2(gateway, context, path)
         request.send(body, end=True)
-        answer = request.rest()
+        response = request.rest()
         request.socket.close()
-        return answer
+        return response
 
-    answers = {
+    responses = {
         "put": ask("/v3/kv/put", put("a", "b")),
         "range": ask("/v3/kv/range", of(key=b64("a"))),
         "no key": ask("/v3/kv/range", "{}"),
@@ -101,16 +103,16 @@ def test_requests_and_watches(world: tuple[Side, ssl.SSLContext]) -> None:
         "keepalive": ask("/v3/lease/keepalive", of(ID=5) + of(ID=6)),
         "no keepalive": ask("/v3/lease/keepalive", ""),
     }
-    watch = Http2(side, context, "/v3/watch")
+    watch = Http2(gateway, context, "/v3/watch")
     for piece in ('{"create_requ', of(create_request={"key": b64("w"), "watch_id": 3})[13:]):
         watch.send(piece)
-    answers["created"] = watch.line()
-    answers["change"] = ask("/v3/kv/put", put("w", "1"))
-    answers["event"] = watch.line()
+    responses["created"] = watch.line()
+    responses["change"] = ask("/v3/kv/put", put("w", "1"))
+    responses["event"] = watch.line()
     watch.send(of(create_request={"key": b64("v")}))
-    answers["another created"] = watch.line()
+    responses["another created"] = watch.line()
     watch.send(of(cancel_request={"watch_id": 3}))
-    answers["canceled"] = watch.line()
-    answers["headers of a watch"] = watch.seen_headers()
+    responses["canceled"] = watch.line()
+    responses["headers of a watch"] = watch.seen_headers()
     watch.socket.close()
-    expect(side, "http2", answers)
+    expect(gateway, "http2", responses)

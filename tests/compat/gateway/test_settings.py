@@ -4,40 +4,40 @@ from __future__ import annotations
 
 import pytest
 
+from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
-from tests.compat.gateway.side import KINDS, Side, expect
 from tests.support.oracle import Member, free_port, running
 
 pytestmark = pytest.mark.process
 
-Question = tuple[str, str, str, dict[str, str]]
+Request = tuple[str, str, str, dict[str, str]]
 GET_A = of(key=b64("a"))
 
 
-def ask_with(kind: str, flags: list[str], test: str, questions: dict[str, Question]) -> None:
-    """Start a server with these flags and ask it."""
+def compare_with_flags(kind: str, flags: list[str], test: str, requests: dict[str, Request]) -> None:
+    """Start a server with these flags, send the requests, and compare with the recorded responses."""
     with running(kind, flags=flags) as member:
-        side = Side(member)
-        answers = {
-            name: side.seen(side.ask(method, path, body.encode(), headers))
-            for name, (method, path, body, headers) in questions.items()
+        gateway = GatewayClient(member)
+        responses = {
+            name: gateway.comparable(gateway.ask(method, path, body.encode(), headers))
+            for name, (method, path, body, headers) in requests.items()
         }
-        expect(side, test, answers)
+        expect(gateway, test, responses)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_without_the_gateway_its_paths_are_unknown(kind: str) -> None:
-    questions: dict[str, Question] = {
+def test_disabled_gateway_does_not_serve_its_paths(kind: str) -> None:
+    requests: dict[str, Request] = {
         "post": ("POST", "/v3/kv/range", GET_A, {}),
         "get": ("GET", "/v3/kv/range", "", {}),
         "stream": ("POST", "/v3/watch", "{}", {}),
     }
-    ask_with(kind, ["--enable-grpc-gateway=false"], "no gateway", questions)
+    compare_with_flags(kind, ["--enable-grpc-gateway=false"], "no gateway", requests)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_hosts_and_origins_are_looked_at(kind: str) -> None:
-    questions = {
+def test_host_whitelist_and_cors_apply_to_gateway(kind: str) -> None:
+    requests = {
         "good host": ("POST", "/v3/kv/put", put("a", "b"), {"Host": "good.example:99"}),
         "evil host": ("POST", "/v3/kv/put", put("a", "c"), {"Host": "evil.example"}),
         "evil host of a stream": ("POST", "/v3/watch", "{}", {"Host": "evil.example"}),
@@ -47,29 +47,29 @@ def test_hosts_and_origins_are_looked_at(kind: str) -> None:
         "origin that looks ahead": ("OPTIONS", "/v3/kv/put", "", {"Origin": "http://good.example:80"}),
     }
     flags = ["--cors=http://good.example:80", "--host-whitelist=good.example,127.0.0.1"]
-    ask_with(kind, flags, "hosts and origins", questions)
+    compare_with_flags(kind, flags, "hosts and origins", requests)
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_port_for_http_alone_has_the_gateway(kind: str) -> None:
+def test_gateway_is_served_on_listen_client_http_urls(kind: str) -> None:
     port = free_port()
     member = Member(kind, flags=[f"--listen-client-http-urls=http://127.0.0.1:{port}"])
     try:
         grpc_port, member.client_port = member.client_port, port
         member.flags.append(f"--listen-client-urls=http://127.0.0.1:{grpc_port}")
         member.start()
-        assert Side(member).ask("POST", "/v3/kv/put", put("a", "b").encode(), {}).status == 200
+        assert GatewayClient(member).ask("POST", "/v3/kv/put", put("a", "b").encode(), {}).status == 200
     finally:
         member.close()
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_calls_are_counted_as_grpc_calls(kind: str) -> None:
+def test_gateway_calls_are_counted_in_grpc_metrics(kind: str) -> None:
     with running(kind, flags=["--metrics=extensive"]) as member:
-        side = Side(member)
+        gateway = GatewayClient(member)
         for body in (put("a", "b"), of(value="YQ=="), "bad"):
-            side.ask("POST", "/v3/kv/put", body.encode(), {})
-        text = side.ask("GET", "/metrics", b"", {}).body.decode()
+            gateway.ask("POST", "/v3/kv/put", body.encode(), {})
+        text = gateway.ask("GET", "/metrics", b"", {}).body.decode()
         lines = [line for line in text.splitlines() if line.startswith("grpc_server") and 'method="Put"' in line]
         lines = [line for line in lines if "_bucket" not in line and "_sum" not in line]
-        expect(side, "metrics", {"put": sorted(line for line in lines if not line.endswith(" 0"))})
+        expect(gateway, "metrics", {"put": sorted(line for line in lines if not line.endswith(" 0"))})

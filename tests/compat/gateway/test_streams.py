@@ -12,45 +12,45 @@ from typing import Any
 
 import pytest
 
+from tests.compat.gateway.client import ChunkedRequest, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
-from tests.compat.gateway.side import Conversation, Side, expect
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
 
-def do(side: Side, path: str, body: str) -> dict[str, Any]:
-    answer = side.ask("POST", path, body.encode(), {})
-    assert answer.status == 200, answer
-    return dict(json.loads(answer.body))
+def post(gateway: GatewayClient, path: str, body: str) -> dict[str, Any]:
+    response = gateway.ask("POST", path, body.encode(), {})
+    assert response.status == 200, response
+    return dict(json.loads(response.body))
 
 
 @contextmanager
-def stream(side: Side, body: str) -> Iterator[Conversation]:
-    """Ask for a watch with a whole body."""
-    talk = side.open("/v3/watch")
-    talk.send(body.encode())
-    talk.end()
-    yield talk
-    talk.close()
+def stream(gateway: GatewayClient, body: str) -> Iterator[ChunkedRequest]:
+    """Open a watch stream and send its complete request body."""
+    watch = gateway.open("/v3/watch")
+    watch.send(body.encode())
+    watch.end()
+    yield watch
+    watch.close()
 
 
-def test_watch_sends_a_line_an_event(side: Side) -> None:
+def test_watch_sends_one_line_per_response(gateway: GatewayClient) -> None:
     request = of(create_request={"key": b64("w"), "range_end": b64("x"), "prev_kv": True})
-    with stream(side, request) as talk:
-        answers = {"created": talk.line()}
+    with stream(gateway, request) as watch:
+        responses = {"created": watch.line()}
         for name, path, body in (
             ("put", "/v3/kv/put", put("w1", "a")),
             ("put again", "/v3/kv/put", put("w1", "b")),
             ("delete", "/v3/kv/deleterange", of(key=b64("w1"))),
             ("txn", "/v3/kv/txn", of(success=[{"request_put": {"key": b64(key)}} for key in ("w2", "w3")])),
         ):
-            do(side, path, body)
-            answers[name] = talk.line()
-    expect(side, "watch", answers)
+            post(gateway, path, body)
+            responses[name] = watch.line()
+    expect(gateway, "watch", responses)
 
 
-def test_watch_takes_several_requests_from_one_body(side: Side) -> None:
+def test_watch_takes_several_requests_from_one_body(gateway: GatewayClient) -> None:
     body = (
         of(create_request={"key": b64("a"), "watch_id": "7"})
         + of(create_request={"key": b64("b"), "watch_id": 7})
@@ -60,44 +60,44 @@ def test_watch_takes_several_requests_from_one_body(side: Side) -> None:
         + of(cancel_request={"watch_id": "99"})
         + of(createRequest={"key": b64("c"), "filters": ["NOPUT", 1], "start_revision": "1000"})
     )
-    with stream(side, body) as talk:
-        lines = sorted(talk.line() for _ in range(5))  # all responses: upstream etcd sends them in any order
-    expect(side, "requests in one body", {"lines": lines})
+    with stream(gateway, body) as watch:
+        lines = sorted(watch.line() for _ in range(5))  # Sort the responses, because upstream sends them in any order.
+    expect(gateway, "requests in one body", {"lines": lines})
 
 
-def test_watch_of_a_compacted_revision_ends_in_words(side: Side) -> None:
+def test_watch_of_compacted_revision_gets_cancel_response(gateway: GatewayClient) -> None:
     for number in range(5):
-        do(side, "/v3/kv/put", put("c", str(number)))
-    revision = do(side, "/v3/kv/range", of(key=b64("c")))["header"]["revision"]
-    do(side, "/v3/kv/compaction", of(revision=revision))
-    with stream(side, of(create_request={"key": b64("c"), "start_revision": 1})) as talk:
-        expect(side, "watch of a compacted revision", {"created": talk.line(), "canceled": talk.line()})
+        post(gateway, "/v3/kv/put", put("c", str(number)))
+    revision = post(gateway, "/v3/kv/range", of(key=b64("c")))["header"]["revision"]
+    post(gateway, "/v3/kv/compaction", of(revision=revision))
+    with stream(gateway, of(create_request={"key": b64("c"), "start_revision": 1})) as watch:
+        expect(gateway, "watch of a compacted revision", {"created": watch.line(), "canceled": watch.line()})
 
 
-def test_requests_come_in_pieces_while_events_go_out(side: Side) -> None:
-    if side.member.kind != "quorate":
+def test_watch_accepts_request_chunks_while_it_sends_events(gateway: GatewayClient) -> None:
+    if gateway.member.kind != "quorate":
         pytest.skip("real etcd answers before the body has ended over HTTP/2 alone")
-    talk = Conversation(side, "/v3/watch")
+    watch = ChunkedRequest(gateway, "/v3/watch")
     for piece in (b'{"create_requ', b'est":{"key":"cA=', b'=","watch_id":"3"}}', b' {"create_request":{"key":"cQ=="'):
-        talk.send(piece)
-    assert '"watch_id":"3","created":true' in talk.line()
-    do(side, "/v3/kv/put", put("p", "1"))
-    assert '"watch_id":"3","events":[{"kv":{"key":"cA=="' in talk.line()
-    talk.send(b"}}")
-    assert '"created":true' in talk.line()
-    talk.send(of(cancel_request={"watch_id": 3}).encode())
-    assert '"watch_id":"3","canceled":true' in talk.line()
-    talk.end()
-    do(side, "/v3/kv/put", put("q", "1"))
-    assert '"events":[{"kv":{"key":"cQ=="' in talk.line()
-    talk.close()
+        watch.send(piece)
+    assert '"watch_id":"3","created":true' in watch.line()
+    post(gateway, "/v3/kv/put", put("p", "1"))
+    assert '"watch_id":"3","events":[{"kv":{"key":"cA=="' in watch.line()
+    watch.send(b"}}")
+    assert '"created":true' in watch.line()
+    watch.send(of(cancel_request={"watch_id": 3}).encode())
+    assert '"watch_id":"3","canceled":true' in watch.line()
+    watch.end()
+    post(gateway, "/v3/kv/put", put("q", "1"))
+    assert '"events":[{"kv":{"key":"cQ=="' in watch.line()
+    watch.close()
 
 
-def test_a_client_that_hangs_up_leaves_no_watch_behind(side: Side) -> None:
-    with stream(side, of(create_request={"key": b64("gone")})) as talk:
-        talk.line()
-        before = _streams(side)
-    until(lambda: _streams(side) < before, why="the stream is still there")
+def test_client_disconnect_closes_its_watch_stream(gateway: GatewayClient) -> None:
+    with stream(gateway, of(create_request={"key": b64("gone")})) as watch:
+        watch.line()
+        before = _streams(gateway)
+    until(lambda: _streams(gateway) < before, why="the stream is still there")
 
 
 @pytest.mark.parametrize(
@@ -108,41 +108,40 @@ def test_a_client_that_hangs_up_leaves_no_watch_behind(side: Side) -> None:
         ("/v3/election/campaign", of(name=b64("held"), value=b64("v"))),
     ],
 )
-def test_a_client_that_hangs_up_before_its_answer_is_missed(side: Side, path: str, body: str) -> None:
-    held = do(side, "/v3/lock/lock", of(name=b64("held")))["key"]
-    before = _streams(side)
+def test_client_disconnect_cancels_waiting_lock_or_election_call(gateway: GatewayClient, path: str, body: str) -> None:
+    held = post(gateway, "/v3/lock/lock", of(name=b64("held")))["key"]
+    before = _streams(gateway)
     head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
-    with socket.create_connection(("127.0.0.1", side.member.client_port), 20) as plain:
+    with socket.create_connection(("127.0.0.1", gateway.member.client_port), 20) as plain:
         plain.sendall((head + body).encode())
-        until(lambda: _streams(side) > before, why="the call does not wait")
-    until(lambda: _streams(side) == before, why="the call still waits")
+        until(lambda: _streams(gateway) > before, why="the call does not wait")
+    until(lambda: _streams(gateway) == before, why="the call still waits")
     prefix = of(key=b64("held/"), range_end=b64("held0"))
-    until(lambda: do(side, "/v3/kv/range", prefix)["count"] == "1", why="its key is still there")
-    do(side, "/v3/lock/unlock", of(key=held))
+    until(lambda: post(gateway, "/v3/kv/range", prefix)["count"] == "1", why="the waiter's key was not deleted")
+    post(gateway, "/v3/lock/unlock", of(key=held))
 
 
-def _streams(side: Side) -> int:
-    return int(side.member.metric("etcd_debugging_mvcc_watch_stream_total"))
+def _streams(gateway: GatewayClient) -> int:
+    return int(gateway.member.metric("etcd_debugging_mvcc_watch_stream_total"))
 
 
-def test_half_of_a_body_and_silence(side: Side) -> None:
-    """A request that breaks off is no request; the server goes on."""
-    do(side, "/v3/kv/put", put("half", "1"))
+def test_server_keeps_serving_after_truncated_request_body(gateway: GatewayClient) -> None:
+    post(gateway, "/v3/kv/put", put("half", "1"))
     for path in ("/v3/watch", "/v3/kv/put"):
-        with socket.create_connection(("127.0.0.1", side.member.client_port), 20) as plain:
+        with socket.create_connection(("127.0.0.1", gateway.member.client_port), 20) as plain:
             head = f"POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n"
             plain.sendall(head.encode() + b'{"create_request":{"key"')
-    assert do(side, "/v3/kv/range", of(key=b64("half")))["count"] == "1"
+    assert post(gateway, "/v3/kv/range", of(key=b64("half")))["count"] == "1"
 
 
-def test_snapshot_is_lines_of_blobs(side: Side) -> None:
-    until(lambda: "storageVersion" in do(side, "/v3/maintenance/status", "{}"), why="the file has no version")
-    answer = side.ask("POST", "/v3/maintenance/snapshot", b"{}", {})
-    assert answer.status == 200
-    assert answer.body.endswith(b"}}\n")
-    lines = [json.loads(line)["result"] for line in answer.body.splitlines()]
+def test_snapshot_is_streamed_as_json_lines_with_valid_checksum(gateway: GatewayClient) -> None:
+    until(lambda: "storageVersion" in post(gateway, "/v3/maintenance/status", "{}"), why="the file has no version")
+    response = gateway.ask("POST", "/v3/maintenance/snapshot", b"{}", {})
+    assert response.status == 200
+    assert response.body.endswith(b"}}\n")
+    lines = [json.loads(line)["result"] for line in response.body.splitlines()]
     file = b"".join(base64.b64decode(line["blob"]) for line in lines)
     assert hashlib.sha256(file[:-32]).digest() == file[-32:]
     assert int(lines[0].get("remaining_bytes", 0)) + len(base64.b64decode(lines[0]["blob"])) == len(file) - 32
-    seen = {"headers": side.seen(answer)[:3], "first": sorted(lines[0]), "last": sorted(lines[-1])}
-    expect(side, "snapshot", seen)
+    comparable = {"headers": gateway.comparable(response)[:3], "first": sorted(lines[0]), "last": sorted(lines[-1])}
+    expect(gateway, "snapshot", comparable)

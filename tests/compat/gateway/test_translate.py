@@ -38,7 +38,7 @@ def fill(message: Message, value: Value) -> None:
 
 
 def plain(value: Value) -> Any:
-    """Return what Python's own reader would."""
+    """Convert a parsed value to the Python objects that `json.loads` would return."""
     if value.raw == b"[":
         return [plain(inner) for inner in value.inside]
     if value.raw == b"{":
@@ -54,7 +54,7 @@ TREES = st.recursive(
 
 
 @given(TREES, st.booleans(), st.sampled_from([None, 1]))
-def test_reads_what_json_is(tree: Any, ascii_only: bool, indent: int | None) -> None:
+def test_decoder_parses_any_valid_json(tree: Any, ascii_only: bool, indent: int | None) -> None:
     tree = json.loads(json.dumps(tree))
     data = json.dumps(tree, ensure_ascii=ascii_only, indent=indent).encode("utf-8", "surrogatepass")
     assert plain(read(data)) == tree
@@ -63,7 +63,7 @@ def test_reads_what_json_is(tree: Any, ascii_only: bool, indent: int | None) -> 
 
 @settings(max_examples=30)
 @given(st.lists(TREES.filter(lambda tree: isinstance(tree, (dict, list, str))), max_size=3), st.data())
-def test_values_are_the_same_in_whatever_pieces_they_come(trees: list[Any], draw: st.DataObject) -> None:
+def test_decoded_values_do_not_depend_on_chunk_boundaries(trees: list[Any], draw: st.DataObject) -> None:
     data = b" ".join(json.dumps(tree).encode() for tree in trees)
     decoder = Decoder()
     read = []
@@ -95,14 +95,14 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("kind", HOSTILE)
-def test_time_is_linear_whatever_is_sent(kind: str) -> None:
-    """Anything much worse does not come to an end here."""
+def test_pathological_json_is_rejected_in_linear_time(kind: str) -> None:
+    """The inputs are so large that a quadratic algorithm would not finish."""
     decoder = Decoder(HOSTILE[kind], ended=True)
     with pytest.raises((JsonError, WrongValueError)):
         fill(RangeRequest(), decoder.value() or Value(b"", 0, []))
 
 
-def test_no_more_numbers_are_kept_than_can_be_let_go_of_at_once() -> None:
+def test_decoder_rejects_array_with_more_than_10000_entries() -> None:
     decoder = Decoder(b'{"key":[')
     for _ in range(10):
         decoder.feed(b"1," * 1_000)
@@ -113,8 +113,8 @@ def test_no_more_numbers_are_kept_than_can_be_let_go_of_at_once() -> None:
         decoder.value()
 
 
-def test_time_is_linear_however_a_string_is_cut() -> None:
-    """Were it read again for each piece, this would be 30 GB."""
+def test_string_split_into_many_chunks_is_parsed_in_linear_time() -> None:
+    """Rescanning the string for each chunk would read 30 GB."""
     decoder = Decoder(b'"')
     for _ in range(60_000):
         decoder.feed(b"0123456789abcdef")
@@ -127,7 +127,7 @@ def test_time_is_linear_however_a_string_is_cut() -> None:
 
 
 @given(st.binary(max_size=40))
-def test_no_bytes_break_the_reader(data: bytes) -> None:
+def test_arbitrary_bytes_are_parsed_correctly_or_raise_json_error(data: bytes) -> None:
     try:
         value = Decoder(data, ended=True).value()
     except JsonError:
@@ -138,7 +138,7 @@ def test_no_bytes_break_the_reader(data: bytes) -> None:
 
 
 @given(st.text())
-def test_text_is_json_in_streams_without_html(value: str) -> None:
+def test_encoded_string_round_trips_with_and_without_html_escaping(value: str) -> None:
     written = text(value)
     assert json.loads(written) == value
     assert json.loads(without_html(written)) == value
@@ -146,7 +146,7 @@ def test_text_is_json_in_streams_without_html(value: str) -> None:
 
 
 @given(st.binary(max_size=30))
-def test_base64_of_either_alphabet_and_without_padding(data: bytes) -> None:
+def test_base64_decoder_accepts_both_alphabets_and_missing_padding(data: bytes) -> None:
     import base64 as reference
 
     for encoded in (reference.b64encode(data), reference.urlsafe_b64encode(data)):
@@ -172,7 +172,7 @@ def test_base64_of_either_alphabet_and_without_padding(data: bytes) -> None:
         (b"1." + b"0" * 100_000, 1),
     ],
 )
-def test_a_number_that_is_an_integer_is_one_however_it_is_written(text: bytes, number: int | None) -> None:
+def test_int64_field_accepts_any_notation_of_integer_in_range(text: bytes, number: int | None) -> None:
     request = RangeRequest()
     for written in (text, b'"' + text + b'"'):
         value = read(b'{"limit":' + written + b"}")
@@ -184,7 +184,7 @@ def test_a_number_that_is_an_integer_is_one_however_it_is_written(text: bytes, n
             assert request.limit == number
 
 
-def test_a_fault_is_told_with_its_line_and_column() -> None:
+def test_invalid_value_is_reported_with_line_and_column() -> None:
     decoder = Decoder(b'{} \n {"key":\n "\xc3\xa9", "limit": []}')
     decoder.value()
     value = decoder.value()
@@ -196,7 +196,7 @@ def test_a_fault_is_told_with_its_line_and_column() -> None:
     assert decoder.place(value) == "line 1:1"
 
 
-def test_half_a_pair_is_found_without_a_step_for_each_escape_before_it() -> None:
+def test_lone_surrogate_is_found_without_python_loop_over_escapes() -> None:
     escapes = r"\n" * 500 + r"\\" * 500 + r"\\ud800" + r"\ud83d\ude00" * 500
     value = read(b'{"key":"%b"}' % (escapes + r"\udc00behind").encode())
     steps: list[str] = []
@@ -217,7 +217,7 @@ def test_half_a_pair_is_found_without_a_step_for_each_escape_before_it() -> None
     assert len(steps) < 500
 
 
-def test_unions_are_plain_members_and_one_counts() -> None:
+def test_oneof_accepts_only_one_non_null_field() -> None:
     request = WatchRequest()
     fill(request, read(b'{"createRequest":null,"cancel_request":{"watch_id":5}}'))
     assert to_json(request) == '{"cancel_request":{"watch_id":"5"}}'
@@ -228,7 +228,7 @@ def test_unions_are_plain_members_and_one_counts() -> None:
     assert to_json(empty) == '{"progress_request":{}}'
 
 
-def test_messages_nest_no_deeper_than_they_can_be_parsed() -> None:
+def test_too_deeply_nested_txn_is_rejected() -> None:
     inner = b"{}"
     for _ in range(200):
         inner = b'{"success":[{"request_txn":' + inner + b"}]}"
@@ -236,7 +236,7 @@ def test_messages_nest_no_deeper_than_they_can_be_parsed() -> None:
         fill(TxnRequest(), read(inner))
 
 
-def test_messages_go_there_and_back() -> None:
+def test_message_round_trips_through_json() -> None:
     request = RangeRequest(key=b"\xff\x00", limit=-(2**63), sort_order=RangeRequest.DESCEND, serializable=True)
     written = to_json(request)
     assert written == '{"key":"/wA=","limit":"-9223372036854775808","sort_order":"DESCEND","serializable":true}'
@@ -287,7 +287,7 @@ DELETED = rpc_pb2.DeleteRangeResponse(header=HEADER, deleted=900, prev_kvs=KEY_V
     ],
     ids=lambda response: type(response).__name__,
 )
-def test_a_long_response_is_the_same_in_pieces(response: Message) -> None:
+def test_large_response_converted_in_chunks_gives_same_json(response: Message) -> None:
     texts = list(pieces(type(response), response.SerializeToString()))
     assert "".join(texts) == to_json(response)
     assert max(map(len, texts)) < 20_000

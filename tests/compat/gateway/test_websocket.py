@@ -50,7 +50,7 @@ def post(member, path, **request):
 
 
 @pytest.mark.parametrize("size", [0, 200, 70_000, 1_400_000])
-def test_watch_create_event_cancel(member, client, size):
+def test_watch_over_websocket_delivers_events_and_can_be_canceled(member, client, size):
     with connect(member) as socket:
         assert ask(socket, create_request={"key": b64("k"), "watch_id": 7})["result"]["created"]
         client.put("k", b"v" * size)
@@ -69,7 +69,7 @@ def test_a_large_revision_is_one_message(member, client):
         assert len(receive(socket)["result"]["events"]) == 6
 
 
-def test_keepalive(member):
+def test_lease_keepalive_works_over_websocket(member):
     lease = post(member, "/v3/lease/grant", TTL=60)["ID"]
     with connect(member, "/v3/lease/keepalive") as socket:
         for _ in range(3):
@@ -112,7 +112,7 @@ def test_another_protocol_version_is_refused(member):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_token_comes_as_a_subprotocol_or_a_cookie(kind):
+def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
     with running(kind, flags=["--bcrypt-cost=4"]) as member:
         post(member, "/v3/auth/user/add", name="root", password="r")
         post(member, "/v3/auth/role/add", name="root")
@@ -138,7 +138,7 @@ def test_the_host_and_origin_checks_apply():
             assert refused.value.status_code == status
 
 
-def test_methods_with_one_request_start_at_the_first_message():
+def test_single_request_method_starts_at_first_websocket_message():
     with running("quorate") as member, BlockingClient(member.endpoint) as client:
         client.put("k", b"v" * 100_000)
         with connect(member, "/v3/kv/range") as socket:
@@ -173,7 +173,7 @@ def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
 
 
 @pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
-def test_a_member_that_stops_says_that_it_is_going_away(path):
+def test_stopping_member_sends_going_away_close_frame(path):
     with running("quorate") as member, connect(member, path) as socket:
         member.process.terminate()
         frame = socket.recv_frame()

@@ -20,21 +20,21 @@ _TOKEN = re.compile(
 _WORDS = {"by", "without", "on", "ignoring", "group_left", "group_right"}
 _OPERATORS = {"and", "or", "unless", "bool", "offset"}
 
-# What Prometheus adds to every series, or makes itself.
+# Labels and metrics that Prometheus generates, which are therefore not in a scrape.
 _ADDED = {"job", "instance"}
 _SYNTHETIC = {"up"}
 
 
 @dataclass
 class Selector:
-    """A metric with its matchers (label, operator, text), and the labels by which the expression groups."""
+    """A metric name with its label matchers, each (label, operator, value)."""
 
     name: str
     matchers: list[tuple[str, str, str]]
 
 
 def tokens(expression: str) -> list[str]:
-    """Return the words of an expression; ValueError for what is none."""
+    """Split an expression into tokens. Raises ValueError on invalid input."""
     found = []
     at = 0
     expression = expression.rstrip()
@@ -66,7 +66,7 @@ def selectors(expression: str) -> tuple[list[Selector], set[str]]:
             continue
         depth += (word == "(") - (word == ")")
         if depth < 0:
-            raise ValueError("a ) too many")
+            raise ValueError("unmatched )")
         if re.fullmatch(r"[a-zA-Z_:][\w:]*", word) and word not in _OPERATORS and following not in ("(", *_WORDS):
             matchers = []
             if following == "{":
@@ -83,14 +83,14 @@ def selectors(expression: str) -> tuple[list[Selector], set[str]]:
             raise ValueError(f"{word!r} without a metric")
         at += 1
     if depth:
-        raise ValueError("a ( too many")
+        raise ValueError("unmatched (")
     if not found:
         raise ValueError("no metric")
     return found, grouped
 
 
 def missing(expression: str, scraped: dict[str, Family]) -> list[str]:
-    """Return what an expression asks for that a scrape does not hold: metrics, labels, values to be equal to."""
+    """Return the selectors and grouping labels of an expression that match nothing in a scrape."""
     wanted, grouped = selectors(expression)
     lacks = []
     labels_found = set(_ADDED)

@@ -1,4 +1,4 @@
-"""Reading /metrics: a scrape as families with their type, help text and samples."""
+"""Parses /metrics into metric families with their type, help text and samples."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Labels = tuple[tuple[str, str], ...]
 
 @dataclass
 class Family:
-    """One family; `samples` by the name of the series (with _bucket and so on) and its labels, in the order given."""
+    """A metric family. `samples` is keyed by series name (such as NAME_bucket) and labels, in scrape order."""
 
     kind: str
     help: str
@@ -22,7 +22,7 @@ class Family:
 
 
 def parse(text: str) -> dict[str, Family]:
-    """Return the families of a scrape by name; AssertionError for a line that is none."""
+    """Return the metric families of a scrape by name. Raises AssertionError on an invalid line."""
     families: dict[str, Family] = {}
     helps: dict[str, str] = {}
     family = Family("", "")
@@ -43,14 +43,14 @@ def parse(text: str) -> dict[str, Family]:
 
 
 def scrape(url: str) -> dict[str, Family]:
-    """Return what `url`/metrics holds."""
+    """Fetch and parse `url`/metrics."""
     with urllib.request.urlopen(f"{url}/metrics", timeout=20) as answer:
         assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
         return parse(answer.read().decode())
 
 
 def value(families: dict[str, Family], name: str, **labels: str) -> float:
-    """Return the sum of the samples of a counter, a gauge or a histogram's count that have these labels; 0 of none."""
+    """Return the sum of a series' samples that have these labels, or 0 if there are none."""
     family = families.get(name.removesuffix("_count").removesuffix("_sum")) or families.get(name)
     if family is None:
         return 0

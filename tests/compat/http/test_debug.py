@@ -38,14 +38,14 @@ def profiled() -> Iterator[Member]:
 
 
 def shape(value: Any) -> Any:
-    """The names and types of an object, without what identifies a member."""
+    """Return the keys and value types of a JSON object, with member IDs masked."""
     if isinstance(value, dict):
         return {name if len(name) < 14 or "." in name else "ID": shape(one) for name, one in value.items()}
     return type(value).__name__
 
 
 @pytest.mark.oracle
-def test_vars_have_the_form_of_real_etcd_s(profiled: Member) -> None:
+def test_debug_vars_have_same_structure_as_upstream(profiled: Member) -> None:
     found = {}
     with running("upstream") as upstream:
         for member in (upstream, profiled):
@@ -67,7 +67,7 @@ def test_vars_have_the_form_of_real_etcd_s(profiled: Member) -> None:
 
 
 @pytest.mark.oracle
-def test_without_the_setting_there_are_no_profiles() -> None:
+def test_debug_endpoints_return_404_without_enable_pprof() -> None:
     for kind in ("upstream", "quorate"):
         with running(kind) as member:
             for path in ("/debug/pprof/", "/debug/pprof/goroutine", "/config/local/log"):
@@ -75,7 +75,7 @@ def test_without_the_setting_there_are_no_profiles() -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "holds"),
+    ("path", "expected"),
     [
         ("", b"profile?seconds"),
         ("/", b"profile?seconds"),
@@ -88,14 +88,14 @@ def test_without_the_setting_there_are_no_profiles() -> None:
         ("/profile?seconds=0.3", b"command.py:main;command.py:run;"),
     ],
 )
-def test_a_profile(profiled: Member, path: str, holds: bytes) -> None:
+def test_pprof_endpoint_returns_its_profile(profiled: Member, path: str, expected: bytes) -> None:
     status, _, body = get(f"{profiled.url}/debug/pprof{path}")
     assert status == 200
-    assert holds in body
+    assert expected in body
 
 
 @pytest.mark.parametrize("seconds", ["x", "0", "-1", "301"])
-def test_a_profile_of_a_senseless_time_is_refused(profiled: Member, seconds: str) -> None:
+def test_profile_with_invalid_duration_is_rejected(profiled: Member, seconds: str) -> None:
     assert get(f"{profiled.url}/debug/pprof/profile?seconds={seconds}")[0] == 400
 
 
@@ -116,7 +116,7 @@ def test_the_log_level_can_be_changed(profiled: Member) -> None:
     assert stats[0]["response type"] == "/etcdserverpb.KV/Put"
 
 
-def test_while_there_are_users_only_root_changes_the_log_level() -> None:
+def test_only_root_changes_log_level_when_auth_is_enabled() -> None:
     server = FakeServer()
     for name in ("root", "alice"):
         server.auth.user_add(AuthUserAddRequest(name=name, options=UserAddOptions(no_password=True)))

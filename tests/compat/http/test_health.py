@@ -82,7 +82,9 @@ def ask(server: FakeServer, target: str, method: str = "GET") -> Response:
         (FakeServer(local=NO_LEADER), "?serializable=true", 503, "RANGE ERROR:etcdserver: no leader"),
     ],
 )
-def test_health(server: FakeServer, query: str, status: int, reason: str) -> None:
+def test_health_reports_alarms_missing_leader_and_failed_reads(
+    server: FakeServer, query: str, status: int, reason: str
+) -> None:
     answer = ask(server, "/health" + query)
     assert answer.status == status
     assert json.loads(answer.body) == {"health": "true" if status == 200 else "false", "reason": reason}
@@ -110,14 +112,14 @@ def test_health(server: FakeServer, query: str, status: int, reason: str) -> Non
          "[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: request timed out\n[+]non_learner ok\n\n"),
     ],
 )  # fmt: skip
-def test_checks(server: FakeServer, target: str, status: int, body: str) -> None:
+def test_livez_and_readyz_report_each_check(server: FakeServer, target: str, status: int, body: str) -> None:
     answer = ask(server, target)
     assert (answer.status, answer.body.decode()) == (status, body)
     assert ("Content-Type", "text/plain; charset=utf-8") in answer.headers
     assert ("X-Content-Type-Options", "nosniff") in answer.headers
 
 
-def test_only_get() -> None:
+def test_health_endpoints_allow_only_get() -> None:
     for path in ("/health", "/livez", "/readyz", "/readyz/non_learner"):
         answer = ask(FakeServer(), path, "POST")
         assert (answer.status, answer.body) == (405, b"Method Not Allowed\n")
@@ -172,7 +174,7 @@ REQUESTS = [
 @pytest.mark.oracle
 @pytest.mark.process
 @pytest.mark.parametrize(("where", "method", "path", "headers"), REQUESTS)
-def test_answers_are_real_etcd_s(
+def test_http_responses_match_upstream(
     pair: tuple[Member, Member, dict[str, int]], where: str, method: str, path: str, headers: dict[str, str]
 ) -> None:
     answers = []
@@ -184,9 +186,11 @@ def test_answers_are_real_etcd_s(
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_versions_and_members(pair: tuple[Member, Member, dict[str, int]]) -> None:
+def test_version_members_and_probing_endpoints_have_upstream_format(
+    pair: tuple[Member, Member, dict[str, int]],
+) -> None:
     quorate = pair[1]
-    # The file is written a moment after the member is healthy.
+    # The storage version is "unknown" for a moment after the member becomes healthy.
     until(lambda: b"unknown" not in fetch(quorate.client_port, "GET", "/version", {})[2])
     for port in (quorate.client_port, quorate.peer_port):
         status, headers, body = fetch(port, "GET", "/version", {})
@@ -208,7 +212,7 @@ def test_versions_and_members(pair: tuple[Member, Member, dict[str, int]]) -> No
 
 
 @pytest.mark.process
-def test_kubernetes_probes(pair: tuple[Member, Member, dict[str, int]]) -> None:
+def test_livez_and_readyz_are_served_on_client_and_metrics_ports(pair: tuple[Member, Member, dict[str, int]]) -> None:
     for port in (pair[1].client_port, pair[2]["quorate"]):
         for path in ("/livez", "/readyz", "/readyz/linearizable_read", "/livez?verbose"):
             status, _, body = fetch(port, "GET", path, {})

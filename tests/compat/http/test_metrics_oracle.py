@@ -30,13 +30,13 @@ GONE = {
     "etcd_debugging_mvcc_range_total", "etcd_debugging_store_reads_total", "etcd_debugging_store_writes_total",
     "go_memstats_gc_cpu_fraction", "go_memstats_lookups_total",
 }  # fmt: skip
-OUR_OWN = ("quorate_", "python_")
+QUORATE_PREFIXES = ("quorate_", "python_")
 
-# Labels whose values are the member's own.
+# Labels whose values identify the member or its build, and are not compared.
 IDENTITY = {"Local", "Remote", "server_id", "server_version", "server_go_version", "version", "cluster_version"}
 
-# Counts that say how the disk and the clock were used, not how often something was asked for.
-NOT_COUNTED_ALIKE = {
+# Metrics whose values depend on timing or on the storage implementation, and are not compared.
+VALUES_NOT_COMPARED = {
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",
     "etcd_debugging_disk_backend_commit_write_duration_seconds",
@@ -45,20 +45,20 @@ NOT_COUNTED_ALIKE = {
     "etcd_disk_backend_commit_duration_seconds",
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_disk_wal_write_duration_seconds",
-    "etcd_disk_wal_write_bytes_total",  # entries of 3.5 carry the v2 form of the member's attributes
+    "etcd_disk_wal_write_bytes_total",  # The sizes of the encoded entries differ.
     "etcd_mvcc_db_open_read_transactions",
-    "etcd_mvcc_db_total_size_in_bytes",  # a new file of ours begins with fewer pages
+    "etcd_mvcc_db_total_size_in_bytes",  # Quorate's new database file has fewer pages.
     "etcd_mvcc_db_total_size_in_use_in_bytes",
-    "etcd_network_client_grpc_sent_bytes_total",  # holds the snapshot, and so the file's size
-    "grpc_server_msg_sent_total",  # since 3.6 an error counts, too: tests/compat/gateway/test_settings.py
+    "etcd_network_client_grpc_sent_bytes_total",  # This includes the snapshot, so it depends on the database size.
+    "grpc_server_msg_sent_total",  # tests/compat/gateway/test_settings.py compares this metric.
     "os_fd_limit",
     "os_fd_used",
     "promhttp_metric_handler_requests_in_flight",
 }
 
 
-def work(member: Member) -> None:
-    """Ask for a bit of everything. The answers are not looked at: the counts are."""
+def run_workload(member: Member) -> None:
+    """Send requests of every kind. The responses are ignored, because only the metrics are compared."""
 
     def ctl(*args: str, stdin: str | None = None) -> None:
         member.etcdctl(*args, stdin=stdin)
@@ -88,12 +88,12 @@ def work(member: Member) -> None:
 
 
 @pytest.fixture(scope="module")
-def both() -> tuple[dict[str, Family], dict[str, Family]]:
-    """The scrapes of real and ours after the work."""
+def scrapes() -> tuple[dict[str, Family], dict[str, Family]]:
+    """The metrics of upstream and of Quorate after the workload."""
     found = []
     for kind in ("upstream", "quorate"):
         with running(kind, flags=["--metrics=extensive"]) as member:
-            work(member)
+            run_workload(member)
             urllib.request.urlopen(f"{member.url}/metrics", timeout=20).read()
             found.append(scrape(member.url))
     if old_real():
@@ -101,31 +101,31 @@ def both() -> tuple[dict[str, Family], dict[str, Family]]:
     return found[0], found[1]
 
 
-def test_every_family_of_real_etcd_is_there_with_type_and_help(
-    both: tuple[dict[str, Family], dict[str, Family]],
+def test_every_upstream_metric_exists_with_same_type_and_help(
+    scrapes: tuple[dict[str, Family], dict[str, Family]],
 ) -> None:
-    upstream, quorate = both
+    upstream, quorate = scrapes
     texts = [
         {name: (one.kind, one.help) for name, one in each.items() if not (old_real() and name.startswith("go_"))}
         for each in (upstream, quorate)
     ]
     assert texts[0] == {name: text for name, text in texts[1].items() if name in upstream}
-    more = {name for name in set(quorate) - set(upstream) if not name.startswith(OUR_OWN)}
+    more = {name for name in set(quorate) - set(upstream) if not name.startswith(QUORATE_PREFIXES)}
     assert more <= (NEWER if old_real() else set())
     assert set(quorate) <= set(FAMILIES)
 
 
 def _shape(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
-    """The series of a family with their labels, in the order of the text; values of identity left out."""
+    """Return the series names and labels of a family, without the label values that identify the member."""
     return {
         (name, tuple((key, "" if key in IDENTITY else text) for key, text in labels)) for name, labels in family.samples
     }
 
 
-def test_every_series_of_real_etcd_is_there_with_labels_and_buckets(
-    both: tuple[dict[str, Family], dict[str, Family]],
+def test_every_upstream_series_exists_with_same_labels_and_buckets(
+    scrapes: tuple[dict[str, Family], dict[str, Family]],
 ) -> None:
-    upstream, quorate = both
+    upstream, quorate = scrapes
     for name, family in upstream.items():
         missing = _shape(family) - _shape(quorate[name])
         if old_real():  # it writes a member's attributes as a v2 entry
@@ -133,8 +133,8 @@ def test_every_series_of_real_etcd_is_there_with_labels_and_buckets(
         assert missing == set(), name
 
 
-def test_series_stand_in_the_same_order(both: tuple[dict[str, Family], dict[str, Family]]) -> None:
-    upstream, quorate = both
+def test_series_are_in_same_order_as_upstream(scrapes: tuple[dict[str, Family], dict[str, Family]]) -> None:
+    upstream, quorate = scrapes
     assert [name for name in quorate if name in upstream] == list(upstream)
     for name, family in upstream.items():
         if name in ("etcd_server_apply_duration_seconds", "grpc_server_handled_total") or name.startswith("grpc_"):
@@ -145,10 +145,10 @@ def test_series_stand_in_the_same_order(both: tuple[dict[str, Family], dict[str,
 
 
 def _counts(families: dict[str, Family]) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
-    """What the work determines: counters, gauges and the counts of histograms."""
+    """Return the values that depend only on the workload: counters, gauges and histogram counts."""
     counts = {}
     for name, family in families.items():
-        if name.startswith(("go_", "process_", *OUR_OWN)) or name in NOT_COUNTED_ALIKE | (
+        if name.startswith(("go_", "process_", *QUORATE_PREFIXES)) or name in VALUES_NOT_COMPARED | (
             NEWER if old_real() else set()
         ):
             continue
@@ -163,8 +163,8 @@ def _counts(families: dict[str, Family]) -> dict[tuple[str, tuple[tuple[str, str
     return counts
 
 
-def test_counts_agree_after_the_same_work(both: tuple[dict[str, Family], dict[str, Family]]) -> None:
-    upstream, quorate = (_counts(one) for one in both)
+def test_metric_values_match_upstream_after_same_workload(scrapes: tuple[dict[str, Family], dict[str, Family]]) -> None:
+    upstream, quorate = (_counts(one) for one in scrapes)
     other_form = {"PUT", "ClusterVersionSet", "ClusterMemberAttrSet"} if old_real() else set()
     different = {
         series: (number, quorate.get(series))

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    """A member of 3.4, not started; kind and directory change, ports stay."""
+    """An etcd 3.4 member that is not started. Tests change its kind and data directory, but keep its ports."""
     found = Member("3.4", str(tmp_path / "data"))
     yield found
     found.close()
@@ -29,7 +29,7 @@ def member(tmp_path: Path) -> Iterator[Member]:
 
 @pytest.mark.parametrize("snapshots", [False, True], ids=["from the WAL alone", "with snapshots"])
 @pytest.mark.parametrize("stop", ["stopped", "killed"])
-def test_a_directory_is_taken_over(member: Member, snapshots: bool, stop: str) -> None:
+def test_quorate_opens_3_4_data_directory(member: Member, snapshots: bool, stop: str) -> None:
     member.flags = ["--snapshot-count=25"] if snapshots else []
     member.start()
     with Client(member) as client:
@@ -51,7 +51,7 @@ def test_a_directory_is_taken_over(member: Member, snapshots: bool, stop: str) -
         member.stop()
 
 
-def test_users_and_roles_are_taken_over(member: Member) -> None:
+def test_users_and_roles_from_3_4_still_work(member: Member) -> None:
     member.start()
     ctl = [upstream_release("3.4", "etcdctl"), f"--endpoints={member.endpoint}"]
     for words in (
@@ -68,7 +68,7 @@ def test_users_and_roles_are_taken_over(member: Member) -> None:
     assert member.etcdctl("--user=root:pw", "user", "list").stdout.split() == ["bob", "root"]
 
 
-def test_a_snapshot_is_restored(member: Member, tmp_path: Path) -> None:
+def test_quorate_restores_3_4_snapshot(member: Member, tmp_path: Path) -> None:
     member.start()
     with Client(member) as client:
         client.write_history(0)
@@ -93,7 +93,7 @@ def test_a_snapshot_is_restored(member: Member, tmp_path: Path) -> None:
     assert replace(after, members=[], cluster_id=0, alarms=[]) == replace(before, members=[], cluster_id=0, alarms=[])
 
 
-def test_a_cluster_that_has_lost_its_quorum_since() -> None:
+def test_force_new_cluster_works_after_migration_from_3_4() -> None:
     with cluster(["3.4"] * 3, ["--snapshot-count=20"]) as made:
         made.puts(made.members[0], [f"k{number}" for number in range(60)])
         for member in made.members:

@@ -27,7 +27,7 @@ FLAGS = {"from the WAL alone": [], "with snapshots": ["--snapshot-count=25"]}
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    """A member, not started; kind and directory change, ports stay."""
+    """A member that is not started. Tests change its kind and data directory, but keep its ports."""
     found = Member("quorate", str(tmp_path / "data"))
     found.health_path = "/health?exclude=NOSPACE"
     yield found
@@ -44,7 +44,9 @@ def wait_for_snapshot(member: Member) -> None:
 
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=list(FLAGS))
 @pytest.mark.parametrize("first", ["quorate", "3.7"])
-def test_a_directory_changes_hands_four_times(member: Member, first: str, flags: list[str]) -> None:
+def test_data_survives_repeated_switches_between_quorate_and_upstream(
+    member: Member, first: str, flags: list[str]
+) -> None:
     member.kind, member.flags = first, flags
     member.start()
     for number in range(5):
@@ -66,7 +68,7 @@ def test_a_directory_changes_hands_four_times(member: Member, first: str, flags:
 
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=list(FLAGS))
 @pytest.mark.parametrize("first", ["3.5", "3.6"])
-def test_an_older_directory_is_taken_over(member: Member, first: str, flags: list[str]) -> None:
+def test_quorate_opens_3_5_and_3_6_data_directories(member: Member, first: str, flags: list[str]) -> None:
     member.kind, member.flags = first, flags
     member.start()
     with Client(member) as client:
@@ -85,7 +87,7 @@ def test_an_older_directory_is_taken_over(member: Member, first: str, flags: lis
 
 
 @pytest.mark.parametrize("first", ["quorate", "3.7"])
-def test_a_killed_member_s_directory_is_taken_over(member: Member, first: str) -> None:
+def test_directory_of_killed_member_opens_in_other_implementation(member: Member, first: str) -> None:
     member.kind, member.flags = first, FLAGS["with snapshots"]
     member.start()
     with Client(member) as client:
@@ -114,7 +116,7 @@ def restore(saved: Path, target: Path, member: Member) -> None:
 
 
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_path: Path, kind: str) -> None:
+def test_restored_snapshot_starts_in_quorate_and_upstream(member: Member, tmp_path: Path, kind: str) -> None:
     member.kind, member.flags = kind, FLAGS["with snapshots"]
     member.start()
     with Client(member) as client:
@@ -131,12 +133,12 @@ def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_
     )
     facts = json.loads(status.stdout)
     assert facts["revision"] == before.revision
-    assert facts["totalSize"] == saved.stat().st_size - 32  # the rest is the checksum
+    assert facts["totalSize"] == saved.stat().st_size - 32  # The last 32 bytes are the SHA-256 checksum.
     assert facts["totalKey"] >= len(before.kvs)
     restored = tmp_path / "restored"
     restore(saved, restored, member)
     for number, successor in enumerate(("3.7", "quorate", "3.7")):
-        # The first two start on copies of what was restored, the last on what ours has left.
+        # The first two servers start on copies of the restored directory. The third starts on Quorate's copy.
         if number < 2:
             shutil.copytree(restored, tmp_path / successor)
         member.kind, member.data_dir = successor, str(tmp_path / ("quorate" if number == 2 else successor))
@@ -151,7 +153,7 @@ def test_a_saved_snapshot_is_accepted_and_restored_for_both(member: Member, tmp_
         assert (after.alarms, after.members) == (before.alarms, before.members)
 
 
-def test_an_alarm_refuses_writes_after_the_change_too(member: Member) -> None:
+def test_nospace_alarm_survives_switch_between_quorate_and_upstream(member: Member) -> None:
     member.start()
     with Client(member) as client:
         client.write_history(0)
@@ -171,10 +173,8 @@ def test_an_alarm_refuses_writes_after_the_change_too(member: Member) -> None:
 AS_ROOT = "--user=root:secret"
 
 
-def close_the_door(member: Member, number: int) -> str:
-    """Enable authentication; add a user, a role and a learner that never comes, and remove the learner of before.
-
-    Return the members."""
+def add_users_and_enable_auth(member: Member, number: int) -> str:
+    """Add a user and a role, replace the unstarted learner, and enable authentication. Returns the member list."""
 
     def ctl(*args: str) -> str:
         done = member.etcdctl(*args)
@@ -197,8 +197,8 @@ def close_the_door(member: Member, number: int) -> str:
     return listed
 
 
-def open_the_door(member: Member, number: int) -> None:
-    """See that authentication is on and knows all users so far, and disable it."""
+def check_users_and_disable_auth(member: Member, number: int) -> None:
+    """Check that authentication is enabled and that all users exist, then disable it."""
     refused = member.etcdctl("get", "a")
     assert "etcdserver: user name is empty" in refused.stderr
     assert "Authentication Status: true" in member.etcdctl("auth", "status", AS_ROOT).stdout
@@ -211,18 +211,18 @@ def open_the_door(member: Member, number: int) -> None:
     assert member.etcdctl("auth", "disable", AS_ROOT).stdout == "Authentication Disabled\n"
 
 
-def test_ten_changes_of_hands_with_users_and_members(member: Member) -> None:
+def test_users_and_members_survive_ten_switches_between_quorate_and_upstream(member: Member) -> None:
     member.kind, member.flags = "3.7", ["--snapshot-count=25", "--bcrypt-cost=4"]
     member.start()
     for number in range(10):
         with Client(member) as client:
             client.write_history(number)
             before = client.view()
-        members = close_the_door(member, number)
+        members = add_users_and_enable_auth(member, number)
         member.stop()
         member.kind = other(member.kind)
         member.start()
-        open_the_door(member, number)
+        check_users_and_disable_auth(member, number)
         with Client(member) as client:
             seen = client.view()
         assert member.etcdctl("member", "list").stdout == members

@@ -14,7 +14,7 @@ NOSPACE = pb.AlarmType.NOSPACE
 
 @dataclass
 class View:
-    """Everything that must survive a change of hands; only terms and times are left out."""
+    """The state that must survive a switch between Quorate and upstream. It excludes only terms and times."""
 
     revision: int
     compact_revision: int
@@ -29,7 +29,7 @@ class View:
 
 
 class Client(rpc.Client):
-    """The calls that this room needs."""
+    """A gRPC client that writes the test history and reads a `View`."""
 
     def __init__(self, member: Member) -> None:
         super().__init__(member.endpoint)
@@ -80,7 +80,7 @@ class Client(rpc.Client):
         return self.call("Maintenance/HashKV", pb.HashKVRequest())
 
     def view(self) -> View:
-        """Look at everything."""
+        """Read all client-visible state."""
         everything = self.range_all()
         hashed = self.hash_kv()
         revision, compacted = everything.header.revision, hashed.compact_revision
@@ -101,7 +101,7 @@ class Client(rpc.Client):
         )
 
     def write_history(self, number: int) -> None:
-        """Write something of everything; `number` tells the rounds apart. Ends with the alarm raised."""
+        """Write keys, leases, deletions and a compaction, then raise the NOSPACE alarm. `number` varies the data."""
         member_id = self.range_all().header.member_id
         self.alarm(2, member_id)
         lease = 1000 + number

@@ -1,4 +1,4 @@
-# One object of each kind that an API server keeps and that people can create, with more than the least in it.
+# One object of each kind that users can create in an API server, with some optional fields set.
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop, labels: {team: web}, annotations: {example.com/note: "line one\nline two\n"}}

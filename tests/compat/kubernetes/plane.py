@@ -30,16 +30,16 @@ TOKEN = "a-token-of-the-tests"
 
 
 def command(name: str) -> str:
-    """Return the path of one of Kubernetes' commands; skip the test where there is none."""
+    """Return the path of a Kubernetes binary. Skips the test if it is not installed."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "quorate", f"kubernetes-{VERSION}")
     found = Path(os.environ.get("QUORATE_KUBERNETES") or cache, name)
     if not found.exists():
-        pytest.skip("Kubernetes is not at hand (make kubernetes builds it, which needs Go 1.26)")
+        pytest.skip("Kubernetes is not installed (make kubernetes builds it, which needs Go 1.26)")
     return str(found)
 
 
-class Plane:
-    """An API server over some endpoints of etcd, for the length of a `with` block. Whoever has the token may do all."""
+class ControlPlane:
+    """A context manager that runs an API server on the given etcd endpoints. TOKEN has admin permissions."""
 
     def __init__(self, endpoints: str, *flags: str, controllers: bool = False) -> None:
         self.url = f"https://127.0.0.1:{free_port()}"
@@ -49,7 +49,7 @@ class Plane:
         self._controllers = controllers
         self._running: list[subprocess.Popen[bytes]] = []
 
-    def __enter__(self) -> Plane:
+    def __enter__(self) -> ControlPlane:
         key = rsa.generate_private_key(65537, 2048)
         private = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
@@ -69,7 +69,7 @@ class Plane:
         subprocess.run(["rm", "-r", self.folder], check=True)
 
     def start(self) -> None:
-        """Start what is to run, and wait until it serves."""
+        """Start the API server, wait until it is ready, and start the controllers if they were requested."""
         self._run(
             "kube-apiserver",
             f"--etcd-servers={self._endpoints}",
@@ -82,7 +82,8 @@ class Plane:
             "--service-account-issuer=https://kubernetes.default.svc",
             "--service-cluster-ip-range=10.0.0.0/16",
             "--authorization-mode=RBAC",
-            "--disable-admission-plugins=ServiceAccount",  # there is nobody who makes them, unless controllers run
+            # Without controllers, nothing creates the default service accounts.
+            "--disable-admission-plugins=ServiceAccount",
             "--endpoint-reconciler-type=none",
             *self._flags,
         )
@@ -107,7 +108,7 @@ class Plane:
         self._run("kube-controller-manager", *process.args[1:])
 
     def stop(self, sig: int = signal.SIGTERM) -> None:
-        """End all, the API server last."""
+        """Stop all processes, the API server last."""
         while self._running:
             process = self._running.pop()
             process.send_signal(sig)
@@ -122,7 +123,7 @@ class Plane:
             self._running.append(subprocess.Popen([command(name), *flags], stdout=log, stderr=log))
 
     def log(self, name: str = "kube-apiserver") -> str:
-        """Return what a command has said."""
+        """Return the log of a Kubernetes component."""
         return (self.folder / f"{name}.log").read_text(errors="replace")
 
     def _wait_ready(self, limit_s: float = 120) -> None:
@@ -134,11 +135,11 @@ class Plane:
             try:
                 with urllib.request.urlopen(request, timeout=5, context=unverified()):
                     return
-            except OSError:  # HTTPError is one
+            except OSError:  # This includes HTTPError, which is raised while the server is not ready.
                 time.sleep(0.1)
 
     def text(self, method: str, path: str, body: Any = None, status: int | None = HTTPStatus.OK) -> str:
-        """Ask the API server, and return its answer; `status` None takes any."""
+        """Send a request to the API server and return the body. If `status` is None, any status is accepted."""
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"{self.url}{path}", data, headers, method=method)
@@ -151,13 +152,13 @@ class Plane:
         return text
 
     def api(self, method: str, path: str, body: Any = None, status: int | None = HTTPStatus.OK) -> Any:
-        """Return the same as an object."""
+        """Send a request to the API server and return the parsed JSON body."""
         return json.loads(self.text(method, path, body, status))
 
     def kubectl(self, *words: str, stdin: str | None = None, status: int = 0) -> str:
         """Run kubectl and return what it prints."""
-        told = [command("kubectl"), f"--kubeconfig={self.folder}/config", f"--cache-dir={self.folder}/cache", *words]
-        done = subprocess.run(told, input=stdin, capture_output=True, text=True, check=False)
+        args = [command("kubectl"), f"--kubeconfig={self.folder}/config", f"--cache-dir={self.folder}/cache", *words]
+        done = subprocess.run(args, input=stdin, capture_output=True, text=True, check=False)
         assert done.returncode == status, f"kubectl {' '.join(words)}: {done.stderr}"
         return done.stdout
 

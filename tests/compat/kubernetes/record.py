@@ -13,7 +13,7 @@ from pathlib import Path
 
 from quorate.client import BlockingClient
 from quorate.ops.keys.kubernetes import read_value
-from tests.compat.kubernetes.plane import Plane
+from tests.compat.kubernetes.plane import ControlPlane
 from tests.support.oracle import ROOT, running
 
 OBJECTS = Path(__file__).with_name("objects.yaml")
@@ -27,22 +27,23 @@ spec: {free: {a: [1, 2.5, null, {b: "yes"}]}, list: [a], port: http}
 
 
 def main() -> None:
-    with running("quorate") as member, Plane(member.url) as plane, BlockingClient(member.endpoint) as client:
+    with running("quorate") as member, ControlPlane(member.url) as plane, BlockingClient(member.endpoint) as client:
         plane.create([OBJECTS.read_text()])
         plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
         plane.create([WIDGET])
         newest: dict[str, bytes] = {}
         for pair in sorted(client.range("/registry/", prefix=True).kvs, key=lambda pair: pair.create_revision):
             found = read_value(pair.value)
-            if isinstance(found, dict) and "name" in found.get("metadata", ()):  # else it is the API server's own
+            # Values without a name are internal to the API server.
+            if isinstance(found, dict) and "name" in found.get("metadata", ()):
                 newest[found["kind"]] = pair.key
         recorded = [record(client, plane, key) for key in newest.values()]
     VALUES.write_bytes(gzip.compress(json.dumps(recorded).encode(), mtime=0))
     print(f"{len(recorded)} kinds, {VALUES.stat().st_size} bytes: {VALUES.relative_to(ROOT)}")
 
 
-def record(client: BlockingClient, plane: Plane, key: bytes) -> list[object]:
-    """Return how an object is stored and shown, once both are of one revision: the API server goes on with its own."""
+def record(client: BlockingClient, plane: ControlPlane, key: bytes) -> list[object]:
+    """Return an object's stored value and kubectl's YAML. Retries if the API server updates it in between."""
     while True:
         (pair,) = client.range(key).kvs
         found = read_value(pair.value)

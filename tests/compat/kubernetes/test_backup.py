@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from quorate.client import BlockingClient
-from tests.compat.kubernetes.plane import Plane
+from tests.compat.kubernetes.plane import ControlPlane
 from tests.compat.kubernetes.record import OBJECTS
 from tests.e2e.backup.harness import AgentProcess, backing_up, fails, member_flags, succeeds
 from tests.support.oracle import Member, running
@@ -42,8 +42,8 @@ def agent(member: Member, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 
 @pytest.fixture(scope="module")
-def plane(member: Member, agent: AgentProcess) -> Iterator[Plane]:
-    with Plane(member.url, controllers=True) as plane:
+def plane(member: Member, agent: AgentProcess) -> Iterator[ControlPlane]:
+    with ControlPlane(member.url, controllers=True) as plane:
         plane.create([next(part for part in OBJECTS.read_text().split("\n---\n") if "widgets.example.com" in part)])
         plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
         for name in ("shop", "shop2"):
@@ -53,7 +53,7 @@ def plane(member: Member, agent: AgentProcess) -> Iterator[Plane]:
         yield plane
 
 
-def objects(plane: Plane, *where: str) -> list[str]:
+def objects(plane: ControlPlane, *where: str) -> list[str]:
     """Return the identity and the content of the objects, as the API server shows them."""
     columns = "KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data,SPEC:.spec"
     lines = plane.kubectl("get", KINDS, *where, "--no-headers", f"--output=custom-columns={columns}").splitlines()
@@ -66,18 +66,19 @@ def checkpoint(agent: AgentProcess) -> str:
     return datetime.now(UTC).isoformat()
 
 
-def delete_namespace(plane: Plane, name: str) -> None:
+def delete_namespace(plane: ControlPlane, name: str) -> None:
     plane.kubectl("delete", "namespace", name, "--timeout=120s")
     assert objects(plane, "-n", name) == []
 
 
 @pytest.mark.parametrize("source", ["cluster", "archive"])
-def test_undo_brings_a_namespace_back(member: Member, agent: AgentProcess, plane: Plane, source: str) -> None:
+def test_undo_restores_deleted_namespace(member: Member, agent: AgentProcess, plane: ControlPlane, source: str) -> None:
     before, moment = objects(plane, "-n", "shop"), checkpoint(agent)
     with BlockingClient(member.endpoint, timeout_s=30) as client:
         revision = client.range("none").header.revision
         delete_namespace(plane, "shop")
-        plane.restart_controllers()  # as the manual says: the garbage collector remembers the deleted Deployment
+        # The manual requires this restart, because the garbage collector remembers the deleted Deployment.
+        plane.restart_controllers()
         plane.kubectl("create", "configmap", f"later-{source}", "-n", "shop2")
         plane.kubectl("patch", "configmap/settings", "-n", "shop2", "-p", f'{{"data": {{"color": "{source}"}}}}')
         others = objects(plane, "-n", "shop2")
@@ -99,7 +100,9 @@ def test_undo_brings_a_namespace_back(member: Member, agent: AgentProcess, plane
     plane.kubectl("create", "configmap", f"after-{source}", "-n", "shop")
 
 
-def test_restore_brings_the_cluster_back(member: Member, agent: AgentProcess, plane: Plane) -> None:
+def test_point_in_time_restore_recovers_all_kubernetes_objects(
+    member: Member, agent: AgentProcess, plane: ControlPlane
+) -> None:
     before, moment = objects(plane, "--all-namespaces"), checkpoint(agent)
     plane.kubectl("delete", "crd/widgets.example.com")
     plane.kubectl("delete", "deployments,secrets", "--all", "--all-namespaces")

@@ -17,7 +17,7 @@ import pytest
 from quorate.client import BlockingClient, TlsOptions
 from quorate.ops.keys.rendering import document
 from quorate.ops.probe.metrics import Metrics
-from tests.compat.kubernetes.plane import Plane
+from tests.compat.kubernetes.plane import ControlPlane
 from tests.compat.kubernetes.record import OBJECTS
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsCluster, client_context, https_get, tls_cluster
@@ -26,8 +26,8 @@ from tests.support.waiting import until as until_soon
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
 
-# What the API server says of any etcd, when a leader has gone, when history is compacted so soon, and when it ends.
-KNOWN_TROUBLE = re.compile(
+# Errors that the API server also logs with upstream etcd: on leader loss, after compaction and at shutdown.
+EXPECTED_ERRORS = re.compile(
     "grpc: addrConn.createTransport failed to connect|connection refused|error reading from server: EOF|"
     "etcdserver: request timed out|required revision has been compacted|compact failed: context canceled"
 )
@@ -49,7 +49,7 @@ resources:
 """
 
 
-# Those of kubeadm, which TlsCluster adds certificates to.
+# The etcd flags that kubeadm sets. TlsCluster adds the certificate flags.
 ETCD_FLAGS = [
     "--feature-gates=InitialCorruptCheck=true",
     "--watch-progress-notify-interval=5s",
@@ -68,34 +68,34 @@ def members(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture(scope="module")
 def flags(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    """What the API server is told beside its etcd."""
+    """The API server's flags, except those for its etcd connection."""
     encryption = tmp_path_factory.mktemp("kubernetes") / "encryption.yaml"
     encryption.write_text(ENCRYPTION)
     return ["--etcd-compaction-interval=10s", "--event-ttl=10s", f"--encryption-provider-config={encryption}"]
 
 
 @pytest.fixture(scope="module")
-def plane(members: TlsCluster, flags: list[str]) -> Iterator[Plane]:
+def plane(members: TlsCluster, flags: list[str]) -> Iterator[ControlPlane]:
     endpoints = ",".join([member.url for member in members.members])
     keys = [f"--etcd-certfile={members.client.cert}", f"--etcd-keyfile={members.client.key}"]
-    with Plane(endpoints, *flags, f"--etcd-cafile={members.authority.cert}", *keys, controllers=True) as plane:
+    with ControlPlane(endpoints, *flags, f"--etcd-cafile={members.authority.cert}", *keys, controllers=True) as plane:
         yield plane
 
 
 def until(condition: Callable[[], bool]) -> None:
-    """Wait for what controllers do in their own time."""
+    """Wait for a condition, with a timeout that is long enough for Kubernetes controllers."""
     until_soon(condition, 120)
 
 
-def names(plane: Plane, path: str) -> list[str]:
+def names(plane: ControlPlane, path: str) -> list[str]:
     return [each["metadata"]["name"] for each in plane.api("GET", path)["items"]]
 
 
-def settings(namespace: str, name: str, **data: str) -> dict[str, Any]:
+def config_map(namespace: str, name: str, **data: str) -> dict[str, Any]:
     return {"kind": "ConfigMap", "metadata": {"name": name, "namespace": namespace}, "data": data}
 
 
-def test_a_deployment_is_rolled_out_and_cleared_away(plane: Plane) -> None:
+def test_deployment_is_rolled_out_and_garbage_collected(plane: ControlPlane) -> None:
     pods = "/api/v1/namespaces/default/pods"
     plane.create([MANIFEST])
     until(lambda: len(names(plane, pods)) == 5)
@@ -106,8 +106,8 @@ def test_a_deployment_is_rolled_out_and_cleared_away(plane: Plane) -> None:
     until(lambda: not names(plane, pods))
 
 
-def test_two_who_apply_the_same_field_are_told(plane: Plane) -> None:
-    first, second = (json.dumps({"apiVersion": "v1", **settings("default", "shared", a=value)}) for value in "12")
+def test_server_side_apply_reports_field_conflict(plane: ControlPlane) -> None:
+    first, second = (json.dumps({"apiVersion": "v1", **config_map("default", "shared", a=value)}) for value in "12")
     apply = ("apply", "--server-side", "-f", "-")
     plane.kubectl(*apply, "--field-manager=one", stdin=first)
     plane.kubectl(*apply, "--field-manager=two", stdin=second, status=1)
@@ -115,7 +115,7 @@ def test_two_who_apply_the_same_field_are_told(plane: Plane) -> None:
     assert plane.api("GET", "/api/v1/namespaces/default/configmaps/shared")["data"] == {"a": "2"}
 
 
-def test_a_custom_resource_is_watched_from_a_revision(plane: Plane) -> None:
+def test_a_custom_resource_is_watched_from_a_revision(plane: ControlPlane) -> None:
     definition = next(part for part in OBJECTS.read_text().split("\n---\n") if "widgets.example.com" in part)
     plane.create([definition])
     plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
@@ -123,19 +123,19 @@ def test_a_custom_resource_is_watched_from_a_revision(plane: Plane) -> None:
     until(lambda: "items" in plane.api("GET", path, status=None))
     revision = plane.api("GET", path)["metadata"]["resourceVersion"]
     widget = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a"}, "spec": {}}
-    made = plane.api("POST", path, widget)
-    assert made["spec"] == {"size": 3}
-    plane.api("PUT", f"{path}/a", {**made, "spec": {"size": 4}})
+    created = plane.api("POST", path, widget)
+    assert created["spec"] == {"size": 3}
+    plane.api("PUT", f"{path}/a", {**created, "spec": {"size": 4}})
     plane.api("DELETE", f"{path}/a")
     seen = plane.text("GET", f"{path}?watch=1&timeoutSeconds=3&resourceVersion={revision}").splitlines()
     assert [json.loads(line)["type"] for line in seen] == ["ADDED", "MODIFIED", "DELETED"]
 
 
-def test_pages_are_of_one_revision(plane: Plane) -> None:
+def test_paginated_list_reads_one_revision(plane: ControlPlane) -> None:
     plane.api("POST", "/api/v1/namespaces", {"metadata": {"name": "pages"}})
     path = "/api/v1/namespaces/pages/configmaps"
     for number in range(120):
-        plane.api("POST", path, settings("pages", f"c-{number:03}"))
+        plane.api("POST", path, config_map("pages", f"c-{number:03}"))
     page = plane.api("GET", f"{path}?limit=50")
     found = page["items"]
     plane.api("DELETE", f"{path}/c-119")
@@ -146,8 +146,8 @@ def test_pages_are_of_one_revision(plane: Plane) -> None:
     assert [name for name in listed if name[:2] == "c-"] == [f"c-{number:03}" for number in range(120)]
 
 
-def test_the_api_server_reads_what_there_is_as_a_stream(plane: Plane, members: TlsCluster) -> None:
-    """As etcd 3.7 offers it and Kubernetes 1.37 asks for it, where it fills its caches at a start."""
+def test_api_server_uses_range_stream(plane: ControlPlane, members: TlsCluster) -> None:
+    """Kubernetes 1.37 uses RangeStream of etcd 3.7 to fill its caches at startup."""
     if "EtcdRangeStream" not in plane.text("GET", "/metrics"):
         pytest.skip("this Kubernetes does not ask for streams")
     begun = 0.0
@@ -158,7 +158,7 @@ def test_the_api_server_reads_what_there_is_as_a_stream(plane: Plane, members: T
     assert begun
 
 
-def test_secrets_are_encrypted_and_events_expire(plane: Plane, members: TlsCluster) -> None:
+def test_secrets_are_encrypted_and_events_expire(plane: ControlPlane, members: TlsCluster) -> None:
     namespace = "/api/v1/namespaces/default"
     plane.api("POST", f"{namespace}/events", {"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}})
     plane.api("POST", f"{namespace}/secrets", {"metadata": {"name": "s"}, "stringData": {"a": "lovelace"}})
@@ -170,15 +170,15 @@ def test_secrets_are_encrypted_and_events_expire(plane: Plane, members: TlsClust
         until(lambda: not client.range("/registry/events/default/e").kvs)
 
 
-def test_a_namespace_ends_with_all_that_is_in_it(plane: Plane) -> None:
+def test_deleting_namespace_deletes_its_objects(plane: ControlPlane) -> None:
     plane.api("DELETE", "/api/v1/namespaces/pages")
     until(lambda: plane.api("GET", "/api/v1/namespaces/pages", status=None).get("reason") == "NotFound")
     assert names(plane, "/api/v1/namespaces/pages/configmaps") == []
 
 
-def test_nothing_is_lost_with_a_leader(plane: Plane, members: TlsCluster) -> None:
+def test_no_created_object_is_lost_when_leader_is_killed(plane: ControlPlane, members: TlsCluster) -> None:
     path = "/api/v1/namespaces/default/configmaps"
-    made: list[str] = []
+    created: list[str] = []
     ended = threading.Event()
 
     def create(worker: int) -> None:
@@ -186,28 +186,28 @@ def test_nothing_is_lost_with_a_leader(plane: Plane, members: TlsCluster) -> Non
             if ended.is_set():
                 return
             name = f"under-load-{worker}-{number}"
-            if plane.api("POST", path, settings("default", name, a="x" * 500), status=None)["kind"] == "ConfigMap":
-                made.append(name)
+            if plane.api("POST", path, config_map("default", name, a="x" * 500), status=None)["kind"] == "ConfigMap":
+                created.append(name)
 
     workers = [threading.Thread(target=create, args=(number,)) for number in range(4)]
     for worker in workers:
         worker.start()
     try:
-        until(lambda: len(made) > 50)
+        until(lambda: len(created) > 50)
         leader = members.leader()
         leader.kill()
-        before = len(made)
-        until(lambda: len(made) > before + 100)
+        before = len(created)
+        until(lambda: len(created) > before + 100)
         leader.start()
     finally:
         ended.set()
         for worker in workers:
             worker.join()
-    assert set(made) <= set(names(plane, path))
+    assert set(created) <= set(names(plane, path))
 
 
-def contents(plane: Plane) -> dict[str, str]:
-    """Return what there is of some kinds, with revisions."""
+def contents(plane: ControlPlane) -> dict[str, str]:
+    """Return the resource versions of all ConfigMaps, ClusterRoles and Namespaces, by UID."""
     found = {}
     for path in ("/api/v1/configmaps", "/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces"):
         for each in plane.api("GET", path)["items"]:
@@ -215,15 +215,15 @@ def contents(plane: Plane) -> dict[str, str]:
     return found
 
 
-def test_an_api_server_starts_again_with_what_there_was(plane: Plane) -> None:
+def test_objects_survive_api_server_restart(plane: ControlPlane) -> None:
     before = contents(plane)
     plane.stop()
     plane.start()
     assert contents(plane) == before
 
 
-def test_all_of_it_comes_back_from_a_snapshot(
-    plane: Plane, members: TlsCluster, flags: list[str], tmp_path: Path
+def test_objects_survive_snapshot_restore(
+    plane: ControlPlane, members: TlsCluster, flags: list[str], tmp_path: Path
 ) -> None:
     before = contents(plane)
     member = members.leader()
@@ -236,13 +236,13 @@ def test_all_of_it_comes_back_from_a_snapshot(
     subprocess.run([*command, *words], check=True, capture_output=True, env=environment())
     try:
         restored.start()
-        with Plane(restored.url, *flags) as other:
+        with ControlPlane(restored.url, *flags) as other:
             assert contents(other) == before
     finally:
         restored.close()
 
 
-def test_the_api_server_complains_of_nothing_else(plane: Plane) -> None:
+def test_api_server_logs_no_unexpected_storage_errors(plane: ControlPlane) -> None:
     lines = [line for line in plane.log().splitlines() if line[:1] in "WE" and re.search(r"etcd|storage/|grpc", line)]
-    unknown = [line for line in lines if not KNOWN_TROUBLE.search(line)]
+    unknown = [line for line in lines if not EXPECTED_ERRORS.search(line)]
     assert not unknown, "\n".join(unknown)

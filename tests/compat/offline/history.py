@@ -18,7 +18,7 @@ _kept: list[tempfile.TemporaryDirectory[str]] = []
 
 
 def records(log: Path) -> list[tuple[int, str]]:
-    """Return what the log of a restored member says: its writers differ in which zeros they leave out."""
+    """Return the decoded WAL records of a restored member. Raw bytes differ in which zero fields are omitted."""
     data, at, found = log.read_bytes(), 0, []
     while word := int.from_bytes(data[at : at + FRAME_BYTES], "little"):
         size, padding = word & (1 << 56) - 1, word >> 56 & 7
@@ -36,7 +36,7 @@ def records(log: Path) -> list[tuple[int, str]]:
 
 @functools.cache
 def saved(kind: str) -> tuple[Path, View]:
-    """Return a snapshot that a member of the kind has sent, and what its clients saw then."""
+    """Return a snapshot saved from a member of this kind, and the member's client-visible state at that time."""
     folder = tempfile.TemporaryDirectory(prefix="quorate-snapshot-")
     _kept.append(folder)
     path = Path(folder.name, "saved.db")

@@ -12,7 +12,7 @@ def problems(compacted: int, records: dict[int, bytes]) -> list[str]:
     return check.problems
 
 
-def test_what_a_restore_with_bumped_revisions_left_is_healthy_after_later_compactions() -> None:
+def test_empty_record_from_bump_revision_is_valid_only_if_compacted() -> None:
     put = encode_key_value(b"a", 12, 12, 1, b"", 0)
     assert problems(10, {10: b"", 11: encode_key_value(b"b", 11, 11, 1, b"", 0), 12: put}) == []
     assert problems(12, {10: b"", 12: put}) == []

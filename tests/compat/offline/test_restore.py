@@ -24,8 +24,8 @@ DISK, QUIET = OsDisk(), NullLog()
 THREE = "a=http://localhost:11,b=http://localhost:12,c=http://localhost:13,c=http://localhost:14"
 
 
-class Notes(Log):
-    """Keeps the messages."""
+class WarningLog(Log):
+    """A logger that records warnings."""
 
     def __init__(self) -> None:
         self.warnings: list[str] = []
@@ -37,16 +37,16 @@ class Notes(Log):
         self.warnings.append(f"{msg}: {fields}")
 
 
-def real_status(path: Path) -> dict[str, int | str]:
+def upstream_status(path: Path) -> dict[str, int | str]:
     done = subprocess.run([UTL, "snapshot", "status", str(path), "-w", "json"], check=True, capture_output=True)
     found: dict[str, int | str] = json.loads(done.stdout)
     return found
 
 
-def our_status(path: Path) -> dict[str, int | str]:
-    notes = Notes()
-    status = snapshot_status(DISK, str(path), notes)
-    assert notes.warnings == []
+def quorate_status(path: Path) -> dict[str, int | str]:
+    recorder = WarningLog()
+    status = snapshot_status(DISK, str(path), recorder)
+    assert recorder.warnings == []
     return {
         "hash": status.hash,
         "revision": status.revision,
@@ -57,9 +57,9 @@ def our_status(path: Path) -> dict[str, int | str]:
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_status_says_what_the_real_tool_says(kind: str) -> None:
+def test_snapshot_status_matches_upstream_etcdutl(kind: str) -> None:
     path, view = saved(kind)
-    assert our_status(path) == real_status(path)
+    assert quorate_status(path) == upstream_status(path)
     status = snapshot_status(DISK, str(path), QUIET)
     assert (status.revision, status.live_keys, status.version) == (
         view.revision,
@@ -74,7 +74,7 @@ def test_status_says_what_the_real_tool_says(kind: str) -> None:
     ("b", THREE, "http://localhost:12"),
     ("c", THREE, "http://localhost:14,http://localhost:13"),
 ])  # fmt: skip
-def test_a_restored_directory_is_the_one_that_the_real_tool_makes(
+def test_restored_directory_matches_that_of_upstream_etcdutl(
     tmp_path: Path, kind: str, name: str, cluster: str, urls: str
 ) -> None:
     path, _ = saved(kind)
@@ -90,8 +90,8 @@ def test_a_restored_directory_is_the_one_that_the_real_tool_makes(
         assert records(quorate / log) == records(upstream / log)
     for snap in (each for each in seen if each.endswith(".snap")):
         assert stored((quorate / snap).read_bytes()) == stored((upstream / snap).read_bytes())
-    found = real_status(quorate / "member/snap/db")
-    wanted = real_status(upstream / "member/snap/db")
+    found = upstream_status(quorate / "member/snap/db")
+    wanted = upstream_status(upstream / "member/snap/db")
     assert {**found, "totalSize": 0} == {**wanted, "totalSize": 0}
     for each in quorate.rglob("*"):
         assert each.stat().st_mode == (upstream / each.relative_to(quorate)).stat().st_mode, each
@@ -116,20 +116,20 @@ def refused(path: Path, target: Path, **more: object) -> str:
     return str(caught.value)
 
 
-def test_what_is_refused_leaves_nothing_behind(tmp_path: Path) -> None:
+def test_failed_restore_leaves_no_directory(tmp_path: Path) -> None:
     path, _ = saved("quorate")
     content = path.read_bytes()
-    damaged, target = tmp_path / "damaged.db", tmp_path / "restored"
-    damaged.write_bytes(content[:-32])
-    assert refused(damaged, target) == "snapshot missing hash but --skip-hash-check=false"
-    damaged.write_bytes(content[:5000] + b"\xff" + content[5001:])
-    assert refused(damaged, target).startswith("expected sha256 [")
-    damaged.write_bytes(content[: 4 * 4096])
-    assert "the file is truncated" in refused(damaged, target, skip_hash_check=True)
+    corrupt, target = tmp_path / "damaged.db", tmp_path / "restored"
+    corrupt.write_bytes(content[:-32])
+    assert refused(corrupt, target) == "snapshot missing hash but --skip-hash-check=false"
+    corrupt.write_bytes(content[:5000] + b"\xff" + content[5001:])
+    assert refused(corrupt, target).startswith("expected sha256 [")
+    corrupt.write_bytes(content[: 4 * 4096])
+    assert "the file is truncated" in refused(corrupt, target, skip_hash_check=True)
     pages = bytearray(content[:-32])
     pages[4096 * 2 : 4096 * 3], pages[4096 * 3 : 4096 * 4] = pages[4096 * 3 : 4096 * 4], pages[4096 * 2 : 4096 * 3]
-    damaged.write_bytes(pages)
-    assert "has the wrong ID" in refused(damaged, target, skip_hash_check=True)
+    corrupt.write_bytes(pages)
+    assert "has the wrong ID" in refused(corrupt, target, skip_hash_check=True)
     assert refused(path, target, bump_revision=1) == "--mark-compacted required if --revision-bump > 0"
     assert "is too large: the maximum" in refused(path, target, bump_revision=1 << 63, mark_compacted=True)
 
@@ -138,15 +138,15 @@ def test_status_warns_about_a_checksum_mismatch(tmp_path: Path) -> None:
     path, _ = saved("quorate")
     content = bytearray(path.read_bytes())
     content[-1] ^= 1
-    damaged = tmp_path / "damaged.db"
-    damaged.write_bytes(content)
-    notes = Notes()
-    snapshot_status(DISK, str(damaged), notes)
-    assert len(notes.warnings) == 1
-    assert "SHA-256 checksum mismatch" in notes.warnings[0]
+    corrupt = tmp_path / "damaged.db"
+    corrupt.write_bytes(content)
+    recorder = WarningLog()
+    snapshot_status(DISK, str(corrupt), recorder)
+    assert len(recorder.warnings) == 1
+    assert "SHA-256 checksum mismatch" in recorder.warnings[0]
 
 
-def test_paths_are_cleaned(tmp_path: Path) -> None:
+def test_restore_normalizes_directory_paths(tmp_path: Path) -> None:
     path, _ = saved("quorate")
     restore(DISK, RestoreOptions(str(path), data_dir=f"{tmp_path}/x/../y", wal_dir=f"{tmp_path}/x/../wal/"), QUIET)
     assert sorted(each.name for each in tmp_path.iterdir()) == ["wal", "y"]

@@ -1,4 +1,4 @@
-"""A client that sends what a well-behaved one never would: requests made with the h2 library, and raw bytes."""
+"""A client for invalid input: it sends hand-built HTTP/2 requests and raw bytes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ RANGE = "/etcdserverpb.KV/Range"
 
 
 @dataclass
-class Answer:
+class Response:
     """How one request ended: HTTP status, gRPC status and message, or the code of a reset or GOAWAY, or a close."""
 
     http: str | None = None
@@ -28,7 +28,7 @@ class Answer:
 
 
 def prefixed(payload: bytes, flag: int = 0, length: int | None = None) -> bytes:
-    """Return a gRPC message with a prefix that may lie."""
+    """Return a length-prefixed gRPC message. `length` overrides the correct length."""
     size = len(payload) if length is None else length
     return bytes((flag,)) + size.to_bytes(4, "big") + payload
 
@@ -41,63 +41,66 @@ def request(
     method: str = "POST",
     content_type: str | None = "application/grpc",
     timeout: float = 10,
-) -> Answer:
+) -> Response:
     """Send one request and return how it ended."""
     config = h2.config.H2Configuration(client_side=True, validate_outbound_headers=False, header_encoding="utf-8")
-    link = h2.connection.H2Connection(config)
-    answer = Answer()
+    connection = h2.connection.H2Connection(config)
+    response = Response()
     with socket.create_connection(("127.0.0.1", port), timeout=timeout) as sock:
-        link.initiate_connection()
+        connection.initiate_connection()
         fields = [(":method", method), (":scheme", "http"), (":authority", "127.0.0.1"), (":path", path)]
         if content_type is not None:
             fields.append(("content-type", content_type))
         fields += [("te", "trailers"), *(headers or [])]
-        link.send_headers(1, fields, end_stream=not body)
-        sock.sendall(link.data_to_send())
+        connection.send_headers(1, fields, end_stream=not body)
+        sock.sendall(connection.data_to_send())
         deadline = time.monotonic() + timeout
         left = body
         while time.monotonic() < deadline:
-            while left and (window := min(link.local_flow_control_window(1), link.max_outbound_frame_size)) > 0:
-                link.send_data(1, left[:window], end_stream=len(left) <= window)
+            while (
+                left
+                and (window := min(connection.local_flow_control_window(1), connection.max_outbound_frame_size)) > 0
+            ):
+                connection.send_data(1, left[:window], end_stream=len(left) <= window)
                 left = left[window:]
             try:
-                sock.sendall(link.data_to_send())
+                sock.sendall(connection.data_to_send())
                 data = sock.recv(65536)
             except TimeoutError:
                 raise
             except OSError:
-                answer.closed = True
-                return answer
+                response.closed = True
+                return response
             if not data:
-                answer.closed = True
-                return answer
+                response.closed = True
+                return response
             try:
-                events = link.receive_data(data)
+                events = connection.receive_data(data)
             except h2.exceptions.ProtocolError:
-                answer.closed = True
-                return answer
-            if _read(link, events, answer):
-                return answer
-            if answer.http or answer.status:
-                left = b""  # it has answered before the whole body was there
-    raise TimeoutError(answer)
+                response.closed = True
+                return response
+            if _read(connection, events, response):
+                return response
+            if response.http or response.status:
+                left = b""  # The server has already responded, so the rest of the body is not sent.
+    raise TimeoutError(response)
 
 
-def _read(link: h2.connection.H2Connection, events: list[object], answer: Answer) -> bool:
+def _read(connection: h2.connection.H2Connection, events: list[object], response: Response) -> bool:
     for event in events:
         if isinstance(event, (h2.events.ResponseReceived, h2.events.TrailersReceived)):
             fields = dict(event.headers)
-            answer.http = fields.get(":status", answer.http)
-            answer.status = fields.get("grpc-status", answer.status)
+            response.http = fields.get(":status", response.http)
+            response.status = fields.get("grpc-status", response.status)
             if "grpc-message" in fields:
-                answer.message = unquote(fields["grpc-message"])
+                response.message = unquote(fields["grpc-message"])
         elif isinstance(event, h2.events.DataReceived):
-            link.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+            connection.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
         elif isinstance(event, h2.events.StreamReset):
-            answer.reset = int(event.error_code)
+            response.reset = int(event.error_code)
             return True
         elif isinstance(event, h2.events.ConnectionTerminated):
-            answer.goaway = int(event.error_code)
+            response.goaway = int(event.error_code)
             return True
         elif isinstance(event, h2.events.StreamEnded):
             return True
@@ -105,15 +108,15 @@ def _read(link: h2.connection.H2Connection, events: list[object], answer: Answer
 
 
 def raw(port: int, data: bytes, timeout: float = 10, finish: bool = False) -> bytes:
-    """Send bytes and return everything up to the server's close; `finish` closes our side first."""
-    answer = b""
+    """Send bytes and return all that arrives until the server closes. `finish` half-closes after sending."""
+    response = b""
     with socket.create_connection(("127.0.0.1", port), timeout=timeout) as sock:
         try:
             sock.sendall(data)
             if finish:
                 sock.shutdown(socket.SHUT_WR)
             while chunk := sock.recv(65536):
-                answer += chunk
+                response += chunk
         except ConnectionError:
             pass
-    return answer
+    return response

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.parity.pair import Pair
-from tests.compat.parity.rawclient import Answer, prefixed, raw, request
+from tests.compat.parity.rawclient import Response, prefixed, raw, request
 from tests.support.oracle import old_real
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -20,7 +20,7 @@ GOOD = prefixed(pb.RangeRequest(key=b"k").SerializeToString())
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 SETTINGS = b"\0\0\0\x04\0\0\0\0\0"
 
-REQUESTS: dict[str, Callable[[int], Answer]] = {
+REQUESTS: dict[str, Callable[[int], Response]] = {
     "good": lambda port: request(port, GOOD),
     "content type with a suffix": lambda port: request(port, GOOD, content_type="application/grpc+proto"),
     "wrong content type": lambda port: request(port, GOOD, content_type="text/plain"),
@@ -33,7 +33,7 @@ REQUESTS: dict[str, Callable[[int], Answer]] = {
     "compressed flag without an encoding": lambda port: request(port, prefixed(b"abc", flag=1)),
     "unknown encoding": lambda port: request(port, prefixed(b"abc", flag=1), headers=[("grpc-encoding", "rot13")]),
     "gzip": lambda port: request(port, prefixed(gzip.compress(GOOD[5:]), flag=1), headers=[("grpc-encoding", "gzip")]),
-    "gzip that is none": lambda port: request(port, prefixed(b"abc", flag=1), headers=[("grpc-encoding", "gzip")]),
+    "invalid gzip": lambda port: request(port, prefixed(b"abc", flag=1), headers=[("grpc-encoding", "gzip")]),
     "announced too large": lambda port: request(port, prefixed(b"abc", length=2**31)),
     "too large": lambda port: request(port, prefixed(b"\x0a" + b"\xff\xff\x7f" + b"x" * 2_097_151)),
     "truncated message": lambda port: request(port, prefixed(b"abc", length=100)),
@@ -45,42 +45,44 @@ REQUESTS: dict[str, Callable[[int], Answer]] = {
     "bad base64 in binary metadata": lambda port: request(port, GOOD, headers=[("x-bin", "!!!")]),
 }
 
-# The text after these words is the protobuf library's own.
+# The error text after these prefixes depends on the library, and is not compared.
 LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompress")
 
 
 # What 3.5.1's gRPC library answers otherwise than today's, which ours follows.
 NEWER = {
-    "malformed path": Answer(http="200", status="12", message='malformed method name: "/nothing"'),
-    "truncated prefix": Answer(http="200", status="2", message="EOF"),
-    "expired timeout": Answer(http="200", status="4"),
-    "bad timeout": Answer(http="400", status="13"),
-    "bad base64 in binary metadata": Answer(http="400", status="13"),
+    "malformed path": Response(http="200", status="12", message='malformed method name: "/nothing"'),
+    "truncated prefix": Response(http="200", status="2", message="EOF"),
+    "expired timeout": Response(http="200", status="4"),
+    "bad timeout": Response(http="400", status="13"),
+    "bad base64 in binary metadata": Response(http="400", status="13"),
 }
 
 
-def comparable(answer: Answer) -> Answer:
-    answer.message = answer.message or None  # an empty grpc-message says what none says
+def comparable(response: Response) -> Response:
+    response.message = response.message or None  # An empty grpc-message header is equivalent to a missing one.
     for start in LIBRARY_TEXT:
-        if answer.message and start in answer.message:
-            answer.message = start
-    return answer
+        if response.message and start in response.message:
+            response.message = start
+    return response
 
 
-# Where we differ from etcd of any version.
-OWN = {
-    "wrong content type": Answer(http="404"),  # not gRPC: the HTTP paths are looked up, as etcd does behind TLS
-    # In the log it would stop members before 3.7.
-    "wrong wire type": Answer(http="200", status="13", message="grpc: error unmarshalling request:"),
-    "no message": Answer(http="200", status="2", message="EOF"),  # etcd waits until an empty frame says so
+# Responses in which Quorate deliberately differs from upstream.
+QUORATE_RESPONSES = {
+    # A non-gRPC request is routed to the HTTP handlers, as upstream does on a TLS port.
+    "wrong content type": Response(http="404"),
+    # Quorate rejects this request, because in the Raft log it would crash etcd members older than 3.7.
+    "wrong wire type": Response(http="200", status="13", message="grpc: error unmarshalling request:"),
+    # Upstream responds only after an empty DATA frame ends the stream.
+    "no message": Response(http="200", status="2", message="EOF"),
 }
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_requests(pair: Pair, name: str) -> None:
+def test_malformed_grpc_request_gets_same_response_as_from_upstream(pair: Pair, name: str) -> None:
     quorate = comparable(REQUESTS[name](pair.quorate.member.client_port))
-    if name in OWN:
-        assert quorate == OWN[name]
+    if name in QUORATE_RESPONSES:
+        assert quorate == QUORATE_RESPONSES[name]
     elif old_real() and name in NEWER:
         expected = NEWER[name]
         quorate.message = quorate.message if expected.message else None
@@ -104,7 +106,7 @@ BROKEN = {
     "headers on an even stream": PREFACE + SETTINGS + frame(1, 4, 2, b"\x82\x86\x84"),
     "settings of a wrong length": PREFACE + SETTINGS + frame(4, 0, 0, b"abc"),
     "a short ping": PREFACE + SETTINGS + frame(6, 0, 0, b"abc"),
-    "continuation out of the blue": PREFACE + SETTINGS + frame(9, 4, 1, b"\x82"),
+    "continuation without headers": PREFACE + SETTINGS + frame(9, 4, 1, b"\x82"),
     "invalid hpack": PREFACE + SETTINGS + frame(1, 5, 1, b"\xff\xff\xff\xff\xff\xff"),
     "a window that overflows": PREFACE + SETTINGS + frame(8, 0, 0, struct.pack(">I", 2**31 - 1)),
     "http/1 garbage": b"GET\r\n\r\n\r\n",
@@ -113,13 +115,13 @@ BROKEN = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_broken_connections_are_closed(pair: Pair, name: str) -> None:
+def test_protocol_violation_closes_connection(pair: Pair, name: str) -> None:
     raw(pair.quorate.member.client_port, BROKEN[name], finish=False)
     check_serving(pair)
 
 
 @pytest.mark.parametrize("cut", [1, 5, 23, 24, 30, 40])
-def test_a_client_that_goes_away(pair: Pair, cut: int) -> None:
+def test_server_survives_client_that_disconnects_mid_request(pair: Pair, cut: int) -> None:
     whole = PREFACE + SETTINGS + frame(1, 4, 1, b"\x83\x86" + b"\x00\x05:path\x05/a/b/")
     raw(pair.quorate.member.client_port, whole[:cut], finish=True)
     check_serving(pair)
@@ -138,5 +140,5 @@ def test_random_bytes_never_stop_the_server(pair: Pair) -> None:
 
 
 def check_serving(pair: Pair) -> None:
-    answer = request(pair.quorate.member.client_port, GOOD)
-    assert (answer.http, answer.status) == ("200", "0")
+    response = request(pair.quorate.member.client_port, GOOD)
+    assert (response.http, response.status) == ("200", "0")

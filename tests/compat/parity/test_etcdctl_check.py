@@ -17,7 +17,7 @@ CHECKS = {
 
 
 def verdicts(kind: str, words: list[str]) -> tuple[int, list[str]]:
-    """Return the exit code and the lines behind the progress bar, without their numbers."""
+    """Return the exit code and the result lines, with numbers masked."""
     with running(kind) as member:
         done = member.etcdctl(*words, timeout=200)
         kept = member.etcdctl("get", "/etcdctl-check-", "--prefix", "--count-only", "-w", "fields").stdout
@@ -28,14 +28,14 @@ def verdicts(kind: str, words: list[str]) -> tuple[int, list[str]]:
 
 
 @pytest.mark.parametrize("name", CHECKS)
-def test_check(name: str) -> None:
+def test_check_passes_on_both_servers(name: str) -> None:
     upstream, quorate = (verdicts(kind, CHECKS[name]) for kind in ("upstream", "quorate"))
     assert quorate == upstream
     assert quorate[0] == 0
     assert any(line.startswith("PASS") for line in quorate[1])
 
 
-def test_check_with_a_load_that_does_not_exist() -> None:
+def test_check_with_unknown_load_fails_on_both_servers() -> None:
     outcomes = []
     for kind in ("upstream", "quorate"):
         with running(kind) as member:

@@ -18,13 +18,14 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 @pytest.fixture(autouse=True)
 def no_leases(pair: Pair) -> None:
-    """A lock whose command has failed may keep its lease: no test is to hear of another one's."""
+    """Revoke the leases of earlier tests. A lock whose command failed may leave its lease behind."""
     for side in pair.sides:
-        for lease in side.member.etcdctl("lease", "list").stdout.split()[3:]:  # found 2 leases ...
+        # Skip the three words of the heading "found N leases".
+        for lease in side.member.etcdctl("lease", "list").stdout.split()[3:]:
             side.member.etcdctl("lease", "revoke", lease)
 
 
-def test_lease(pair: Pair) -> None:
+def test_lease_commands_print_the_same_for_both_servers(pair: Pair) -> None:
     outcomes = pair.run("lease", "grant", "6000", code=0)
     pair.save("lease", r"lease (\w+) granted", outcomes)
     pair.run("put", "leased", "v", "--lease={lease}")
@@ -55,14 +56,14 @@ def test_lease(pair: Pair) -> None:
     pair.run("lease", "list")
 
 
-def test_lease_keep_alive_prints(pair: Pair) -> None:
+def test_lease_keep_alive_prints_each_renewal(pair: Pair) -> None:
     outcomes = pair.run("lease", "grant", "3")
     pair.save("short", r"lease (\w+) granted", outcomes)
     jobs = pair.background("lease", "keep-alive", "{short}")
     pair.finish(jobs, 2)
 
 
-def test_lease_expires(pair: Pair) -> None:
+def test_expired_lease_deletes_its_key(pair: Pair) -> None:
     outcomes = pair.run("lease", "grant", "4")
     pair.save("dying", r"lease (\w+) granted", outcomes)
     pair.run("put", "short lived", "v", "--lease={dying}", code=0)
@@ -71,7 +72,7 @@ def test_lease_expires(pair: Pair) -> None:
     pair.run("lease", "timetolive", "{dying}")
 
 
-def test_lock(pair: Pair) -> None:
+def test_released_lock_passes_to_waiter(pair: Pair) -> None:
     pair.run("lock", "mutex", "echo", "inside", code=0)
     jobs = pair.background("lock", "mutex")
     for job in jobs:
@@ -84,7 +85,7 @@ def test_lock(pair: Pair) -> None:
     pair.run("lock")
 
 
-def test_elect(pair: Pair) -> None:
+def test_election_passes_leadership_to_next_candidate(pair: Pair) -> None:
     jobs = pair.background("elect", "office", "first")
     for job in jobs:
         job.wait_lines(2)
@@ -99,7 +100,7 @@ def test_elect(pair: Pair) -> None:
     pair.run("elect")
 
 
-def test_members_and_endpoints(pair: Pair) -> None:
+def test_member_and_endpoint_commands_print_the_same_for_both_servers(pair: Pair) -> None:
     for mode in ("simple", "table", "json", "fields"):
         pair.run("member", "list", "-w", mode, code=0)
     pair.run("member", "list", "--hex", "-w", "json")
@@ -110,7 +111,8 @@ def test_members_and_endpoints(pair: Pair) -> None:
         upstream, quorate = pair.both("endpoint", "status", "-w", mode)
         for side, outcome in zip(pair.sides, (upstream, quorate), strict=True):
             outcome.stdout = re.sub(r"[\d.]+ [kM]?B|\b\d+\b|[-+ ]", "#", side.normal(outcome.stdout))
-            outcome.stdout = re.sub(r"([#─])\1+", r"\1", outcome.stdout)  # an id may have a digit less
+            # Column widths depend on the length of the random member ID.
+            outcome.stdout = re.sub(r"([#─])\1+", r"\1", outcome.stdout)
         assert quorate == upstream
     pair.run("endpoint", "status", "-w", "json")
     pair.run("endpoint", "status", "-w", "fields")
@@ -123,7 +125,7 @@ def test_members_and_endpoints(pair: Pair) -> None:
     pair.run("move-leader", "1234")
 
 
-def test_maintenance(pair: Pair) -> None:
+def test_defrag_alarm_and_snapshot_print_the_same_for_both_servers(pair: Pair) -> None:
     pair.run("put", "some", "thing")
     pair.run("defrag", code=0)
     pair.run("get", "some")
@@ -147,12 +149,12 @@ def test_maintenance(pair: Pair) -> None:
     pair.run("snapshot", "save", "/nonexistent/dir/backup.db")
 
 
-def test_no_space_alarm() -> None:
+def test_nospace_alarm_blocks_writes_until_disarmed() -> None:
     both = Pair(flags=["--quota-backend-bytes=1000000"])
     try:
         both.start()
         for side in both.sides:
-            # How many fit depends on how the batch commits fall, in either server.
+            # The number of puts that fit in the quota depends on when the backend commits.
             for number in range(10):
                 if side.member.etcdctl("put", f"big{number}", stdin="x" * 300_000).returncode != 0:
                     break
@@ -177,7 +179,7 @@ def test_no_space_alarm() -> None:
         both.close()
 
 
-def test_make_mirror(pair: Pair) -> None:
+def test_make_mirror_copies_puts_and_deletes(pair: Pair) -> None:
     for key in ("m/1", "m/2", "other"):
         pair.run("put", key, "before")
     for side in pair.sides:
@@ -200,7 +202,7 @@ def test_make_mirror(pair: Pair) -> None:
                 mirror.wait()
 
 
-def test_make_mirror_to_the_same_names_and_in_vain(pair: Pair) -> None:
+def test_make_mirror_strips_prefix_and_rejects_invalid_arguments(pair: Pair) -> None:
     pair.run("put", "mm/1", "before")
     for side in pair.sides:
         with running(side.member.kind) as target:
@@ -218,14 +220,14 @@ def test_make_mirror_to_the_same_names_and_in_vain(pair: Pair) -> None:
     pair.run("make-mirror", "--no-dest-prefix", "--dest-prefix=x", "127.0.0.1:1")
 
 
-def test_endpoints_that_are_not_there(pair: Pair) -> None:
+def test_unreachable_endpoint_and_cluster_flag_print_the_same_for_both_servers(pair: Pair) -> None:
     for words in (["endpoint", "health"], ["member", "list"], ["get", "a"], ["lease", "grant", "5"]):
         pair.run("--endpoints=127.0.0.1:1", "--command-timeout=1s", "--dial-timeout=1s", *words)
     pair.run("endpoint", "status", "--cluster", "-w", "json")
     pair.run("defrag", "--cluster")
 
 
-def test_lock_and_its_command_s_end(pair: Pair) -> None:
+def test_lock_with_failing_command_prints_the_same_for_both_servers(pair: Pair) -> None:
     pair.run("lock", "ending", "false")
     pair.run("lock", "ending", "sh", "-c", "exit 7")
     pair.run("lock", "ending", "no such command")

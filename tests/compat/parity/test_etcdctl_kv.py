@@ -15,19 +15,19 @@ KEYS = ("a", "a1", "a2", "b", "b/x", "c")
 
 
 def wait_watchers(pair: Pair, count: int) -> None:
-    """Wait until both servers have so many watchers: watches print nothing when they begin."""
+    """Wait until both servers have `count` watchers. `etcdctl watch` prints nothing when it starts."""
     for side in pair.sides:
         until(lambda side=side: side.member.watchers() == count, LIMIT_S)
 
 
 @pytest.fixture(autouse=True)
-def alone(pair: Pair) -> None:
-    """No watch of another test is counted."""
+def no_watchers(pair: Pair) -> None:
+    """Wait until the watchers of earlier tests are gone."""
     wait_watchers(pair, 0)
 
 
 def fill(pair: Pair) -> None:
-    """Write a history with updates, a lease and a deletion."""
+    """Write a history with updates and a deletion."""
     for key in KEYS:
         pair.run("put", key, f"value of {key}")
     pair.run("put", "a1", "second")
@@ -36,7 +36,7 @@ def fill(pair: Pair) -> None:
     pair.run("del", "gone")
 
 
-def test_put(pair: Pair) -> None:
+def test_put_prints_the_same_for_both_servers(pair: Pair) -> None:
     pair.run("put", "foo", "bar", code=0)
     pair.run("put", "foo", "bar2", "--prev-kv", code=0)
     pair.run("put", "fresh", "v", "--prev-kv")
@@ -54,7 +54,7 @@ def test_put(pair: Pair) -> None:
         pair.run("put", "foo", "again", "--prev-kv", "-w", mode)
 
 
-def test_too_large(pair: Pair) -> None:
+def test_request_size_limit_is_the_same_for_both_servers(pair: Pair) -> None:
     big = "v" * 1_600_000
     pair.run("put", "big", stdin=big, code=1)
     pair.run("put", "big", stdin="v" * 2_200_000, code=1)
@@ -63,7 +63,7 @@ def test_too_large(pair: Pair) -> None:
     pair.run("del", "nearly")
 
 
-def test_get_flags(pair: Pair) -> None:
+def test_get_prints_the_same_for_both_servers(pair: Pair) -> None:
     fill(pair)
     for args in (
         ["a"],
@@ -98,7 +98,7 @@ def test_get_flags(pair: Pair) -> None:
         pair.run("get", *args, "--hex")
 
 
-def test_hashkv(pair: Pair) -> None:
+def test_hashkv_is_the_same_for_both_servers(pair: Pair) -> None:
     fill(pair)
     for mode in ("simple", "json", "fields", "table"):
         pair.run("endpoint", "hashkv", "-w", mode, code=0)
@@ -107,7 +107,7 @@ def test_hashkv(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("order", ["ASCEND", "DESCEND", "WRONG"])
-def test_get_sorting(pair: Pair, order: str) -> None:
+def test_get_sorts_the_same_for_both_servers(pair: Pair, order: str) -> None:
     fill(pair)
     for target in ("KEY", "VERSION", "CREATE", "MODIFY", "VALUE", "WRONG"):
         if order != "WRONG" and target == "VERSION":
@@ -116,7 +116,7 @@ def test_get_sorting(pair: Pair, order: str) -> None:
         pair.run("get", "a", "c", f"--order={order}", f"--sort-by={target}", "--limit=2", "-w", "json")
 
 
-def test_get_table_is_refused(pair: Pair) -> None:
+def test_get_with_invalid_arguments_prints_the_same_for_both_servers(pair: Pair) -> None:
     pair.run("get", "a", "-w", "table")
     pair.run("get", "a", "-w", "nonsense")
     pair.run("get")
@@ -124,7 +124,7 @@ def test_get_table_is_refused(pair: Pair) -> None:
     pair.run("get", "a", "--prefix", "--from-key")
 
 
-def test_del(pair: Pair) -> None:
+def test_del_prints_the_same_for_both_servers(pair: Pair) -> None:
     fill(pair)
     pair.run("del", "a", code=0)
     pair.run("del", "a", code=0)
@@ -136,7 +136,7 @@ def test_del(pair: Pair) -> None:
     pair.run("del")
 
 
-def test_txn(pair: Pair) -> None:
+def test_txn_prints_the_same_for_both_servers(pair: Pair) -> None:
     fill(pair)
     for compares, success, failure in itertools.product(
         ('value("a") = "value of a"\nmod("a") > "0"\n', 'version("none") = "0"\n', 'create("a") = "1"\n', ""),
@@ -152,7 +152,7 @@ def test_txn(pair: Pair) -> None:
     pair.run("txn", stdin="\n" + "".join(f"put k{i} v\n" for i in range(129)) + "\n\n", code=1)
 
 
-def test_compaction(pair: Pair) -> None:
+def test_compaction_prints_the_same_for_both_servers(pair: Pair) -> None:
     fill(pair)
     outcome, _ = pair.run("get", "a", "-w", "json")
     revision = int(outcome.stdout.split('"revision":')[1].split(",")[0])
@@ -168,7 +168,7 @@ def test_compaction(pair: Pair) -> None:
     pair.finish(jobs, 99, timeout=3)
 
 
-def test_watch(pair: Pair) -> None:
+def test_watch_prints_the_same_for_both_servers(pair: Pair) -> None:
     outcome, _ = pair.run("put", "w/start", "0", "-w", "json")
     revision = int(outcome.stdout.split('"revision":')[1].split(",")[0])
     shapes = {
@@ -200,7 +200,7 @@ def test_watch(pair: Pair) -> None:
         pair.finish(job, lines[name])
 
 
-def test_watch_several_keys_on_one_stream(pair: Pair) -> None:
+def test_interactive_watch_of_several_keys_prints_the_same_for_both_servers(pair: Pair) -> None:
     lines = "watch i/a\nwatch i/b --prev-kv\nwatch i/c i/e\nwatch --prefix i/x\nwatch\nnonsense\n"
     jobs = pair.background("watch", "-i", stdin=lines)
     wait_watchers(pair, 4)
@@ -211,7 +211,7 @@ def test_watch_several_keys_on_one_stream(pair: Pair) -> None:
     pair.finish(jobs, 31)
 
 
-def test_watch_and_exec(pair: Pair) -> None:
+def test_watch_runs_command_for_each_event(pair: Pair) -> None:
     jobs = pair.background("watch", "x1", "--", "echo", "seen")
     wait_watchers(pair, 1)
     pair.run("put", "x1", "v")

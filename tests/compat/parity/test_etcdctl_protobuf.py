@@ -14,7 +14,7 @@ from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-TO_EACH_ITS_OWN = ("cluster_id", "member_id", "raft_term")
+SERVER_SPECIFIC_FIELDS = ("cluster_id", "member_id", "raft_term")
 
 
 def printed(side: Side, words: tuple[str, ...], stdin: str | None) -> tuple[int, bytes]:
@@ -23,28 +23,28 @@ def printed(side: Side, words: tuple[str, ...], stdin: str | None) -> tuple[int,
     return done.returncode, done.stdout
 
 
-def same(pair: Pair, answer: type[Message] | None, *words: str, stdin: str | None = None) -> list[Message]:
-    """Run on both; compare exit codes and messages, less what must differ. None: nothing is printed."""
+def compare(pair: Pair, response_type: type[Message] | None, *words: str, stdin: str | None = None) -> list[Message]:
+    """Compare exit codes and messages of both servers, ignoring IDs and terms. A type of None expects no output."""
     outcomes = [printed(side, words, stdin) for side in pair.sides]
     assert outcomes[0][0] == outcomes[1][0], words
-    if answer is None:
+    if response_type is None:
         assert [out for _, out in outcomes] == [b"", b""]
         return []
     assert outcomes[0][0] == 0, words
-    messages = [answer.FromString(out) for _, out in outcomes]
+    messages = [response_type.FromString(out) for _, out in outcomes]
     for message, (_, out) in zip(messages, outcomes, strict=True):
         assert len(out) > 0
-        for field in TO_EACH_ITS_OWN:
+        for field in SERVER_SPECIFIC_FIELDS:
             assert getattr(message.header, field) > 0  # type: ignore[attr-defined]
             message.header.ClearField(field)  # type: ignore[attr-defined]
     assert messages[1] == messages[0]
     return messages
 
 
-def test_keys(pair: Pair) -> None:
-    same(pair, pb.PutResponse, "put", "pb/a", "1")
-    same(pair, pb.PutResponse, "put", "pb/a", "2", "--prev-kv")
-    same(pair, pb.PutResponse, "put", "pb/b", "3")
+def test_kv_responses_are_equal_for_both_servers(pair: Pair) -> None:
+    compare(pair, pb.PutResponse, "put", "pb/a", "1")
+    compare(pair, pb.PutResponse, "put", "pb/a", "2", "--prev-kv")
+    compare(pair, pb.PutResponse, "put", "pb/b", "3")
     for words in (
         ["pb/a"],
         ["pb/none"],
@@ -56,18 +56,20 @@ def test_keys(pair: Pair) -> None:
         ["pb/a", "--rev=2"],
         ["pb/a", "--consistency=s"],
     ):
-        same(pair, pb.RangeResponse, "get", *words)
-    same(pair, None, "get", "pb/a", "--rev=99999")
-    same(pair, None, "get", "pb/", "--prefix", "--count-only")
-    same(pair, pb.TxnResponse, "txn", stdin='version("pb/a") > "1"\n\nput pb/a 4\nget pb/a\ndel pb/b\n\nget pb/b\n\n')
-    same(pair, pb.TxnResponse, "txn", stdin='version("pb/a") = "1"\n\nput pb/a 4\n\nget pb/b\n\n')
-    same(pair, pb.DeleteRangeResponse, "del", "pb/", "--prefix", "--prev-kv")
-    same(pair, pb.DeleteRangeResponse, "del", "pb/", "--prefix")
-    same(pair, None, "put", "pb/a", "1", "--lease=1234567")
+        compare(pair, pb.RangeResponse, "get", *words)
+    compare(pair, None, "get", "pb/a", "--rev=99999")
+    compare(pair, None, "get", "pb/", "--prefix", "--count-only")
+    compare(
+        pair, pb.TxnResponse, "txn", stdin='version("pb/a") > "1"\n\nput pb/a 4\nget pb/a\ndel pb/b\n\nget pb/b\n\n'
+    )
+    compare(pair, pb.TxnResponse, "txn", stdin='version("pb/a") = "1"\n\nput pb/a 4\n\nget pb/b\n\n')
+    compare(pair, pb.DeleteRangeResponse, "del", "pb/", "--prefix", "--prev-kv")
+    compare(pair, pb.DeleteRangeResponse, "del", "pb/", "--prefix")
+    compare(pair, None, "put", "pb/a", "1", "--lease=1234567")
 
 
-def test_leases(pair: Pair) -> None:
-    """Of a granted or renewed lease etcdctl prints no more than the header."""
+def test_lease_response_headers_are_equal_for_both_servers(pair: Pair) -> None:
+    """For lease commands, `etcdctl -w protobuf` prints only the response header."""
     ids = []
     for side in pair.sides:
         granted = side.member.etcdctl("lease", "grant", "500")
@@ -84,18 +86,18 @@ def test_leases(pair: Pair) -> None:
             header = pb.ResponseHeader.FromString(out)
             outcomes.append((code, header.revision, header.raft_term > 0))
         assert outcomes[1] == outcomes[0], words
-    same(pair, None, "lease", "revoke", "1234567")
+    compare(pair, None, "lease", "revoke", "1234567")
 
 
-def test_members_and_alarms(pair: Pair) -> None:
+def test_member_list_and_alarm_list_print_valid_protobuf(pair: Pair) -> None:
     for side in pair.sides:
         listed = pb.MemberListResponse.FromString(printed(side, ("member", "list"), None)[1])
         found = json.loads(side.member.etcdctl("member", "list", "-w", "json").stdout)
         assert [member.ID for member in listed.members] == [member["ID"] for member in found["members"]]
         assert (listed.members[0].name, list(listed.members[0].clientURLs)) == ("m1", [side.member.url])
-    same(pair, pb.AlarmResponse, "alarm", "list")
+    compare(pair, pb.AlarmResponse, "alarm", "list")
 
 
 @pytest.mark.parametrize("words", [("endpoint", "status"), ("endpoint", "hashkv"), ("member", "remove", "1")], ids=str)
-def test_what_has_no_protobuf_form_or_fails(pair: Pair, words: tuple[str, ...]) -> None:
-    same(pair, None, *words)
+def test_command_that_fails_or_lacks_protobuf_output_prints_nothing(pair: Pair, words: tuple[str, ...]) -> None:
+    compare(pair, None, *words)

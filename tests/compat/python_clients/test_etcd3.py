@@ -21,7 +21,7 @@ from tests.support.oracle import ROOT, Member, free_port
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
-def test_keys(etcd: etcd3.Etcd3Client) -> None:
+def test_put_get_replace_and_delete_follow_python_etcd3_api(etcd: etcd3.Etcd3Client) -> None:
     assert etcd.get("a/1") == (None, None)
     first = etcd.put("a/1", "one").header.revision
     assert etcd.put("a/1", b"uno", prev_kv=True).prev_kv.value == b"one"
@@ -44,7 +44,7 @@ def test_keys(etcd: etcd3.Etcd3Client) -> None:
         etcd.get_prefix("a/", range_end="b")  # type: ignore[call-arg]
 
 
-def test_transactions(etcd: etcd3.Etcd3Client) -> None:
+def test_transactions_support_compares_and_nesting(etcd: etcd3.Etcd3Client) -> None:
     of = etcd.transactions
     etcd.put("k", "v")
     compare = [of.value("k") == "v", of.version("k") > 0, of.create("no") == 0, of.mod("k") != 1]
@@ -60,7 +60,7 @@ def test_transactions(etcd: etcd3.Etcd3Client) -> None:
         etcd.transaction([of.value("k")])
 
 
-def test_watches(etcd: etcd3.Etcd3Client) -> None:
+def test_watches_deliver_events_and_report_timeout_and_compaction(etcd: etcd3.Etcd3Client) -> None:
     revision = etcd.put("w/1", "1").header.revision
     etcd.delete("w/1")
     events, cancel = etcd.watch_prefix("w/", start_revision=revision, prev_kv=True)
@@ -81,7 +81,7 @@ def test_watches(etcd: etcd3.Etcd3Client) -> None:
     assert caught.value.compacted_revision == revision + 1
 
 
-def test_a_callback_may_use_the_client_and_end_its_watch(etcd: etcd3.Etcd3Client) -> None:
+def test_watch_callback_may_use_client_and_cancel_its_watch(etcd: etcd3.Etcd3Client) -> None:
     ended = threading.Event()
     seen: list[bytes] = []
 
@@ -91,7 +91,7 @@ def test_a_callback_may_use_the_client_and_end_its_watch(etcd: etcd3.Etcd3Client
         etcd.cancel_watch(number)
         etcd.put("c", "more")
         ended.set()
-        raise KeyError  # is logged, and harms nobody
+        raise KeyError  # An exception in a callback is logged, and must not break other watches.
 
     number = etcd.add_watch_callback("c", callback)
     etcd.put("c", "1")
@@ -100,7 +100,7 @@ def test_a_callback_may_use_the_client_and_end_its_watch(etcd: etcd3.Etcd3Client
     assert seen == [b"1"]
 
 
-def test_a_watch_that_is_not_made_in_time_leaves_no_thread() -> None:
+def test_watch_creation_timeout_leaks_no_thread() -> None:
     before = set(threading.enumerate())
     with etcd3.client("127.0.0.1", 1, timeout=0.05) as client:
         with pytest.raises(exceptions.WatchTimedOut):
@@ -111,7 +111,7 @@ def test_a_watch_that_is_not_made_in_time_leaves_no_thread() -> None:
                 assert not thread.is_alive()
 
 
-def test_a_watch_outlives_a_restart_and_ends_with_its_client() -> None:
+def test_watch_survives_server_restart_and_ends_when_client_closes() -> None:
     with EmbeddedMember() as member:
         with etcd3.client("127.0.0.1", member.client_port) as etcd:
             events, _ = etcd.watch("k")
@@ -123,8 +123,8 @@ def test_a_watch_outlives_a_restart_and_ends_with_its_client() -> None:
             next(events)
 
 
-def test_threads_that_watch_first_at_once_share_a_watcher(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One comes while the other is making it."""
+def test_concurrent_first_watches_share_one_watcher(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulates a second thread that asks for the watcher while the first thread is constructing it."""
     others: list[watch.Watcher] = []
 
     class Slow(watch.Watcher):
@@ -143,7 +143,7 @@ def test_a_misspelt_option_is_a_type_error() -> None:
         etcd.get_prefix("k", limt=1)
 
 
-def test_leases_and_locks(etcd: etcd3.Etcd3Client) -> None:
+def test_leases_and_locks_follow_python_etcd3_api(etcd: etcd3.Etcd3Client) -> None:
     lease = etcd.lease(30)
     etcd.put("leased", "x", lease=lease)
     assert (lease.keys, lease.granted_ttl, lease.remaining_ttl <= 30) == ([b"leased"], 30, True)
@@ -164,7 +164,7 @@ def test_leases_and_locks(etcd: etcd3.Etcd3Client) -> None:
     assert (mine.is_acquired(), yours.is_acquired(), mine.release(), yours.release()) == (False, True, False, True)
 
 
-def test_a_lock_waits_on_when_its_watch_is_slow(etcd: etcd3.Etcd3Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lock_keeps_waiting_after_its_watch_times_out(etcd: etcd3.Etcd3Client, monkeypatch: pytest.MonkeyPatch) -> None:
     holder = etcd.lock("slow")
     assert holder.acquire()
 
@@ -176,7 +176,7 @@ def test_a_lock_waits_on_when_its_watch_is_slow(etcd: etcd3.Etcd3Client, monkeyp
     assert etcd.lock("slow").acquire(timeout=None)
 
 
-def test_a_body_does_not_run_without_its_lock(etcd: etcd3.Etcd3Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_with_block_does_not_run_if_lock_times_out(etcd: etcd3.Etcd3Client, monkeypatch: pytest.MonkeyPatch) -> None:
     assert etcd.lock("busy").acquire()
     waiting = etcd.lock("busy")
     monkeypatch.setattr(waiting, "acquire", lambda: etcd3.Lock.acquire(waiting, timeout=0))
@@ -184,7 +184,7 @@ def test_a_body_does_not_run_without_its_lock(etcd: etcd3.Etcd3Client, monkeypat
         pytest.fail("two holders")
 
 
-def test_the_cluster(etcd: etcd3.Etcd3Client, member: Member) -> None:
+def test_status_members_snapshot_and_alarms_follow_python_etcd3_api(etcd: etcd3.Etcd3Client, member: Member) -> None:
     status = etcd.status()
     assert status.leader is not None
     assert [each.id for each in etcd.members] == [status.leader.id]
@@ -203,7 +203,7 @@ def test_the_cluster(etcd: etcd3.Etcd3Client, member: Member) -> None:
     assert list(etcd.list_alarms()) == []
 
 
-def test_errors(etcd: etcd3.Etcd3Client) -> None:
+def test_errors_are_raised_as_python_etcd3_exceptions(etcd: etcd3.Etcd3Client) -> None:
     with pytest.raises(exceptions.PreconditionFailedError, match="lease already exists"):
         etcd.lease(5, lease_id=etcd.lease(5).id)
     with pytest.raises(grpc.RpcError) as caught:
@@ -213,8 +213,8 @@ def test_errors(etcd: etcd3.Etcd3Client) -> None:
         "etcdserver: mvcc: required revision is a future revision",
     )
     begun_s = time.monotonic()
-    with etcd3.client("127.0.0.1", 1) as nobody, pytest.raises(exceptions.ConnectionFailedError):
-        nobody.get("k")
+    with etcd3.client("127.0.0.1", 1) as unreachable, pytest.raises(exceptions.ConnectionFailedError):
+        unreachable.get("k")
     assert time.monotonic() - begun_s < 20
     with pytest.raises(ValueError, match="both user and password"):
         etcd3.client(user="u")
@@ -222,7 +222,7 @@ def test_errors(etcd: etcd3.Etcd3Client) -> None:
         etcd3.client(ca_cert="ca", cert_key="key")
 
 
-def test_users() -> None:
+def test_client_authenticates_with_user_and_password() -> None:
     with EmbeddedMember() as member, member.client() as root:
         with pytest.raises(exceptions.RpcError, match="authentication is not enabled"):
             etcd3.client("127.0.0.1", member.client_port, user="root", password="toor")
@@ -236,7 +236,7 @@ def test_users() -> None:
             etcd3.client("127.0.0.1", member.client_port, user="root", password="wrong")
 
 
-ALONE = """
+WITHOUT_GRPCIO = """
 import sys
 from quorate.compat import etcd3
 from quorate.compat.etcd3.exceptions import RpcError
@@ -247,8 +247,8 @@ except RpcError as error:
 """
 
 
-def test_it_needs_no_grpcio(member: Member) -> None:
-    command = [sys.executable, "-c", ALONE, str(member.client_port)]
+def test_client_does_not_import_grpcio(member: Member) -> None:
+    command = [sys.executable, "-c", WITHOUT_GRPCIO, str(member.client_port)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={"PYTHONPATH": f"{ROOT}/src"})
     assert done.stdout == "OUT_OF_RANGE 11 etcdserver: mvcc: required revision is a future revision False\n", (
         done.stderr

@@ -58,7 +58,7 @@ def test_the_same_requests_give_the_recorded_fields(tmp_path: Path) -> None:
         assert {name: new[name] for name in stable} == {name: old[name] for name in stable}
 
 
-def test_a_recorded_log_is_searched_and_continued(tmp_path: Path) -> None:
+def test_released_audit_log_is_searchable_and_its_last_revision_is_found(tmp_path: Path) -> None:
     files = AuditFiles(str(shutil.copy(RECORDED, tmp_path / "log")), 1 << 30)
     found = search(files, AuditSearchRequest(key=b"\0", range_end=b"\0"))
     assert [(each.history, each.revision, each.method, each.key[:5], each.outcome) for each in found.records] == [

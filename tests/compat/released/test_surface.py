@@ -18,11 +18,11 @@ def current() -> Surface:
     return parse(subprocess.check_output(command, cwd=ROOT, env=environment(), text=True, timeout=100))
 
 
-def test_nothing_listed_is_gone(current: Surface) -> None:
+def test_no_released_name_or_parameter_was_removed(current: Surface) -> None:
     assert list(incompatibilities(parse(LISTING.read_text()), current)) == []
 
 
-def test_the_listing_is_complete(current: Surface) -> None:
+def test_surface_txt_lists_every_public_name(current: Surface) -> None:
     listed = parse(LISTING.read_text())
     assert [name for name, words in current.items() if listed.get(name) != words] == [], "run make surface"
 

@@ -38,19 +38,19 @@ def call(member: Member, path: str, **fields: object) -> dict[str, object]:
 
 
 @pytest.fixture(scope="module")
-def real_data(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, bytes]]:
-    """The data directory of a real member that lived a little and was stopped, and the keys in it."""
+def upstream_data(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, bytes]]:
+    """The data directory of a stopped upstream member after some writes and a compaction, and its keys."""
     data = tmp_path_factory.mktemp("upstream") / "data"
     keys: dict[bytes, bytes] = {}
-    chance = random.Random(1)
+    rng = random.Random(1)
     with running("upstream", str(data)) as member:
         for number in range(250):
-            key = b"/k/%03d" % chance.randrange(100)
+            key = b"/k/%03d" % rng.randrange(100)
             if number % 6 == 5:
                 call(member, "kv/deleterange", key=key)
                 keys.pop(key, None)
             else:
-                keys[key] = b"%d " % number * chance.choice([1, 30, 100, 2000])
+                keys[key] = b"%d " % number * rng.choice([1, 30, 100, 2000])
                 call(member, "kv/put", key=key, value=keys[key])
             if number == 150:
                 call(member, "kv/compaction", revision=100, physical=True)
@@ -64,7 +64,7 @@ def db_path(data: Path) -> str:
     return str(data / "member" / "snap" / "db")
 
 
-def judge(db: Db) -> tuple[int, int, int, int]:
+def quorate_status(db: Db) -> tuple[int, int, int, int]:
     """Return what `etcdutl snapshot status` computes: hash, revision, total keys, total size."""
     crc = total = last = 0
     read = db.begin_read()
@@ -86,7 +86,7 @@ def record(value: bytes, number: int) -> bytes:
     return kv_pb2.KeyValue(key=b"%d" % number, value=value).SerializeToString()
 
 
-def real_status(path: str) -> tuple[int, int, int, int]:
+def upstream_status(path: str) -> tuple[int, int, int, int]:
     command = [upstream_binary("etcdutl"), "snapshot", "status", path, "-w", "json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 0, done.stderr
@@ -94,14 +94,14 @@ def real_status(path: str) -> tuple[int, int, int, int]:
     return status["hash"], status["revision"], status["totalKey"], status["totalSize"]
 
 
-def real_defrag(data: Path) -> None:
+def upstream_defrag(data: Path) -> None:
     command = [upstream_binary("etcdutl"), "defrag", "--data-dir", str(data)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
 
 
 def live_keys(db: Db) -> dict[bytes, bytes]:
-    """Return what a reader of the newest revision sees."""
+    """Return the keys and values at the newest revision."""
     read = db.begin_read()
     tree = read.bucket(b"key")
     assert tree is not None
@@ -116,8 +116,8 @@ def live_keys(db: Db) -> dict[bytes, bytes]:
     return found
 
 
-def test_a_real_file_is_read_whole(real_data: tuple[Path, dict[bytes, bytes]]) -> None:
-    data, keys = real_data
+def test_quorate_reads_upstream_database(upstream_data: tuple[Path, dict[bytes, bytes]]) -> None:
+    data, keys = upstream_data
     for read_only in (True, False):
         db = Db.open(OsDisk(), db_path(data), NullLog(), read_only=read_only)
         assert_clean(db)
@@ -125,13 +125,13 @@ def test_a_real_file_is_read_whole(real_data: tuple[Path, dict[bytes, bytes]]) -
         assert [name for name, _ in read.buckets()] == BUCKETS
         read.close()
         assert live_keys(db) == keys
-        want = judge(db)
+        want = quorate_status(db)
         db.close()
-        assert real_status(db_path(data)) == want
+        assert upstream_status(db_path(data)) == want
 
 
-def test_the_lock_keeps_a_real_process_out(real_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
-    data, _ = real_data
+def test_file_lock_blocks_upstream_etcdutl(upstream_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
+    data, _ = upstream_data
     path = str(tmp_path / "db")
     shutil.copy(db_path(data), path)
     db = Db.open(OsDisk(), path, NullLog())
@@ -139,13 +139,15 @@ def test_the_lock_keeps_a_real_process_out(real_data: tuple[Path, dict[bytes, by
     with pytest.raises(subprocess.TimeoutExpired):
         subprocess.run(command, capture_output=True, timeout=1, check=False)
     db.close()
-    real_status(path)
+    upstream_status(path)
 
 
-def test_real_status_and_defrag_after_our_commits(real_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
+def test_upstream_status_and_defrag_accept_database_after_quorate_commits(
+    upstream_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path
+) -> None:
     data = tmp_path / "data"
-    shutil.copytree(real_data[0], data)
-    chance = random.Random(2)
+    shutil.copytree(upstream_data[0], data)
+    rng = random.Random(2)
     disk = OsDisk()
     number = 1000
     db = Db.open(disk, db_path(data), NullLog())
@@ -158,29 +160,29 @@ def test_real_status_and_defrag_after_our_commits(real_data: tuple[Path, dict[by
         key.fill = 0.9
         if round_number % 3 == 2:
             for old in range(2, number):
-                if chance.random() < 0.3:
+                if rng.random() < 0.3:
                     key.delete(revision(old))
-        count = chance.choice([1, 50, 700])
-        values = [record(b"v" * chance.choice([0, 20, 300, 9000]), number + n) for n in range(count)]
+        count = rng.choice([1, 50, 700])
+        values = [record(b"v" * rng.choice([0, 20, 300, 9000]), number + n) for n in range(count)]
         key.append([revision(number + n) for n in range(count)], values)
         number += count
         meta.put(b"consistent_index", number.to_bytes(8, "big"))
         commit(db, tx)
         assert_clean(db)
         if round_number % 4 == 3:
-            want = judge(db)
+            want = quorate_status(db)
             db.close()
-            assert real_status(db_path(data)) == want
+            assert upstream_status(db_path(data)) == want
             db = Db.open(disk, db_path(data), NullLog())
     state = plain_db(db)
-    want = judge(db)
+    want = quorate_status(db)
     db.close()
-    real_defrag(data)
+    upstream_defrag(data)
     db = Db.open(disk, db_path(data), NullLog())
     assert plain_db(db) == state
     assert_clean(db)
-    assert judge(db)[:3] == want[:3]
-    real_size = db.size
+    assert quorate_status(db)[:3] == want[:3]
+    upstream_size = db.size
     read = db.begin_read()
     copy = DenseCopy(read, disk, str(tmp_path / "copy"))
     while copy.step(100):
@@ -188,12 +190,12 @@ def test_real_status_and_defrag_after_our_commits(real_data: tuple[Path, dict[by
     copy.finish()
     read.close()
     db.close()
-    status = real_status(str(tmp_path / "copy"))
+    status = upstream_status(str(tmp_path / "copy"))
     assert status[:3] == want[:3]
-    assert status[3] <= real_size * 1.02
+    assert status[3] <= upstream_size * 1.02
 
 
-def test_a_file_made_by_ours_from_nothing(tmp_path: Path) -> None:
+def test_upstream_accepts_database_created_by_quorate(tmp_path: Path) -> None:
     disk = OsDisk()
     path = str(tmp_path / "db")
     db = Db.open(disk, path, NullLog())
@@ -211,27 +213,31 @@ def test_a_file_made_by_ours_from_nothing(tmp_path: Path) -> None:
         )
         commit(db, tx)
     assert plain_db(db) != empty
-    want = judge(db)
+    want = quorate_status(db)
     assert want[1:3] == (5499, 4500)
     db.close()
-    assert real_status(path) == want
+    assert upstream_status(path) == want
 
 
-def test_our_stream_is_accepted(real_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
-    db = Db.open(OsDisk(), db_path(real_data[0]), NullLog(), read_only=True)
+def test_upstream_accepts_snapshot_streamed_by_quorate(
+    upstream_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path
+) -> None:
+    db = Db.open(OsDisk(), db_path(upstream_data[0]), NullLog(), read_only=True)
     read = db.begin_read()
     path = tmp_path / "snapshot"
     path.write_bytes(b"".join(read.stream()))
     read.close()
-    want = judge(db)
+    want = quorate_status(db)
     db.close()
-    assert real_status(str(path)) == want
+    assert upstream_status(str(path)) == want
 
 
-def test_a_real_member_goes_on_with_our_file(real_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path) -> None:
-    """The file is copied by our DenseCopy, changed by our commits, and then served and changed by a real etcd."""
+def test_upstream_member_runs_on_database_rewritten_by_quorate(
+    upstream_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path
+) -> None:
+    """Quorate defragments and modifies the file, then upstream serves and modifies it, then Quorate reads it."""
     data = tmp_path / "data"
-    shutil.copytree(real_data[0], data)
+    shutil.copytree(upstream_data[0], data)
     disk = OsDisk()
     db = Db.open(disk, db_path(data), NullLog())
     read = db.begin_read()
@@ -255,14 +261,14 @@ def test_a_real_member_goes_on_with_our_file(real_data: tuple[Path, dict[bytes, 
         pairs = found["kvs"]
         assert isinstance(pairs, list)
         got = {base64.b64decode(p["key"]): base64.b64decode(p["value"]) for p in pairs}
-        assert got == real_data[1]
+        assert got == upstream_data[1]
         for number in range(50):
             call(member, "kv/put", key=b"/more/%d" % number, value=bytes(1000))
         call(member, "maintenance/defragment")
         member.stop()
     db = Db.open(disk, db_path(data), NullLog())
     assert_clean(db)
-    assert set(live_keys(db)) == set(real_data[1]) | {b"/more/%d" % n for n in range(50)}
+    assert set(live_keys(db)) == set(upstream_data[1]) | {b"/more/%d" % n for n in range(50)}
     db.close()
 
 
@@ -270,11 +276,11 @@ def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_s
     """Quorate leaves some pages with one entry, which bbolt would have merged."""
 
     def overwrite_and_compact(kind: str, data: Path, seed: int) -> tuple[dict[bytes, bytes], int]:
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         with running(kind, str(data), ["--unsafe-no-fsync"]) as member:
             for _ in range(3):
-                for key in chance.sample(range(300), 150):
-                    value = chance.randbytes(chance.randrange(1024, 6000))
+                for key in rng.sample(range(300), 150):
+                    value = rng.randbytes(rng.randrange(1024, 6000))
                     put = call(member, "kv/put", key=b"%d" % key, value=value)
                 call(member, "kv/compaction", revision=put["header"]["revision"], physical=True)
             member.stop()
@@ -285,9 +291,9 @@ def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_s
         return found
 
     quorate, upstream = tmp_path / "quorate", tmp_path / "upstream"
-    (our_keys, our_size), (real_keys, real_size) = (
+    (quorate_keys, quorate_size), (upstream_keys, upstream_size) = (
         overwrite_and_compact(path.name, path, 1) for path in (quorate, upstream)
     )
-    assert our_keys == real_keys
-    assert our_size < 1.1 * real_size
+    assert quorate_keys == upstream_keys
+    assert quorate_size < 1.1 * upstream_size
     assert overwrite_and_compact("upstream", quorate, 2)[0] == overwrite_and_compact("upstream", upstream, 2)[0]

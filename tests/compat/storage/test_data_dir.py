@@ -33,7 +33,7 @@ KEYS = 130
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[Member]:
-    """A real member that took a snapshot, wrote more, and was killed."""
+    """An upstream member that took a Raft snapshot, wrote more entries, and was killed."""
     member = Member("upstream", flags=["--snapshot-count=60"])
     try:
         member.start()
@@ -51,7 +51,7 @@ def copy(member: Member, tmp_path: Path) -> Path:
 
 
 def serve(member: Member, data: Path) -> list[str]:
-    """Start the real etcd on a data directory and return all values, in order of their keys."""
+    """Start upstream etcd on a data directory and return all values, in key order."""
     other = Member("upstream", data_dir=str(data))
     other.peer_port = member.peer_port
     try:
@@ -79,7 +79,7 @@ def put(index: int, term: int, key: str, value: str) -> Entry:
     return Entry(0, term, index, request.SerializeToString())
 
 
-def test_a_real_wal_is_read_and_would_be_written_alike(copy: Path) -> None:
+def test_upstream_wal_is_read_and_reencoded_to_same_bytes(copy: Path) -> None:
     snapshots = valid_snapshots(DISK, f"{copy}/wal", LOG)
     assert snapshots[0].index == 0
     assert len(snapshots) >= 2
@@ -111,7 +111,7 @@ def test_a_real_wal_is_read_and_would_be_written_alike(copy: Path) -> None:
         assert (entry.data or b"") in again
 
 
-def test_a_real_snapshot_and_database_are_read(copy: Path) -> None:
+def test_quorate_reads_upstream_snap_file_and_database(copy: Path) -> None:
     start = start_of(copy)
     assert start.index > 0
     assert start.conf_state is not None
@@ -127,7 +127,7 @@ def test_a_real_snapshot_and_database_are_read(copy: Path) -> None:
     backend.close()
 
 
-def test_a_defragmented_database_is_served_by_the_real_etcd(member: Member, copy: Path) -> None:
+def test_upstream_serves_database_defragmented_by_quorate(member: Member, copy: Path) -> None:
     loop = FakeLoop()
     backend = Backend(loop, DISK, f"{copy}/snap/db", LOG)
     outcome: list[Exception | None] = []
@@ -138,27 +138,25 @@ def test_a_defragmented_database_is_served_by_the_real_etcd(member: Member, copy
     assert serve(member, copy.parent) == [f"value {i}" for i in range(KEYS)]
 
 
-def test_entries_that_we_append_are_served_by_the_real_etcd(member: Member, copy: Path) -> None:
+def test_upstream_applies_wal_entries_appended_by_quorate(member: Member, copy: Path) -> None:
     start = start_of(copy)
     wal, contents = open_wal(copy, start)
     state = contents.hard_state
     last = start.index + len(contents.entries)
-    added = [put(last + i, state.term, f"ours{i:02}", f"added {i}") for i in range(1, 21)]
+    added = [put(last + i, state.term, f"quorate{i:02}", f"added {i}") for i in range(1, 21)]
     wal.save(None, added)
     wal.save(HardState(state.term, state.vote, last + 20), [])
     wal.sync()
     wal.close()
     values = serve(member, copy.parent)
     assert values == [f"value {i}" for i in range(KEYS)] + [f"added {i}" for i in range(1, 21)]
-    # And what it wrote behind ours, ours reads again.
+    # Quorate can still read the WAL after upstream has appended to it.
     wal, contents = open_wal(copy, start)
     assert [entry.data for entry in contents.entries[last - start.index :]][:20] == [entry.data for entry in added]
     wal.close()
 
 
-def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
-    member: Member, copy: Path, tmp_path: Path
-) -> None:
+def test_upstream_serves_directory_written_entirely_by_quorate(member: Member, copy: Path, tmp_path: Path) -> None:
     start = start_of(copy)
     old, contents = open_wal(copy, WalSnapshot())
     old.close()
@@ -177,11 +175,11 @@ def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
     snapshot = snapfile.load_newest(DISK, f"{copy}/snap", [start], LOG)
     assert snapshot is not None
     snapfile.save(DISK, f"{quorate}/snap", snapshot, LOG)
-    theirs = Db.open(DISK, f"{copy}/snap/db", LOG).begin_read()
+    upstream = Db.open(DISK, f"{copy}/snap/db", LOG).begin_read()
     backend = Backend(FakeLoop(), DISK, f"{quorate}/snap/db", LOG)
     for name in BUCKETS:
         backend.create_bucket(name)
-        tree = theirs.bucket(name)
+        tree = upstream.bucket(name)
         for key, value in [] if tree is None else tree.range(b"", None):
             backend.put(name, key, value)
     assert backend.get(META, TERM)
@@ -191,26 +189,26 @@ def test_a_directory_all_of_which_we_wrote_is_served_by_the_real_etcd(
 
 
 @pytest.mark.parametrize("back", [1, 30, 200])
-def test_a_torn_tail_is_repaired_as_the_real_etcd_does(member: Member, copy: Path, back: int) -> None:
+def test_torn_wal_tail_is_repaired_as_upstream_does(member: Member, copy: Path, back: int) -> None:
     path = next((copy / "wal").glob("*.wal"))
     wal, _ = open_wal(copy, WalSnapshot())
     end = wal.offset
     wal.close()
     with path.open("r+b") as file:
         file.truncate(end - back)
-    theirs = Path(shutil.copytree(copy, copy.parent.parent / "theirs" / "member"))
+    upstream = Path(shutil.copytree(copy, copy.parent.parent / "theirs" / "member"))
     wal, contents = open_wal(copy, start_of(copy))
     wal.close()
-    values = serve(member, theirs.parent)
-    broken = [[(path.name, path.read_bytes()) for path in (side / "wal").glob("*.broken")] for side in (copy, theirs)]
+    values = serve(member, upstream.parent)
+    broken = [[(path.name, path.read_bytes()) for path in (side / "wal").glob("*.broken")] for side in (copy, upstream)]
     assert broken[0] == broken[1]
-    assert broken[0] or back > 8  # a cut further back may have met the end of a record
+    assert broken[0] or back > 8  # A longer truncation may end exactly at a record boundary, and then needs no repair.
     kept = snapfile.load_newest(DISK, f"{copy}/snap", valid_snapshots(DISK, f"{copy}/wal", LOG), LOG)
     assert kept is not None
-    wal, after = open_wal(theirs, WalSnapshot(kept.index, kept.term))
+    wal, after = open_wal(upstream, WalSnapshot(kept.index, kept.term))
     wal.close()
     assert [encode_hard_state(HardState(e.term, 0, e.index)) for e in contents.entries] == [
         encode_hard_state(HardState(e.term, 0, e.index)) for e in after.entries
     ][: len(contents.entries)]
-    # Whatever was in the database already is served even when its entries were cut off, which take over 50 bytes each.
+    # Each WAL entry takes over 50 bytes, which bounds the number of keys that the truncation can lose.
     assert len(values) >= KEYS - 2 - back // 50

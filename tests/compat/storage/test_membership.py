@@ -23,7 +23,7 @@ def snap_file(data_dir: str) -> Path:
     return sorted((Path(data_dir) / "member" / "snap").glob("*.snap"))[-1]
 
 
-def test_real_etcd_starts_from_our_snapshot():
+def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
     member = Member("upstream", flags=FLAGS)
     try:
         member.start()
@@ -44,7 +44,7 @@ def test_real_etcd_starts_from_our_snapshot():
         assert (known.name, known.client_urls) == ("m1", [member.url])
         assert (found.removed, found.version, found.has_user_data) == ({int(learner, 16)}, LEVEL, False)
 
-        # With one more removed id, so that it is seen to be ours.
+        # Add a removed member ID, so that the rewritten snapshot differs from the original.
         cluster = Cluster.from_membership(NullLog(), found)
         cluster.removed.add(0x1234)
         inner.data = encode_v2store(cluster.membership())
@@ -62,7 +62,7 @@ def test_real_etcd_starts_from_our_snapshot():
         again = decode_v2store(
             Snapshot.FromString(snap_pb2.snapshot.FromString(snap_file(member.data_dir).read_bytes()).data).data
         )
-        # Today's takes what it knows from the database.
+        # etcd 3.7 reads the membership from the database, so it ignores the ID that was added to the snapshot.
         assert again.removed == {int(learner, 16)} | ({0x1234} if old_real() else set())
         assert again.members == found.members
         assert again.version == LEVEL

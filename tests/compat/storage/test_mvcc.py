@@ -27,7 +27,7 @@ KEYS = [b"a", b"aa", b"ab", b"b", b"b\xff", b"c", b"cc"]
 
 
 class Etcd(Client):
-    """A client of the real server."""
+    """A client of upstream etcd."""
 
     def hash_kv(self, rev: int) -> int:
         return int(self.call("Maintenance/HashKV", rpc_pb2.HashKVRequest(revision=rev)).hash)
@@ -44,7 +44,7 @@ def encoded(messages: Any) -> list[bytes]:
 
 
 def apply_txn(etcd: Etcd, member: Member, rng: random.Random) -> None:
-    """Do one random transaction on both and compare what comes back."""
+    """Apply one random transaction to upstream and to Quorate's store, and compare the results."""
     ops: list[Any] = []
     txn = member.store.begin()
     wants: list[list[bytes]] = []
@@ -82,7 +82,7 @@ def apply_txn(etcd: Etcd, member: Member, rng: random.Random) -> None:
 
 
 def compare_ranges(etcd: Etcd, member: Member, rng: random.Random, first_rev: int) -> None:
-    """Compare random ranges. Where etcd leaves the order of equal elements open, compare by what decides it."""
+    """Compare random ranges. For sorts that can have ties, compare only the sort field."""
     for _ in range(150):
         key = rng.choice(KEYS)
         end = rng.choice((b"", b"\x00", b"b", b"cc", b"d"))
@@ -109,7 +109,7 @@ def compare_ranges(etcd: Etcd, member: Member, rng: random.Random, first_rev: in
             assert [getattr(kv, field) for kv in response.kvs] == quorate
 
 
-def test_history_ranges_events_and_hashes_are_those_of_real_etcd(etcd: Etcd) -> None:
+def test_ranges_events_and_hashes_match_upstream(etcd: Etcd) -> None:
     rng = random.Random(20)
     member = Member()
     for _ in range(300):
@@ -160,12 +160,12 @@ def compare_watch(etcd: Etcd, member: Member) -> None:
         response_deserializer=rpc_pb2.WatchResponse.FromString,
     )  # fmt: skip
     call = stub(iter(requests.get, None), timeout=10)
-    theirs: list[bytes] = []
+    upstream: list[bytes] = []
     for response in call:
-        theirs += encoded(response.events)
-        if len(theirs) >= len(quorate):
+        upstream += encoded(response.events)
+        if len(upstream) >= len(quorate):
             break
     requests.put(None)
     call.cancel()
-    assert theirs == quorate
+    assert upstream == quorate
     assert any(decode_event(event)[2] is not None for event in quorate)

@@ -26,7 +26,7 @@ COMMANDS = (
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_help(twins: Twins, command: str) -> None:
+def test_help_matches_upstream(twins: Twins, command: str) -> None:
     """Help equals 3.7's byte for byte, except for one last line in the overview."""
     args = [*command.split(), "--help"]
     upstream = subprocess.run(
@@ -39,12 +39,12 @@ def test_help(twins: Twins, command: str) -> None:
         assert (asked.code, asked.stdout) == (0, upstream)
 
 
-def test_every_command_has_its_place_in_the_help() -> None:
+def test_every_visible_command_is_in_a_help_group() -> None:
     listed = [name for names in GROUPS.values() for name in names]
     assert sorted(listed) == sorted(command.name for command in ROOT.commands if not command.hidden)
 
 
-def test_options(twins: Twins) -> None:
+def test_options_command_matches_upstream(twins: Twins) -> None:
     listed = twins.quorate.run(["options"], endpoint=False).stdout
     assert listed.startswith("The following options can be passed to any command:\n\n      --auth-jwt-token string ")
     upstream = subprocess.run(
@@ -61,7 +61,7 @@ def test_usage_after_a_wrong_flag_is_on_stderr(twins: Twins) -> None:
     )
 
 
-def test_words(twins: Twins) -> None:
+def test_abbreviated_commands_and_flag_syntax_match_upstream(twins: Twins) -> None:
     for words in (
         "foo", "gett k", "ge k", "me li", "snap foo", "lease", "lease foo", "lea gra 100", "get -endpoints=x",
         "get --nope k", "get -w", "get -wjson k", "get -w=json k", "get k --limit", "get k --limit=x",
@@ -76,7 +76,7 @@ def test_words(twins: Twins) -> None:
             assert twins.quorate.side.normal(quorate.stdout) == twins.upstream.side.normal(upstream.stdout)
 
 
-def test_what_may_have_been_meant(twins: Twins) -> None:
+def test_suggestions_for_misspelled_commands_match_upstream(twins: Twins) -> None:
     for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq", "hepl", "ger"):
         upstream = subprocess.run(
             [upstream_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False
@@ -84,14 +84,14 @@ def test_what_may_have_been_meant(twins: Twins) -> None:
         assert twins.quorate.run([word], endpoint=False).stderr == upstream.stderr, word
 
 
-def test_environment(twins: Twins) -> None:
+def test_environment_variables_are_handled_as_upstream_does(twins: Twins) -> None:
     twins.run("put", "k", "v")
     endpoints = {id(tool): {"ETCDCTL_ENDPOINTS": tool.member.endpoint} for tool in twins.tools}
     for tool in twins.tools:
         env = {**endpoints[id(tool)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
         found = tool.run(("get", "k"), None, env, False)
         assert json.loads(found.stdout)["count"] == 1
-        if tool is not twins.upstream:  # to 3.7's etcdctl ETCDCTL_API is a variable like any other
+        if tool is not twins.upstream:  # Upstream's etcdctl 3.7 warns that ETCDCTL_API is an unrecognized variable.
             assert found.stderr == ""
         clash = tool.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{tool.member.endpoint}"})
         assert clash.code == 1
@@ -106,7 +106,7 @@ def test_environment(twins: Twins) -> None:
         assert tool.run(("version",), None, endpoints[id(tool)]).stderr == ""
 
 
-def test_unreachable(twins: Twins) -> None:
+def test_unreachable_endpoint_errors_match_upstream(twins: Twins) -> None:
     dead = f"127.0.0.1:{free_port()}"
     limit = "--command-timeout=400ms"
     for args in (["get", "k"], ["put", "k", "v"], ["member", "list"], ["alarm", "list"]):
@@ -118,14 +118,14 @@ def test_unreachable(twins: Twins) -> None:
         assert found.code == 0
 
 
-def test_tls_flags(twins: Twins) -> None:
+def test_tls_flags_with_plaintext_server_match_upstream(twins: Twins) -> None:
     for args in (["--cert=c"], ["--key=k"], ["--cacert="], ["--cert=", "--key="], ["--cacert=none.pem"]):
         twins.run("get", "k", *args)
     twins.run("get", "k", "--insecure-transport=false", "--command-timeout=400ms")
     twins.run("get", "k", "--endpoints=http://ENDPOINT", "--insecure-transport=false", endpoint=False, code=0)
 
 
-def test_versions_and_completion(twins: Twins) -> None:
+def test_version_and_completion_commands_print_expected_output(twins: Twins) -> None:
     version = twins.quorate.run(("version",))
     assert version.stdout == f"etcdctl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n"
     script = twins.quorate.run(("completion", "bash"), None, None, False).stdout
@@ -138,8 +138,8 @@ def test_versions_and_completion(twins: Twins) -> None:
         assert twins.quorate.run(bad, None, None, False).code == 1
 
 
-def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
-    """What `get` takes is mostly what it imports: no event loop, no TLS, no gRPC library, no dataclasses of servers."""
+def test_get_imports_only_client_modules(twins: Twins) -> None:
+    """Imports dominate the run time of `get`, so it must not import an event loop, TLS, grpcio or server code."""
     heavy = (
         "import sys; import quorate.cli.etcdctl.main as m; assert m.run(sys.argv[1:]) == 0;"
         "print(sorted({n.partition('.')[0] for n in sys.modules} | {n for n in sys.modules if 'quorate' in n}))"
@@ -159,8 +159,8 @@ def test_start_up_loads_nothing_heavy(twins: Twins) -> None:
 
 
 @today_only("3.5.1 has no such command")
-def test_downgrade(twins: Twins) -> None:
-    """What a second `enable` is told depends on whether the members went down already: so wait for that."""
+def test_downgrade_commands_match_upstream(twins: Twins) -> None:
+    """The response to a second `enable` depends on the cluster version, so the test waits until that is 3.6."""
 
     def are_at(version: str) -> bool:
         return all(f'"etcdcluster":"{version}.0"'.encode() in tool.member.get("/version") for tool in twins.tools)

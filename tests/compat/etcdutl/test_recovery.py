@@ -43,7 +43,7 @@ def restore(path: Path, member: Member, *more: str, initial_cluster: str = "", b
     assert done.code == 0, done
 
 
-def same_data(after: View, before: View) -> None:
+def assert_same_data(after: View, before: View) -> None:
     assert (after.revision, after.hash, after.compact_revision) == (
         before.revision,
         before.hash,
@@ -57,40 +57,40 @@ def same_data(after: View, before: View) -> None:
     assert (after.leases, after.alarms) == (before.leases, before.alarms)
 
 
-# Who took the snapshot, who restores it, who starts on it.
-HANDS = [hands for hands in itertools.product(("quorate", "3.7"), repeat=3) if len(set(hands)) > 1]
+# Mixed combinations of the server that saves a snapshot, the etcdutl that restores it, and the restored server.
+COMBINATIONS = [kinds for kinds in itertools.product(("quorate", "3.7"), repeat=3) if len(set(kinds)) > 1]
 
 
-@pytest.mark.parametrize(("taken", "by", "starts"), HANDS)
-def test_a_snapshot_restored_into_one_member(member: Member, taken: str, by: str, starts: str) -> None:
-    path, before = saved(taken)
+@pytest.mark.parametrize(("saved_by", "by", "starts"), COMBINATIONS)
+def test_snapshot_restores_across_quorate_and_upstream(member: Member, saved_by: str, by: str, starts: str) -> None:
+    path, before = saved(saved_by)
     member.kind = starts
     restore(path, member, by=by)
     member.start()
     with Client(member) as client:
-        same_data(client.view(), before)
+        assert_same_data(client.view(), before)
         client.put(b"goes", b"on")
         assert client.range_all().header.revision == before.revision + 1
 
 
 @pytest.mark.parametrize("kinds", [["quorate"] * 3, ["upstream", "quorate", "upstream"]], ids=["quorate", "mixed"])
-def test_a_snapshot_restored_into_three_members(kinds: list[str]) -> None:
+def test_snapshot_restores_into_three_member_cluster(kinds: list[str]) -> None:
     path, before = saved("upstream")
-    made = Cluster(kinds)
+    restored = Cluster(kinds)
     try:
-        for member in made.members:
-            restore(path, member, initial_cluster=made.initial_cluster())
-        made.start()
-        made.leader()
-        assert made.agree() == before.revision
-        with Client(made.members[0]) as client:
-            same_data(client.view(), before)
-        made.puts(made.members[1], [f"more{number}" for number in range(20)])
-        assert made.agree() == before.revision + 20
-        listed = made.ctl_json(made.members[2], "member", "list")["members"]
+        for member in restored.members:
+            restore(path, member, initial_cluster=restored.initial_cluster())
+        restored.start()
+        restored.leader()
+        assert restored.agree() == before.revision
+        with Client(restored.members[0]) as client:
+            assert_same_data(client.view(), before)
+        restored.puts(restored.members[1], [f"more{number}" for number in range(20)])
+        assert restored.agree() == before.revision + 20
+        listed = restored.ctl_json(restored.members[2], "member", "list")["members"]
         assert sorted(each["name"] for each in listed) == ["m1", "m2", "m3"]
     finally:
-        made.close()
+        restored.close()
 
 
 def compacted_watch(member: Member, revision: int) -> int:
@@ -106,7 +106,7 @@ def compacted_watch(member: Member, revision: int) -> int:
 
 
 @pytest.mark.parametrize("starts", ["quorate", "upstream"])
-def test_revisions_move_forward(member: Member, starts: str) -> None:
+def test_restore_with_bump_revision_raises_revision_and_compacts_history(member: Member, starts: str) -> None:
     path, before = saved("upstream")
     member.kind = starts
     restore(path, member, "--bump-revision=1000000", "--mark-compacted")
@@ -131,7 +131,7 @@ def test_revisions_move_forward(member: Member, starts: str) -> None:
     assert checked.code == 0, checked
 
 
-def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
+def test_cluster_is_recovered_after_permanent_loss_of_two_of_three_members(tmp_path: Path) -> None:
     with cluster(["quorate", "upstream", "quorate"]) as old:
         leader = old.leader()
         old.puts(leader, [f"k{number}" for number in range(50)])
@@ -148,7 +148,7 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
         assert survivor.etcdctl("put", "no", "quorum", "--command-timeout=1s", timeout=10).returncode != 0
         survivor.stop()
 
-        # The way back for one who has the survivor's disk: nothing is lost.
+        # Recovery from the survivor's data directory loses no writes.
         alone = Member("quorate", str(tmp_path / "copy"), flags=["--force-new-cluster"], name=survivor.name)
         shutil.copytree(survivor.data_dir, alone.data_dir)
         try:
@@ -159,7 +159,7 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
         finally:
             alone.close()
 
-    # And from the backup: a new cluster of three, which clients of the old one notice.
+    # Recovery from the snapshot creates a new cluster. The revision bump cancels the watches of old clients.
     new = Cluster(["quorate"] * 3)
     try:
         bump = ["--bump-revision=1000", "--mark-compacted", "--initial-cluster-token=new"]
@@ -180,8 +180,8 @@ def test_two_of_three_members_are_lost_for_ever(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path: Path, kind: str) -> None:
-    """A volume snapshot shows all files at one moment; here the member is held while they are copied."""
+def test_member_starts_from_volume_snapshot_taken_under_load(member: Member, tmp_path: Path, kind: str) -> None:
+    """Pausing the member while its files are copied simulates an atomic volume snapshot."""
     member.kind, member.flags = kind, ["--snapshot-count=200"]
     member.start()
     acknowledged = 0
@@ -225,8 +225,10 @@ def test_a_copied_directory_of_a_running_member_starts(member: Member, tmp_path:
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Member, tmp_path: Path, kind: str) -> None:
-    """As `cp -r` leaves it. Real etcd starts on it too, and then passes over as many new writes as are missing."""
+def test_copied_directory_with_wal_older_than_database_loses_no_writes(
+    member: Member, tmp_path: Path, kind: str
+) -> None:
+    """`cp -r` can create such a copy. Upstream starts on it too, but skips one new write for each missing entry."""
     member.kind = kind
     member.start()
     with Client(member) as client:
@@ -244,7 +246,7 @@ def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Membe
     member.kind, member.data_dir = "quorate", str(target)
     member.start()
     with Client(member) as client:
-        same_data(client.view(), before)
+        assert_same_data(client.view(), before)
         for number in range(20):
             client.put(b"new", b"%d" % number)
         after = client.view()
@@ -257,7 +259,7 @@ def test_a_copy_whose_log_is_older_than_its_database_loses_nothing(member: Membe
     assert quorate(tmp_path, "verify", f"--data-dir={target}").code == 0
 
 
-def test_a_database_in_use_is_waited_for(member: Member) -> None:
+def test_defrag_waits_for_locked_database_and_verify_refuses_it(member: Member) -> None:
     member.start()
     checked = quorate(Path(member.owned), "verify", f"--data-dir={member.data_dir}")
     assert checked.code == 2
@@ -277,7 +279,7 @@ def test_a_database_in_use_is_waited_for(member: Member) -> None:
         process.kill()
 
 
-def real_3_5(folder: Path, *args: str) -> Outcome:
+def upstream_3_5(folder: Path, *args: str) -> Outcome:
     return run([upstream_release("3.5", "etcdutl")], folder, *args)
 
 
@@ -291,8 +293,10 @@ def real_3_5(folder: Path, *args: str) -> Outcome:
         ("quorate", "3.5", ["--with-v3=false"]),
     ],
 )
-def test_a_backup_of_the_old_kind(member: Member, tmp_path: Path, by: str, starts: str, more: list[str]) -> None:
-    member.kind = "3.5" if "3.5" in (by, starts) else "quorate"  # a directory of 3.7 is not for 3.5
+def test_member_starts_from_legacy_etcdutl_backup(
+    member: Member, tmp_path: Path, by: str, starts: str, more: list[str]
+) -> None:
+    member.kind = "3.5" if "3.5" in (by, starts) else "quorate"  # etcd 3.5 cannot open a data directory of version 3.7.
     member.flags = ["--snapshot-count=20"]
     member.start()
     with Client(member) as client:
@@ -300,7 +304,7 @@ def test_a_backup_of_the_old_kind(member: Member, tmp_path: Path, by: str, start
         client.alarm(2, client.range_all().header.member_id)
         before = client.view()
     member.stop()
-    tool, target = (quorate if by == "quorate" else real_3_5), tmp_path / "backup"
+    tool, target = (quorate if by == "quorate" else upstream_3_5), tmp_path / "backup"
     done = tool(tmp_path, "backup", f"--data-dir={member.data_dir}", f"--backup-dir={target}", *more)
     assert done.code == 0, done
     copy = Member(starts, str(target), flags=["--force-new-cluster"], name="default")
@@ -310,14 +314,14 @@ def test_a_backup_of_the_old_kind(member: Member, tmp_path: Path, by: str, start
             if more:
                 assert client.range_all().count == 0
             else:
-                same_data(client.view(), before)
+                assert_same_data(client.view(), before)
             client.put(b"goes", b"on")
         assert len(copy.etcdctl("member", "list").stdout.splitlines()) == 1
     finally:
         copy.close()
 
 
-def test_a_directory_of_3_6_and_back(member: Member, tmp_path: Path) -> None:
+def test_migrate_raises_and_lowers_storage_version(member: Member, tmp_path: Path) -> None:
     path, before = saved("3.5")
     restore(path, member)
     folder = Path(member.owned)
@@ -335,8 +339,8 @@ def test_a_directory_of_3_6_and_back(member: Member, tmp_path: Path) -> None:
     assert status.stdout.split(b", ")[2] == b"%d" % len(before.kvs)
     assert quorate(folder, "snapshot", "status", database, "-wfields").stdout.endswith(b'"Version" : 3.6.0\n')
     assert b'"version":"3.6.0"}' in quorate(folder, "snapshot", "status", database, "-wjson").stdout
-    # 3.5 does not look at it.
-    hashes = [tool(folder, "snapshot", "status", database).stdout.split(b", ")[0] for tool in (quorate, real_3_5)]
+    # etcdutl 3.5 ignores the storage version, so it can still hash the file.
+    hashes = [tool(folder, "snapshot", "status", database).stdout.split(b", ")[0] for tool in (quorate, upstream_3_5)]
     assert hashes[0] == hashes[1]
     wrong = 'Error: cannot create migration plan: version "3.8.0" is not supported'
     assert migrate("3.8")[:2] == (1, wrong)
@@ -348,10 +352,10 @@ def test_a_directory_of_3_6_and_back(member: Member, tmp_path: Path) -> None:
     member.kind = "3.5"
     member.start()
     with Client(member) as client:
-        same_data(client.view(), before)
+        assert_same_data(client.view(), before)
 
 
-def test_hashkv_of_a_file_is_what_a_member_says(member: Member) -> None:
+def test_hashkv_of_snapshot_file_equals_hashkv_of_member(member: Member) -> None:
     path, before = saved("upstream")
     folder = Path(member.owned)
     done = quorate(folder, "hashkv", str(path))

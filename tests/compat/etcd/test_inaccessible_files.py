@@ -19,15 +19,17 @@ DENIED = "permission denied"
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 ETCDUTL = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
 
-# Root may read everything, unless it gives up these.
-AS_ANYBODY = ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"] if os.getuid() == 0 else []
+# Root ignores file permissions unless it drops these capabilities.
+WITHOUT_ROOT_ACCESS = (
+    ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"] if os.getuid() == 0 else []
+)
 
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
     """A folder that cannot be written, with a file and a folder that cannot be read."""
-    if AS_ANYBODY and shutil.which("setpriv") is None:
-        pytest.skip("root may read everything, and setpriv is not at hand")
+    if WITHOUT_ROOT_ACCESS and shutil.which("setpriv") is None:
+        pytest.skip("root may read everything, and setpriv is not installed")
     (tmp_path / "secret").write_text("x")
     (tmp_path / "file").write_text("x")
     (tmp_path / "closed").mkdir()
@@ -39,11 +41,17 @@ def folder(tmp_path: Path) -> Iterator[Path]:
         path.chmod(0o700)
 
 
-def last_words(command: list[str], words: list[str], folder: Path) -> str:
+def last_error(command: list[str], words: list[str], folder: Path) -> str:
     """Run a command that must fail, and return the error of its last line."""
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}
     done = subprocess.run(
-        [*AS_ANYBODY, *command, *words], capture_output=True, text=True, env=env, cwd=folder, timeout=30, check=False
+        [*WITHOUT_ROOT_ACCESS, *command, *words],
+        capture_output=True,
+        text=True,
+        env=env,
+        cwd=folder,
+        timeout=30,
+        check=False,
     )
     assert done.returncode != 0
     last = done.stderr.splitlines()[-1]
@@ -51,7 +59,7 @@ def last_words(command: list[str], words: list[str], folder: Path) -> str:
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
         (["--data-dir={}/closed"], f"open {{}}/closed: {DENIED}"),
         (["--data-dir={}/file/x"], "open {}/file/x: not a directory"),
@@ -60,15 +68,15 @@ def last_words(command: list[str], words: list[str], folder: Path) -> str:
         (["--log-outputs={}/closed/log"], f'open sink "{{}}/closed/log": open {{}}/closed/log: {DENIED}'),
     ],
 )
-def test_etcd(folder: Path, words: list[str], said: str) -> None:
+def test_etcd_error_names_inaccessible_path(folder: Path, words: list[str], message: str) -> None:
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
-    found = last_words([*quorate_command(), *urls], [word.format(folder) for word in words], folder)
-    assert found == said.replace("{}", str(folder))
+    found = last_error([*quorate_command(), *urls], [word.format(folder) for word in words], folder)
+    assert found == message.replace("{}", str(folder))
 
 
 @pytest.mark.parametrize(
-    ("command", "words", "said"),
+    ("command", "words", "message"),
     [
         (ETCDCTL, ["--cacert={}/secret", "get", "a"], f"open {{}}/secret: {DENIED}"),
         (ETCDCTL, ["--cert={}/file", "--key={}/secret", "get", "a"], f"open {{}}/secret: {DENIED}"),
@@ -85,13 +93,15 @@ def test_etcd(folder: Path, words: list[str], said: str) -> None:
         ),
     ],
 )
-def test_the_tools(folder: Path, command: list[str], words: list[str], said: str) -> None:
-    found = last_words(command, [word.format(folder) for word in words], folder)
-    assert found == said.replace("{}", str(folder))
+def test_etcdctl_and_etcdutl_errors_name_inaccessible_path(
+    folder: Path, command: list[str], words: list[str], message: str
+) -> None:
+    found = last_error(command, [word.format(folder) for word in words], folder)
+    assert found == message.replace("{}", str(folder))
 
 
 @pytest.mark.parametrize("command", [ETCDCTL, ETCDUTL])
-def test_what_nobody_reads_ends_the_command(command: list[str]) -> None:
+def test_closed_stdout_pipe_ends_command_with_sigpipe(command: list[str]) -> None:
     unread, pipe = os.pipe()
     os.close(unread)
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}

@@ -28,37 +28,37 @@ FORMATS = ("simple", "fields", "json", "table", "protobuf", "bogus", "")
 
 
 @pytest.mark.parametrize("form", FORMATS)
-def test_status_in_every_format(pair: Pair, form: str) -> None:
+def test_snapshot_status_matches_upstream_in_every_format(pair: Pair, form: str) -> None:
     pair.snapshot()
-    pair.same("snapshot", "status", "snap.db", "-w", form, code=0 if form in FORMATS[:4] else 4)
-    pair.same(f"--write-out={form}", "snapshot", "status", "snap.db")
+    pair.compare("snapshot", "status", "snap.db", "-w", form, code=0 if form in FORMATS[:4] else 4)
+    pair.compare(f"--write-out={form}", "snapshot", "status", "snap.db")
 
 
-def test_status_of_other_files(pair: Pair) -> None:
+def test_snapshot_status_of_unusual_or_invalid_files_matches_upstream(pair: Pair) -> None:
     content = pair.snapshot()
     pair.put("copied.db", content[:-32])
-    pair.same("snap", "stat", "copied.db", "-wjson", code=0)
-    pair.same("snapshot", "status", "nope.db", code=1)
+    pair.compare("snap", "stat", "copied.db", "-wjson", code=0)
+    pair.compare("snapshot", "status", "nope.db", code=1)
     pair.put("hello.db", b"hello")
-    seen, wanted = pair.run("snapshot", "status", "hello.db")
-    assert (wanted.errors, wanted.code) == ("Error: invalid database", 1)
-    assert (seen.errors.partition(" (")[0], seen.code) == ("Error: invalid database", 1)
+    actual, expected = pair.run("snapshot", "status", "hello.db")
+    assert (expected.errors, expected.code) == ("Error: invalid database", 1)
+    assert (actual.errors.partition(" (")[0], actual.code) == ("Error: invalid database", 1)
     for folder in pair.folders.values():
         (folder / "folder").mkdir()
     if not old_real():  # which says how it failed to open it
-        pair.same("snapshot", "status", "folder", code=1)
+        pair.compare("snapshot", "status", "folder", code=1)
 
 
 @pytest.mark.parametrize("form", FORMATS[:4])
-def test_status_of_a_file_of_3_7(pair: Pair, form: str) -> None:
-    pair.snapshot("ours.db", "quorate")
-    words = ("snapshot", "status", "ours.db", "-w", form)
-    wanted = run([upstream_release("3.7", "etcdutl")], pair.folders["upstream"], *words)
-    assert quorate(pair.folders["quorate"], *words).stdout == wanted.stdout
+def test_snapshot_status_of_quorate_snapshot_matches_upstream(pair: Pair, form: str) -> None:
+    pair.snapshot("quorate.db", "quorate")
+    words = ("snapshot", "status", "quorate.db", "-w", form)
+    expected = run([upstream_release("3.7", "etcdutl")], pair.folders["upstream"], *words)
+    assert quorate(pair.folders["quorate"], *words).stdout == expected.stdout
 
 
 RESTORES = {
-    "the least": [],
+    "defaults": [],
     "a name": ["--name=m", "--initial-cluster=m=http://localhost:2380"],
     "a token": ["--initial-cluster-token", "other"],
     "three members": [
@@ -70,17 +70,17 @@ RESTORES = {
         "--initial-cluster=default=http://localhost:9,default=http://localhost:8",
         "--initial-advertise-peer-urls=http://localhost:8,http://localhost:9",
     ],
-    "a log elsewhere": ["--wal-dir=log"],
-    "without the digest's check": ["--skip-hash-check"],
+    "separate WAL directory": ["--wal-dir=log"],
+    "without hash check": ["--skip-hash-check"],
 }
 
 
 @pytest.mark.parametrize("flags", RESTORES.values(), ids=list(RESTORES))
-def test_restore(pair: Pair, flags: list[str]) -> None:
+def test_snapshot_restore_matches_upstream(pair: Pair, flags: list[str]) -> None:
     pair.snapshot()
-    pair.same("snapshot", "restore", "snap.db", "--data-dir=d", *flags, code=0)
-    seen = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
-    assert seen[0] == seen[1]
+    pair.compare("snapshot", "restore", "snap.db", "--data-dir=d", *flags, code=0)
+    actual = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
+    assert actual[0] == actual[1]
     for folder in pair.folders.values():
         assert quorate(folder, "verify", "--data-dir=d", *[flag for flag in flags if "wal" in flag]).code == 0
     logs = [folder / ("log" if "--wal-dir=log" in flags else "d/member/wal") for folder in pair.folders.values()]
@@ -114,7 +114,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize(("args", "code"), REFUSALS.values(), ids=list(REFUSALS))
-def test_a_refused_restore(pair: Pair, args: list[str], code: int) -> None:
+def test_snapshot_restore_errors_match_upstream(pair: Pair, args: list[str], code: int) -> None:
     content = pair.snapshot()
     pair.put("copied.db", content[:-32])
     pair.put("flipped.db", content[:9000] + bytes([content[9000] ^ 1]) + content[9001:])
@@ -123,63 +123,65 @@ def test_a_refused_restore(pair: Pair, args: list[str], code: int) -> None:
     for folder in pair.folders.values():
         (folder / "full/x").mkdir(parents=True)
     given = args if any(arg.startswith("--data-dir") for arg in args) else ["--data-dir=d", *args]
-    seen, wanted = pair.run("snapshot", "restore", *given)
-    assert (seen.stdout, seen.code) == (wanted.stdout, wanted.code) == (b"", code)
-    if "Usage:" in wanted.errors:
-        # 3.6 has more flags in its help.
-        lines = wanted.errors.splitlines()
-        assert [seen.errors.splitlines()[0], seen.errors.splitlines()[-1]] == [lines[0], lines[-1]]
+    actual, expected = pair.run("snapshot", "restore", *given)
+    assert (actual.stdout, actual.code) == (expected.stdout, expected.code) == (b"", code)
+    if "Usage:" in expected.errors:
+        # Compare only the error lines around the usage text, whose flags differ between versions.
+        lines = expected.errors.splitlines()
+        assert [actual.errors.splitlines()[0], actual.errors.splitlines()[-1]] == [lines[0], lines[-1]]
     else:
-        assert seen.errors == wanted.errors
-        assert seen.log == wanted.log
+        assert actual.errors == expected.errors
+        assert actual.log == expected.log
     assert not (pair.folders["quorate"] / "d").exists()
 
 
-def test_the_words(pair: Pair) -> None:
+def test_help_version_and_usage_errors_match_upstream(pair: Pair) -> None:
     for args in (["foo"], ["defragg"], ["--write-out=json", "foo"]):
-        pair.same(*args, code=1)
-    pair.same("snapshot", "save", "x", code=128, version="3.5")
-    pair.same("snapshot", "status", code=128)
-    pair.same("snapshot", "status", "a", "b", code=128)
-    pair.same("snapshot", "status", "--bogus", code=1)
-    pair.same("snapshot", "status", "--help", code=0)
-    pair.same("help", "snapshot", "status", code=0)
-    pair.same("snapshot", "foo", code=0)
-    pair.same("snapshot", code=0)
-    pair.same("snapshot", "-h", code=0)
-    pair.same("defrag", code=1)
-    pair.same("defrag", "-h", code=0)
-    pair.same("backup", code=1, version="3.5")
-    pair.same("backup", "--data-dir=x", code=1, version="3.5")
-    pair.same("backup", "--help", code=0, version="3.5")
-    pair.same("backup", "--with-v3=maybe", code=1, version="3.5")
-    pair.same("version", "--help", code=0)
-    pair.same("help", "--help", code=0)
+        pair.compare(*args, code=1)
+    pair.compare("snapshot", "save", "x", code=128, version="3.5")
+    pair.compare("snapshot", "status", code=128)
+    pair.compare("snapshot", "status", "a", "b", code=128)
+    pair.compare("snapshot", "status", "--bogus", code=1)
+    pair.compare("snapshot", "status", "--help", code=0)
+    pair.compare("help", "snapshot", "status", code=0)
+    pair.compare("snapshot", "foo", code=0)
+    pair.compare("snapshot", code=0)
+    pair.compare("snapshot", "-h", code=0)
+    pair.compare("defrag", code=1)
+    pair.compare("defrag", "-h", code=0)
+    pair.compare("backup", code=1, version="3.5")
+    pair.compare("backup", "--data-dir=x", code=1, version="3.5")
+    pair.compare("backup", "--help", code=0, version="3.5")
+    pair.compare("backup", "--with-v3=maybe", code=1, version="3.5")
+    pair.compare("version", "--help", code=0)
+    pair.compare("help", "--help", code=0)
     for args in ([], ["--help"], ["-h"], ["help"], ["help", "foo"]):
-        seen, wanted = pair.run(*args)
+        actual, expected = pair.run(*args)
         assert (
-            (seen.code, len(seen.stdout) > 0) == (wanted.code, len(wanted.stdout) > 0) == (0, args != ["help", "foo"])
+            (actual.code, len(actual.stdout) > 0)
+            == (expected.code, len(expected.stdout) > 0)
+            == (0, args != ["help", "foo"])
         )
-        lines = (seen.stdout.decode() + seen.errors).splitlines()
+        lines = (actual.stdout.decode() + actual.errors).splitlines()
         added = ("  completion", "  hashkv", "  migrate", "      --timeout") if old_real() else ("  backup",)
         added = ("  check", "  verify", *added)
         assert [line for line in lines if not line.startswith(added)] == (
-            wanted.stdout.decode() + wanted.errors
+            expected.stdout.decode() + expected.errors
         ).splitlines()
     for args in (["-w"], ["--version"], ["-x"], ["--foo", "foo"]):
-        seen, wanted = pair.run(*args)
-        assert (seen.code, seen.errors.splitlines()[0]) == (wanted.code, wanted.errors.splitlines()[0])
-    seen, wanted = pair.run("version", "-w", "bogus")
-    assert (seen.stdout, wanted.stdout) == (
+        actual, expected = pair.run(*args)
+        assert (actual.code, actual.errors.splitlines()[0]) == (expected.code, expected.errors.splitlines()[0])
+    actual, expected = pair.run("version", "-w", "bogus")
+    assert (actual.stdout, expected.stdout) == (
         f"etcdutl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n".encode(),
         b"etcdutl version: 3.5.1\nAPI version: 3.5\n" if old_real() else b"etcdutl version: 3.7.4\nAPI version: 3.7\n",
     )
 
 
-def test_defrag(pair: Pair) -> None:
+def test_defrag_matches_upstream(pair: Pair) -> None:
     pair.directory()
-    pair.same("defrag", "--data-dir=data", code=0)
-    pair.same("--data-dir", "data", "defrag", "more", code=0)
+    pair.compare("defrag", "--data-dir=data", code=0)
+    pair.compare("--data-dir", "data", "defrag", "more", code=0)
     states = [
         upstream(folder, "snapshot", "status", "data/member/snap/db", "-wjson") for folder in pair.folders.values()
     ]
@@ -189,12 +191,12 @@ def test_defrag(pair: Pair) -> None:
     assert quorate(pair.folders["upstream"], "verify", "--data-dir=data").code == 0
     assert quorate(pair.folders["quorate"], "verify", "--data-dir=data").code == 0
     if not old_real():  # which crashes there
-        pair.same("defrag", "--data-dir=nope", code=1)
+        pair.compare("defrag", "--data-dir=nope", code=1)
 
 
 @pytest.fixture(scope="module")
-def used(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory of a member that has stopped, with entries behind its newest snapshot."""
+def data_dir_3_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The data directory of a stopped etcd 3.5 member, with WAL entries after its newest snapshot."""
     target = tmp_path_factory.mktemp("used") / "data"
     member = Member("3.5", str(target), flags=["--snapshot-count=25"])
     member.health_path = "/health?exclude=NOSPACE"
@@ -209,22 +211,22 @@ def used(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 BACKUPS = {
-    "the least": [],
+    "defaults": [],
     "without v3": ["--with-v3=false"],
-    "logs elsewhere": ["--wal-dir=log", "--backup-wal-dir=copied"],
+    "separate WAL directories": ["--wal-dir=log", "--backup-wal-dir=copied"],
 }
 
 
 @pytest.mark.parametrize("flags", BACKUPS.values(), ids=list(BACKUPS))
-def test_backup(pair: Pair, used: Path, flags: list[str]) -> None:
+def test_backup_matches_etcdutl_3_5(pair: Pair, data_dir_3_5: Path, flags: list[str]) -> None:
     for folder in pair.folders.values():
-        shutil.copytree(used, folder / "data")
+        shutil.copytree(data_dir_3_5, folder / "data")
         if "--wal-dir=log" in flags:
             (folder / "data/member/wal").rename(folder / "log")
-    pair.same("backup", "--data-dir=data", "--backup-dir=b", *flags, code=0, version="3.5")
-    seen = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
-    assert seen[0] == seen[1]
-    # Ids are made of the time, of the same length.
+    pair.compare("backup", "--data-dir=data", "--backup-dir=b", *flags, code=0, version="3.5")
+    actual = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
+    assert actual[0] == actual[1]
+    # The new member and cluster IDs depend on the time, so only the length and the start of the WALs are compared.
     facts = []
     for folder in pair.folders.values():
         status = json.loads(upstream(folder, "snapshot", "status", "b/member/snap/db", "-wjson").stdout)
@@ -235,7 +237,7 @@ def test_backup(pair: Pair, used: Path, flags: list[str]) -> None:
 
 
 @today_only("3.5.1 has neither")
-def test_migrate_and_hashkv(pair: Pair) -> None:
+def test_migrate_and_hashkv_match_upstream(pair: Pair) -> None:
     pair.directory()
     for words in (
         "migrate", "migrate --data-dir=x", "migrate --data-dir=x --target-version=3.6", "hashkv", "hashkv a b",
@@ -243,7 +245,7 @@ def test_migrate_and_hashkv(pair: Pair) -> None:
         "migrate --data-dir=data --target-version=3.6", "migrate --data-dir=data --target-version=3.7",
         "migrate --data-dir=data --target-version=3.8", "migrate --data-dir=data --target-version=3.4",
     ):  # fmt: skip
-        pair.same(*words.split())
+        pair.compare(*words.split())
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish", "powershell"])
@@ -258,9 +260,9 @@ def test_completion_names_every_command(tmp_path: Path, shell: str) -> None:
         assert done.stdout == "restore\n"
 
 
-def test_check_v2store(tmp_path: Path, used: Path) -> None:
-    """A command of 3.5 later than 3.5.1, against what a real member's v2 API has left."""
-    fine = quorate(tmp_path, "check", "v2store", f"--data-dir={used}")
+def test_check_v2store_detects_keys_written_through_v2_api(tmp_path: Path, data_dir_3_5: Path) -> None:
+    """Neither etcdutl 3.5.1 nor 3.7 has this command, so only Quorate's runs, on data that etcd 3.5 wrote."""
+    fine = quorate(tmp_path, "check", "v2store", f"--data-dir={data_dir_3_5}")
     assert (fine.code, fine.stdout) == (0, b"No custom content found in both v2store and WAL records.\n")
     member = Member("3.5", flags=["--enable-v2", "--snapshot-count=10"])
     found = []

@@ -24,8 +24,8 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @contextmanager
-def guarded(kind: str) -> Iterator[Member]:
-    """Run a member that knows root."""
+def member_with_auth(kind: str) -> Iterator[Member]:
+    """Run a member with authentication enabled and a root user."""
     with running(kind, flags=["--bcrypt-cost=4"]) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
@@ -43,22 +43,22 @@ def session_of(member: Member) -> Iterator[Session]:
     session.close()
 
 
-def void_tokens(member: Member) -> None:
-    """A new password, even the same one, makes all of a user's tokens bad."""
+def invalidate_tokens(member: Member) -> None:
+    """Invalidate all of root's tokens. Any password change does that, even to the same password."""
     with BlockingClient(member.endpoint, user="root", password="toor") as root:
         root.user_change_password("root", "toor")
 
 
-def test_a_waiting_lock_outlives_a_restart() -> None:
-    """Both streams of the command then need a new connection."""
+def test_waiting_lock_survives_server_restart() -> None:
+    """Both the watch stream and the keepalive stream of `etcdctl lock` must reconnect."""
     forks = ForkServer()
     jobs = []
     try:
         with running("upstream") as member, BlockingClient(member.endpoint) as client:
             tool = Tool(member, forks)
-            for place in (1, 2):
+            for position in (1, 2):
                 jobs.append(Job(tool, ("lock", "l", "--ttl=60"), False, None))
-                until(lambda place=place: client.range("l/", prefix=True).count >= place)
+                until(lambda position=position: client.range("l/", prefix=True).count >= position)
             holder, waiting = jobs
             holder.wait_lines(2)
             member.stop()
@@ -74,10 +74,10 @@ def test_a_waiting_lock_outlives_a_restart() -> None:
         forks.close()
 
 
-def test_watches_go_on_together() -> None:
-    """Behind a restart they share one new connection and a new token, instead of closing each other's."""
+def test_watches_share_one_new_connection_after_server_restart() -> None:
+    """The watches also share the new token, and must not close each other's connection."""
     with (
-        guarded("upstream") as member,
+        member_with_auth("upstream") as member,
         session_of(member) as session,
         BlockingClient(member.endpoint, user="root", password="toor") as client,
     ):
@@ -97,11 +97,11 @@ def test_watches_go_on_together() -> None:
         assert session.connection(None) is conn
 
 
-def test_renewals_log_in_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that is refused for its token alone loses no lease."""
+def test_lease_renewal_authenticates_again_when_token_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A renewal that fails only because of its token must not lose the lease."""
     ahead_s = 0
     monkeypatch.setattr(lease, "clock_s", lambda: clock_s() + ahead_s)
-    with guarded("quorate") as member, session_of(member) as session:
+    with member_with_auth("quorate") as member, session_of(member) as session:
         granted = session.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=3600))
         renewal = lease.Renewal(session, granted.ID, granted.TTL, clock_s())
         for _ in range(2):
@@ -109,17 +109,17 @@ def test_renewals_log_in_again(monkeypatch: pytest.MonkeyPatch) -> None:
             while renewal.step() is None:
                 assert time.monotonic() < end_s
                 session.pump(0.1)
-            void_tokens(member)
+            invalidate_tokens(member)
             ahead_s += 1300
 
 
-def test_a_watch_logs_in_again() -> None:
-    """Its token may have ended before it began."""
-    with guarded("quorate") as member, session_of(member) as session:
-        void_tokens(member)
+def test_watch_authenticates_again_when_token_is_invalid() -> None:
+    """The token may already be invalid when the watch is created."""
+    with member_with_auth("quorate") as member, session_of(member) as session:
+        invalidate_tokens(member)
         watch = Watch(session, pb.WatchCreateRequest(key=b"k", start_revision=1))
         session.call(PUT, pb.PutRequest(key=b"k"))
-        void_tokens(member)
+        invalidate_tokens(member)
         response = watch.take(time.monotonic() + 30)
         assert response is not None
         assert [event.kv.key for event in response.events] == [b"k"]

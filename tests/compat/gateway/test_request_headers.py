@@ -14,17 +14,17 @@ def request(target: bytes = b"/", timeout: bytes = b"") -> HttpRequest:
 
 
 @pytest.mark.parametrize("target", [b"/v3/kv/range?a=b", b"http://host:1/v3/kv/range", b"HTTPS://host/v3/kv/range?a"])
-def test_the_path_may_follow_a_host(target: bytes) -> None:
+def test_path_is_extracted_from_relative_or_absolute_request_target(target: bytes) -> None:
     assert request(target).path() == b"/v3/kv/range"
 
 
-def test_timeouts() -> None:
+def test_grpc_timeout_header_is_parsed() -> None:
     assert timeout_of(request()) is None
     assert timeout_of(request(timeout=b"15m")) == 15_000_000
     assert timeout_of(request(timeout=b"-0001S")) == -1_000_000_000
 
 
 @pytest.mark.parametrize("timeout", [b"S", b"1", b"1x", b"1.5S", b"9" * 5000 + b"S", b"\xb2S"])
-def test_what_is_no_timeout_is_refused(timeout: bytes) -> None:
+def test_invalid_grpc_timeout_header_is_rejected(timeout: bytes) -> None:
     with pytest.raises(RpcError, match="invalid grpc-timeout"):
         timeout_of(request(timeout=timeout))

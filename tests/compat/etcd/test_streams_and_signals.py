@@ -19,7 +19,7 @@ COMMANDS = [
 
 
 def shell(redirected: str, *words: str) -> subprocess.CompletedProcess[str]:
-    """Run a module of ours with its streams redirected by a shell."""
+    """Run Python with its standard streams redirected by a shell."""
     command = ["sh", "-c", f'exec "$@" {redirected}', "sh", sys.executable, *words]
     env = {"PYTHONPATH": f"{ROOT}/src"}
     return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60, env=env)
@@ -27,7 +27,7 @@ def shell(redirected: str, *words: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("words", COMMANDS, ids=lambda words: words[0])
 @pytest.mark.parametrize("redirected", [">/dev/full", ">&-", "<&- >&-"])
-def test_what_stdout_does_not_take_is_dropped(words: list[str], redirected: str) -> None:
+def test_command_succeeds_when_stdout_is_full_or_closed(words: list[str], redirected: str) -> None:
     done = shell(redirected, "-m", *words)
     assert (done.returncode, done.stderr) == (0, "")
 
@@ -46,12 +46,12 @@ os._exit(0 if opened == 0 and found == ["/dev/null"] * 3 + [True] else 1)
 """
 
 
-def test_no_file_gets_the_number_of_a_closed_stream() -> None:
+def test_closed_standard_streams_are_reopened_as_dev_null() -> None:
     assert shell("<&- >&- 2>&-", "-c", CLOSED).returncode == 0
 
 
 @pytest.mark.process
-def test_a_member_outlives_signals_that_say_nothing_to_it() -> None:
+def test_member_ignores_sigusr1_sigusr2_and_sigalrm() -> None:
     member = Member("quorate")
     try:
         process = member.start().process

@@ -16,7 +16,7 @@ import pytest
 
 from quorate.proto import health_pb2, v3election_pb2, v3lock_pb2
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.api.conversation import Client
+from tests.compat.api.client import Client
 from tests.support.oracle import running
 from tests.support.waiting import until
 
@@ -26,7 +26,7 @@ KV, LEASE, CLUSTER = "/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb
 MAINTENANCE, AUTH, WATCH = "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/", "/etcdserverpb.Watch/Watch"
 LOCK, ELECTION, HEALTH = "/v3lockpb.Lock/", "/v3electionpb.Election/", "/grpc.health.v1.Health/"
 
-LEVEL = 200
+COMMON_REVISION = 200
 
 Lines = list[tuple[str, Any]]
 
@@ -49,7 +49,7 @@ def txn_op(success=(), failure=()):
 
 def kv(client: Client) -> Lines:
     def call(name, request, response):
-        return client.note(KV + name, request, response)
+        return client.call_masked(KV + name, request, response)
 
     lines: Lines = []
     for key, value in ((b"a", b"3"), (b"b", b"2"), (b"c", b"1"), (b"b", b"9")):
@@ -156,7 +156,7 @@ def txn(client: Client) -> Lines:
     }
     lines: Lines = []
     for name, fields in requests.items():
-        lines.append((f"txn {name}", client.note(KV + "Txn", pb.TxnRequest(**fields), pb.TxnResponse)))
+        lines.append((f"txn {name}", client.call_masked(KV + "Txn", pb.TxnRequest(**fields), pb.TxnResponse)))
     return lines
 
 
@@ -166,44 +166,44 @@ def compaction(client: Client) -> Lines:
 
     def compact(revision, physical=False):
         request = pb.CompactionRequest(revision=revision, physical=physical)
-        return client.note(KV + "Compact", request, pb.CompactionResponse)
+        return client.call_masked(KV + "Compact", request, pb.CompactionResponse)
 
     lines: Lines = [("compact zero", compact(0)), ("compact zero again", compact(0)), ("compact minus", compact(-5))]
     revisions = [put() for _ in range(6)]
     lines.append(
-        ("hash", client.note(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=revisions[2]), pb.HashKVResponse))
+        ("hash", client.call_masked(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=revisions[2]), pb.HashKVResponse))
     )
     lines.append(("compact", compact(revisions[2])))
     lines.append(("compact again", compact(revisions[2])))
     lines.append(("compact the future", compact(revisions[5] + 1)))
     for name, revision in (("below", revisions[1]), ("at", revisions[2]), ("above", revisions[3])):
         request = pb.RangeRequest(key=b"c", revision=revision)
-        lines.append((f"range {name}", client.note(KV + "Range", request, pb.RangeResponse)))
+        lines.append((f"range {name}", client.call_masked(KV + "Range", request, pb.RangeResponse)))
         if name != "at":
             request = pb.HashKVRequest(revision=revision)
-            lines.append((f"hash {name}", client.note(MAINTENANCE + "HashKV", request, pb.HashKVResponse)))
-    lines.append(("read-only txn below", client.note(
+            lines.append((f"hash {name}", client.call_masked(MAINTENANCE + "HashKV", request, pb.HashKVResponse)))
+    lines.append(("read-only txn below", client.call_masked(
         KV + "Txn", pb.TxnRequest(success=[get_op(b"c", revision=revisions[0])]), pb.TxnResponse)))  # fmt: skip
     lines.append(("compact the present", compact(revisions[5], True)))
-    lines.append(("range now", client.note(KV + "Range", pb.RangeRequest(key=b"c"), pb.RangeResponse)))
+    lines.append(("range now", client.call_masked(KV + "Range", pb.RangeRequest(key=b"c"), pb.RangeResponse)))
     for revision in (-1, revisions[5] + 9):
         request = pb.HashKVRequest(revision=revision)
-        lines.append((f"hash at {revision}", client.note(MAINTENANCE + "HashKV", request, pb.HashKVResponse)))
+        lines.append((f"hash at {revision}", client.call_masked(MAINTENANCE + "HashKV", request, pb.HashKVResponse)))
     return lines
 
 
 def leases(client: Client) -> Lines:
     def grant(lease_id, ttl):
         request = pb.LeaseGrantRequest(ID=lease_id, TTL=ttl)
-        return client.note(LEASE + "LeaseGrant", request, pb.LeaseGrantResponse)
+        return client.call_masked(LEASE + "LeaseGrant", request, pb.LeaseGrantResponse)
 
-    def look(lease_id, keys=False):
+    def time_to_live(lease_id, keys=False):
         request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
-        answer = client.note(LEASE + "LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
-        if isinstance(answer, dict) and int(answer["TTL"]) > 0:
-            answer["TTL"] = "running"
-            answer["keys"] = sorted(answer.get("keys", []))  # etcd walks a map
-        return answer
+        result = client.call_masked(LEASE + "LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
+        if isinstance(result, dict) and int(result["TTL"]) > 0:
+            result["TTL"] = "running"
+            result["keys"] = sorted(result.get("keys", []))  # Upstream returns the keys in random order.
+        return result
 
     lines: Lines = []
     for lease_id, ttl in ((101, 100), (101, 100), (-9, 50), (102, 1), (103, 0), (104, -5), (105, 9000000000)):
@@ -213,20 +213,24 @@ def leases(client: Client) -> Lines:
     lines.append(("grant any", (automatic.ID > 0, automatic.TTL, automatic.error)))
     for key in (b"l1", b"l2"):
         client.call(KV + "Put", pb.PutRequest(key=key, lease=101), pb.PutResponse)
-    lines += [("look", look(101, True)), ("look without keys", look(101)), ("look at none", look(999, True))]
+    lines += [
+        ("look", time_to_live(101, True)),
+        ("look without keys", time_to_live(101)),
+        ("look at none", time_to_live(999, True)),
+    ]
     listed = client.call(LEASE + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
     lines.append(("leases", sorted("any" if status.ID == automatic.ID else str(status.ID) for status in listed.leases)))
-    stream = client.talk(LEASE + "LeaseKeepAlive", pb.LeaseKeepAliveResponse)
+    stream = client.open_stream(LEASE + "LeaseKeepAlive", pb.LeaseKeepAliveResponse)
     for lease_id in (101, 999, -9, 0):
-        lines.append((f"keep {lease_id}", stream.ask(pb.LeaseKeepAliveRequest(ID=lease_id))))
+        lines.append((f"keep {lease_id}", stream.exchange(pb.LeaseKeepAliveRequest(ID=lease_id))))
     stream.half_close()
     lines.append(("keep-alive's end", stream.take()))
-    stream = client.talk(LEASE + "LeaseKeepAlive", pb.LeaseKeepAliveResponse)
-    lines.append(("keep malformed", stream.ask(b"\xff")))
+    stream = client.open_stream(LEASE + "LeaseKeepAlive", pb.LeaseKeepAliveResponse)
+    lines.append(("keep malformed", stream.exchange(b"\xff")))
     for lease_id in (101, 101, 0, -9):
         request = pb.LeaseRevokeRequest(ID=lease_id)
-        lines.append((f"revoke {lease_id}", client.note(LEASE + "LeaseRevoke", request, pb.LeaseRevokeResponse)))
-    lines.append(("after", client.note(KV + "Range", pb.RangeRequest(key=b"l1"), pb.RangeResponse)))
+        lines.append((f"revoke {lease_id}", client.call_masked(LEASE + "LeaseRevoke", request, pb.LeaseRevokeResponse)))
+    lines.append(("after", client.call_masked(KV + "Range", pb.RangeRequest(key=b"l1"), pb.RangeResponse)))
     return lines
 
 
@@ -241,75 +245,77 @@ def watches(client: Client) -> Lines:
     lines: Lines = []
     put()
     put()
-    stream = client.talk(WATCH, pb.WatchResponse)
+    stream = client.open_stream(WATCH, pb.WatchResponse)
 
-    def ask(name, request):
-        lines.append((f"watch: {name}", stream.ask(request)))
+    def exchange(name, request):
+        lines.append((f"watch: {name}", stream.exchange(request)))
 
-    def see(name, act):
+    def record_events(name, act):
         act()
-        lines.append((f"watch: {name}", sorted(stream.take(), key=lambda answer: int(answer["watch_id"]))))
+        lines.append((f"watch: {name}", sorted(stream.take(), key=lambda result: int(result["watch_id"]))))
 
-    ask("progress without watchers", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-    ask("nothing", pb.WatchRequest())
-    ask("create", create(prev_kv=True))
-    ask("create with an id", create(watch_id=1, filters=[0]))
-    ask("create the next", create(filters=[1, 9], range_end=b"x"))
-    ask("create a negative id", create(watch_id=-7))
-    ask("create a taken id", create(watch_id=-7))
-    ask("create inverted", create(range_end=b"a", watch_id=50))
-    ask("create empty", create(range_end=b"w"))
-    ask("create at a negative revision", create(start_revision=-1, watch_id=51))
-    ask("create everything", create(b"", range_end=b"\0", watch_id=60))
-    ask("create the empty key", create(b"", watch_id=61))
-    ask("create the future", create(start_revision=10**9, watch_id=62))
-    see("put", put)
-    see("delete", lambda: client.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"w"), pb.DeleteRangeResponse))
+    exchange("progress without watchers", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("nothing", pb.WatchRequest())
+    exchange("create", create(prev_kv=True))
+    exchange("create with an id", create(watch_id=1, filters=[0]))
+    exchange("create the next", create(filters=[1, 9], range_end=b"x"))
+    exchange("create a negative id", create(watch_id=-7))
+    exchange("create a taken id", create(watch_id=-7))
+    exchange("create inverted", create(range_end=b"a", watch_id=50))
+    exchange("create empty", create(range_end=b"w"))
+    exchange("create at a negative revision", create(start_revision=-1, watch_id=51))
+    exchange("create everything", create(b"", range_end=b"\0", watch_id=60))
+    exchange("create the empty key", create(b"", watch_id=61))
+    exchange("create the future", create(start_revision=10**9, watch_id=62))
+    record_events("put", put)
+    record_events(
+        "delete", lambda: client.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"w"), pb.DeleteRangeResponse)
+    )
     twice = pb.TxnRequest(success=[put_op(b"w1"), put_op(b"w2"), delete_op(b"w1")])
-    see("txn", lambda: client.call(KV + "Txn", twice, pb.TxnResponse))
-    ask("progress with one in the future", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-    ask("cancel", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
-    ask("cancel again", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
-    ask("progress", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-    ask("create again", create(watch_id=62))
+    record_events("txn", lambda: client.call(KV + "Txn", twice, pb.TxnResponse))
+    exchange("progress with one in the future", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("cancel", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
+    exchange("cancel again", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
+    exchange("progress", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("create again", create(watch_id=62))
     stream.half_close()
-    see("put after half-close", put)
+    record_events("put after half-close", put)
     stream.cancel()
 
     revision = client.call(KV + "Range", pb.RangeRequest(key=b"w"), pb.RangeResponse).header.revision
     client.call(KV + "Compact", pb.CompactionRequest(revision=revision), pb.CompactionResponse)
-    stream = client.talk(WATCH, pb.WatchResponse)
-    ask("create at the compacted", create(start_revision=revision - 1))
-    ask("create at the compaction", create(start_revision=revision))
-    ask("progress beside a compacted one", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-    ask("cancel the compacted", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)))
-    ask("malformed", b"\xff")
+    stream = client.open_stream(WATCH, pb.WatchResponse)
+    exchange("create at the compacted", create(start_revision=revision - 1))
+    exchange("create at the compaction", create(start_revision=revision))
+    exchange("progress beside a compacted one", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("cancel the compacted", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)))
+    exchange("malformed", b"\xff")
     stream.cancel()
-    stream = client.talk(WATCH, pb.WatchResponse, (("hasleader", "true"), ("client-api-version", "3.5")))
-    ask("create with a leader", create())
+    stream = client.open_stream(WATCH, pb.WatchResponse, (("hasleader", "true"), ("client-api-version", "3.5")))
+    exchange("create with a leader", create())
     stream.cancel()
     return lines
 
 
 def cluster(client: Client) -> Lines:
     def call(name, request, response):
-        # Real etcd loses a change that comes while raft has not yet noted the one before as applied, and never answers.
+        # Upstream silently drops a membership change that arrives before Raft has marked the previous one as applied.
         time.sleep(0.1)
-        answer = client.note(CLUSTER + name, request, response)
-        lost = isinstance(answer, tuple) and (answer[0] == "DEADLINE_EXCEEDED" or "timed out" in answer[1])
-        return client.note(CLUSTER + name, request, response) if lost else answer
+        result = client.call_masked(CLUSTER + name, request, response)
+        lost = isinstance(result, tuple) and (result[0] == "DEADLINE_EXCEEDED" or "timed out" in result[1])
+        return client.call_masked(CLUSTER + name, request, response) if lost else result
 
-    def shape(answer):
-        """Members without what depends on ports and time."""
-        if not isinstance(answer, dict):
-            return answer
-        for member in [*answer.get("members", []), *([answer["member"]] if "member" in answer else [])]:
+    def shape(result):
+        """Mask the members' URLs and IDs, which depend on ports and time."""
+        if not isinstance(result, dict):
+            return result
+        for member in [*result.get("members", []), *([result["member"]] if "member" in result else [])]:
             member["peerURLs"] = ["own url" if url == own_url else url for url in member["peerURLs"]]
             member["clientURLs"] = len(member["clientURLs"])
             if member["ID"] != "own id":
                 member["ID"] = "*"
-        answer.get("members", []).sort(key=lambda member: member["ID"])
-        return answer
+        result.get("members", []).sort(key=lambda member: member["ID"])
+        return result
 
     listed = client.call(CLUSTER + "MemberList", pb.MemberListRequest(), pb.MemberListResponse)
     client.own_id = listed.members[0].ID
@@ -369,7 +375,7 @@ def cluster(client: Client) -> Lines:
 
 def maintenance(client: Client) -> Lines:
     def call(name, request, response):
-        return client.note(MAINTENANCE + name, request, response)
+        return client.call_masked(MAINTENANCE + name, request, response)
 
     lines: Lines = []
     status = call("Status", pb.StatusRequest(), pb.StatusResponse)
@@ -389,7 +395,8 @@ def maintenance(client: Client) -> Lines:
     for name, fields in alarms.items():
         lines.append((f"alarm {name}", call("Alarm", pb.AlarmRequest(**fields), pb.AlarmResponse)))
     errors = call("Status", pb.StatusRequest(), pb.StatusResponse)["errors"]
-    lines.append(("status with an alarm", [error.rstrip() for error in errors]))  # 3.5 has a space at the end
+    # etcd 3.5 ends each error with a space.
+    lines.append(("status with an alarm", [error.rstrip() for error in errors]))
     corrupt = {
         "put": (KV + "Put", pb.PutRequest(key=b"m"), pb.PutResponse),
         "delete": (KV + "DeleteRange", pb.DeleteRangeRequest(key=b"m"), pb.DeleteRangeResponse),
@@ -401,7 +408,7 @@ def maintenance(client: Client) -> Lines:
         "range": (KV + "Range", pb.RangeRequest(key=b"none"), pb.RangeResponse),
     }
     for name, (path, request, response) in corrupt.items():
-        lines.append((f"corrupt: {name}", client.note(path, request, response)))
+        lines.append((f"corrupt: {name}", client.call_masked(path, request, response)))
     off = pb.AlarmRequest(action=2, memberID=77, alarm=2)
     lines.append(("alarm deactivate", call("Alarm", off, pb.AlarmResponse)))
     lines.append(("alarm deactivate again", call("Alarm", off, pb.AlarmResponse)))
@@ -409,7 +416,7 @@ def maintenance(client: Client) -> Lines:
     hashed = call("Hash", pb.HashRequest(), pb.HashResponse)
     lines.append(("hash", (hashed.pop("hash") != 0, hashed)))
     lines.append(("hash kv", call("HashKV", pb.HashKVRequest(), pb.HashKVResponse)))
-    for name, target in (("nobody", 0), ("a stranger", 99), ("us", client.own_id)):
+    for name, target in (("nobody", 0), ("an unknown member", 99), ("us", client.own_id)):
         request = pb.MoveLeaderRequest(targetID=target)
         lines.append((f"move leader to {name}", call("MoveLeader", request, pb.MoveLeaderResponse)))
     downgrades = {
@@ -424,7 +431,7 @@ def maintenance(client: Client) -> Lines:
     for name, fields in downgrades.items():
         lines.append((f"downgrade {name}", call("Downgrade", pb.DowngradeRequest(**fields), pb.DowngradeResponse)))
     lines.append(("downgrade cancel", call("Downgrade", pb.DowngradeRequest(action=2), pb.DowngradeResponse)))
-    stream = client.talk(MAINTENANCE + "Snapshot", pb.SnapshotResponse)
+    stream = client.open_stream(MAINTENANCE + "Snapshot", pb.SnapshotResponse)
     stream.send(pb.SnapshotRequest())
     stream.half_close()
     parts = stream.take(1)
@@ -439,19 +446,19 @@ def maintenance(client: Client) -> Lines:
 
 def auth_and_health(client: Client) -> Lines:
     lines: Lines = []
-    lines.append(("auth status", client.note(AUTH + "AuthStatus", b"", pb.AuthStatusResponse)))
-    lines.append(("auth disable", client.note(AUTH + "AuthDisable", b"", pb.AuthDisableResponse)))
+    lines.append(("auth status", client.call_masked(AUTH + "AuthStatus", b"", pb.AuthStatusResponse)))
+    lines.append(("auth disable", client.call_masked(AUTH + "AuthDisable", b"", pb.AuthDisableResponse)))
     request = pb.AuthenticateRequest(name="root", password="x")
-    lines.append(("authenticate", client.note(AUTH + "Authenticate", request, pb.AuthenticateResponse)))
+    lines.append(("authenticate", client.call_masked(AUTH + "Authenticate", request, pb.AuthenticateResponse)))
     check = health_pb2.HealthCheckResponse
     for name in ("", "etcdserverpb.KV"):
         request = health_pb2.HealthCheckRequest(service=name)
-        lines.append((f"health {name}", client.note(HEALTH + "Check", request, check)))
-        stream = client.talk(HEALTH + "Watch", check)
-        lines.append((f"health watch {name}", stream.ask_once(request)))
+        lines.append((f"health {name}", client.call_masked(HEALTH + "Check", request, check)))
+        stream = client.open_stream(HEALTH + "Watch", check)
+        lines.append((f"health watch {name}", stream.exchange_and_close(request)))
         stream.cancel()
     for path in (KV + "Nope", "/nope.Service/Method", "/nope", "nope"):
-        lines.append((f"unknown {path}", client.note(path, b"", pb.RangeResponse)))
+        lines.append((f"unknown {path}", client.call_masked(path, b"", pb.RangeResponse)))
     status = pb.StatusResponse
     for name, metadata in {
         "hasleader": (("hasleader", "true"),),
@@ -459,19 +466,19 @@ def auth_and_health(client: Client) -> Lines:
         "a token": (("token", "nonsense"),),
         "authorization": (("authorization", "nonsense"),),
     }.items():
-        answer = client.call(MAINTENANCE + "Status", b"", status, metadata)
-        lines.append((f"metadata {name}", answer if isinstance(answer, tuple) else "ok"))
+        result = client.call(MAINTENANCE + "Status", b"", status, metadata)
+        lines.append((f"metadata {name}", result if isinstance(result, tuple) else "ok"))
     return lines
 
 
-def wait_until_left(client: Client, key: bytes) -> None:
-    """Wait for a server to clean up behind a call that was given up: it would take the place of the next one, too."""
+def wait_until_deleted(client: Client, key: bytes) -> None:
+    """Wait until the server has deleted a canceled call's key. A late cleanup would delete the next call's key."""
     until(lambda: not client.call(KV + "Range", pb.RangeRequest(key=key), pb.RangeResponse).kvs, 60)
 
 
 def locks(client: Client) -> Lines:
     def call(path, request, response):
-        return client.note(path, request, response)
+        return client.call_masked(path, request, response)
 
     lock, unlock = v3lock_pb2.LockRequest, v3lock_pb2.UnlockRequest
     lines: Lines = []
@@ -485,8 +492,8 @@ def locks(client: Client) -> Lines:
         LOCK + "Lock", lambda data: data.SerializeToString(), v3lock_pb2.LockResponse.FromString
     )
     gone = method.future(lock(name=b"n", lease=502), timeout=0.5)
-    lines.append(("lock without luck", gone.exception() is None))
-    wait_until_left(client, b"n/1f6")
+    lines.append(("lock times out", gone.exception() is None))
+    wait_until_deleted(client, b"n/1f6")
     prefix = pb.RangeRequest(key=b"n/", range_end=b"n0", keys_only=True)
     waiting = method.future(lock(name=b"n", lease=502), timeout=60)
     lines.append(
@@ -506,11 +513,14 @@ def locks(client: Client) -> Lines:
     lines.append(("lock without a name", nameless.key))
     own = client.call(LOCK + "Lock", lock(name=b"own"), v3lock_pb2.LockResponse)
     lease = int(own.key.partition(b"/")[2], 16)
-    look = client.call(LEASE + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease), pb.LeaseTimeToLiveResponse)
-    lines.append(("lock without a lease", (own.key[:4], look.grantedTTL)))
-    # Ours has written a key that it found, and is ahead of etcd. What follows compares revisions.
-    assert client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < LEVEL
-    while client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < LEVEL:
+    time_to_live = client.call(
+        LEASE + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease), pb.LeaseTimeToLiveResponse
+    )
+    lines.append(("lock without a lease", (own.key[:4], time_to_live.grantedTTL)))
+    # A repeated Lock call rewrites its key in Quorate but not in upstream. Bring both servers to the same revision,
+    # because later scenarios compare revisions.
+    assert client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < COMMON_REVISION
+    while client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < COMMON_REVISION:
         pass
     return lines
 
@@ -519,14 +529,14 @@ def elections(client: Client) -> Lines:
     e = v3election_pb2
 
     def call(name, request, response):
-        return client.note(ELECTION + name, request, response)
+        return client.call_masked(ELECTION + name, request, response)
 
     lines: Lines = []
     for lease in (601, 602):
         client.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600), pb.LeaseGrantResponse)
     lines.append(("leader of none", call("Leader", e.LeaderRequest(name=b"e"), e.LeaderResponse)))
-    observer = client.talk(ELECTION + "Observe", e.LeaderResponse)
-    lines.append(("observe nobody", observer.ask_once(e.LeaderRequest(name=b"e"))))
+    observer = client.open_stream(ELECTION + "Observe", e.LeaderResponse)
+    lines.append(("observe nobody", observer.exchange_and_close(e.LeaderRequest(name=b"e"))))
     won = client.call(ELECTION + "Campaign", e.CampaignRequest(name=b"e", lease=601, value=b"a"), e.CampaignResponse)
     lines.append(
         ("campaign", (won.leader.name, won.leader.key, won.leader.lease, won.leader.rev == won.header.revision))
@@ -549,8 +559,8 @@ def elections(client: Client) -> Lines:
         ELECTION + "Campaign", lambda data: data.SerializeToString(), e.CampaignResponse.FromString
     )
     gone = method.future(e.CampaignRequest(name=b"e", lease=602, value=b"x"), timeout=0.5)
-    lines.append(("campaign without luck", gone.exception() is None))
-    wait_until_left(client, b"e/25a")
+    lines.append(("campaign times out", gone.exception() is None))
+    wait_until_deleted(client, b"e/25a")
     waiting = method.future(e.CampaignRequest(name=b"e", lease=602, value=b"d"), timeout=60)
     lines.append(("observe nothing", observer.take()))
     lines.append(("resign", call("Resign", e.ResignRequest(leader=won.leader), e.ResignResponse)))
@@ -563,14 +573,14 @@ def elections(client: Client) -> Lines:
     return lines
 
 
-# By line: why etcd 3.6, which we follow, or we differ from 3.5.1.
+# The expected differences from etcd 3.5.1, by request name, with their reasons.
 _HASH_REVISION = "hash_revision is new in 3.6"
 _STREAM_TEXT = "grpc-go has a colon in this text since the version that 3.6 uses"
 _METHOD_NAME = "grpc-go answers Unimplemented since its pull request 4464, which 3.5.1 does not have"
-_PROGRESS = "since 3.5.13 announcements come only when all watchers have seen everything, and there are any"
+_PROGRESS = "since 3.5.13 a progress response is sent only if the stream has watchers and all are synced"
 DIFFERENCES: dict[str, str] = {
     "kv: range sort order": "3.6 refuses unknown sort options",
-    "kv: range with an empty end": "3.7 reads one key, not all behind it",
+    "kv: range with an empty end": "3.7 reads one key, not all keys from it onward",
     "txn: txn none to ignore": "3.7 looks for the lease first",
     "compaction: hash": _HASH_REVISION,
     "compaction: hash above": _HASH_REVISION,
@@ -581,10 +591,10 @@ DIFFERENCES: dict[str, str] = {
     "watches: watch: progress with one in the future": _PROGRESS,
     "watches: watch: progress beside a compacted one": _PROGRESS,
     "watches: watch: create at a negative revision": "3.6.6 and 3.5.24 refuse it at once",
-    "cluster: update the learner": "3.5.1 makes a voter of it",
+    "cluster: update the learner": "3.5.1 turns the learner into a voter",
     "maintenance: status": "storageVersion, dbSizeQuota and downgradeInfo are new in 3.6",
     "maintenance: hash kv": "hash_revision; and 3.6 answers with the stored hash of a compaction at that revision",
-    "maintenance: downgrade cancel": "3.6 only logs that there is none",
+    "maintenance: downgrade cancel": "3.6 only logs that no downgrade is in progress",
     "auth_and_health: unknown /nope": _METHOD_NAME,
     "auth_and_health: unknown nope": _METHOD_NAME,
 }
@@ -594,38 +604,38 @@ DIFFERENCES_3_7: dict[str, str] = {
     **{f"kv: raw put {raw}": _PARSER for raw in ("ff", "0801", "0f", "00", "0c", "1201760a01726177")},
     "leases: keep malformed": _PARSER,
     "watches: watch: malformed": _PARSER,
-    "maintenance: hash kv": "for revision 0 it answers with the stored hash of a compaction at 0",
+    "maintenance: hash kv": "for revision 0 upstream returns the stored hash of a compaction at 0",
 }
 
-SUBJECTS: list[Callable[[Client], Lines]] = [
+SCENARIOS: list[Callable[[Client], Lines]] = [
     kv, txn, compaction, leases, watches, cluster, maintenance, auth_and_health, locks, elections,
 ]  # fmt: skip
 
 
-def converse(kind: str) -> dict[str, Lines]:
+def run_scenarios(kind: str) -> dict[str, Lines]:
     with running(kind) as member:
         client = Client(member.endpoint)
         try:
             client.own_id = client.call(MAINTENANCE + "Status", b"", pb.StatusResponse).header.member_id
-            return {subject.__name__: subject(client) for subject in SUBJECTS}
+            return {scenario.__name__: scenario(client) for scenario in SCENARIOS}
         finally:
             client.close()
 
 
 @pytest.fixture(scope="module", params=["3.5", "3.7"])
-def conversations(request):
-    """What real etcd of 3.5.1 or 3.7.4 and ours have said, and where they may differ."""
+def transcripts(request):
+    """The responses of upstream (3.5.1 or 3.7.4) and of Quorate, and the expected differences."""
     with ThreadPoolExecutor(2) as pool:
-        upstream, quorate = pool.submit(converse, request.param), pool.submit(converse, "quorate")
+        upstream, quorate = pool.submit(run_scenarios, request.param), pool.submit(run_scenarios, "quorate")
         return upstream.result(), quorate.result(), DIFFERENCES if request.param == "3.5" else DIFFERENCES_3_7
 
 
-@pytest.mark.parametrize("subject", [subject.__name__ for subject in SUBJECTS])
-def test_conversation(conversations, subject):
-    upstream, quorate = (conversation[subject] for conversation in conversations[:2])
+@pytest.mark.parametrize("scenario", [scenario.__name__ for scenario in SCENARIOS])
+def test_rpc_responses_match_upstream_except_for_listed_differences(transcripts, scenario):
+    upstream, quorate = (conversation[scenario] for conversation in transcripts[:2])
     assert [name for name, _ in upstream] == [name for name, _ in quorate]
     wrong = {}
-    for (name, said), (_, answered) in zip(upstream, quorate, strict=True):
-        if (said == answered) == (f"{subject}: {name}" in conversations[2]):
-            wrong[name] = {"etcd": said, "quorate": answered}
+    for (name, expected), (_, actual) in zip(upstream, quorate, strict=True):
+        if (expected == actual) == (f"{scenario}: {name}" in transcripts[2]):
+            wrong[name] = {"etcd": expected, "quorate": actual}
     assert wrong == {}

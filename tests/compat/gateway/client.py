@@ -24,12 +24,12 @@ from tests.support.oracle import Member
 
 KINDS = ["quorate", pytest.param("3.7", marks=pytest.mark.oracle)]
 RECORD = Path(__file__).with_name("answers.json")
-ANSWERS: dict[str, dict[str, Any]] = json.loads(RECORD.read_text())
-"""By test and name."""
+RECORDED: dict[str, dict[str, Any]] = json.loads(RECORD.read_text())
+"""The recorded responses, by test and request name."""
 
 FRAMING = {"date", "content-length", "transfer-encoding", "connection"}
-LATE = "stream terminated by RST_STREAM with error code: CANCEL"
-"""What real etcd says instead of "context deadline exceeded" now and then."""
+DEADLINE_RESET = "stream terminated by RST_STREAM with error code: CANCEL"
+"""Upstream sometimes returns this message instead of "context deadline exceeded"."""
 CORS = {
     ("Access-Control-Allow-Headers", "accept, content-type, authorization"),
     ("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE"),
@@ -48,8 +48,8 @@ LONG_NUMBER = re.compile(r"\b\d{15,20}\b")
 
 
 @dataclass
-class Answer:
-    """What one server answered."""
+class HttpResponse:
+    """An HTTP response."""
 
     status: int
     headers: dict[str, str]
@@ -57,60 +57,64 @@ class Answer:
 
 
 @dataclass
-class Side:
-    """One server, what it told us, and the ids seen so far."""
+class GatewayClient:
+    """An HTTP client of one server, with the saved responses and the IDs seen so far."""
 
     member: Member
     memory: dict[str, Any] = field(default_factory=dict)
     ids: dict[str, str] = field(default_factory=dict)
 
-    def ask(self, method: str, path: str, body: bytes, headers: dict[str, str], timeout: float = 20) -> Answer:
-        """Send one request and read the whole answer."""
+    def ask(self, method: str, path: str, body: bytes, headers: dict[str, str], timeout: float = 20) -> HttpResponse:
+        """Send one request and read the complete response."""
         connection = http.client.HTTPConnection("127.0.0.1", self.member.client_port, timeout=timeout)
         try:
             connection.request(method, path, body, headers)
-            answer = connection.getresponse()
-            return Answer(answer.status, dict(answer.getheaders()), answer.read())
+            response = connection.getresponse()
+            return HttpResponse(response.status, dict(response.getheaders()), response.read())
         finally:
             connection.close()
 
-    def seen(self, answer: Answer) -> list[Any]:
-        """Return an answer made comparable; the usual CORS headers are counted only."""
-        headers = {name.title(): value for name, value in answer.headers.items() if name.lower() not in FRAMING}
+    def comparable(self, response: HttpResponse) -> list[Any]:
+        """Return a normalized response. The standard CORS headers are replaced by their count."""
+        headers = {name.title(): value for name, value in response.headers.items() if name.lower() not in FRAMING}
         cors = CORS & headers.items()
         headers = dict(sorted(headers.items() - cors))
-        text = self.normal(answer.body.decode("utf-8", "backslashreplace"))
+        text = self.normalize(response.body.decode("utf-8", "backslashreplace"))
         if len(text) > 2000:
             text = f"{len(text)} characters, {hashlib.sha256(text.encode()).hexdigest()}"
-        return [answer.status, len(cors), headers, text]
+        return [response.status, len(cors), headers, text]
 
-    def normal(self, text: str) -> str:
-        """Replace what may differ between two servers with the same history, and what a build of Go's draws by lot."""
+    def normalize(self, text: str) -> str:
+        """Mask the values that differ between servers, and remove the spaces that protojson adds at random."""
         if self.member.kind != "quorate":
-            text = SPACED.sub(",", text).replace("proto:\u00a0", "proto: ").replace(LATE, "context deadline exceeded")
+            text = (
+                SPACED.sub(",", text)
+                .replace("proto:\u00a0", "proto: ")
+                .replace(DEADLINE_RESET, "context deadline exceeded")
+            )
         text = MEMBERS.sub(_sort_members, text)
         for pattern, replacement in VARIES:
             text = pattern.sub(replacement, text)
         text = LONG_NUMBER.sub(lambda match: self.ids.setdefault(match[0], f"ID{len(self.ids)}"), text)
         return text.replace(str(self.member.peer_port), "PEER").replace(str(self.member.client_port), "CLIENT")
 
-    def keep(self, name: str, answer: Answer) -> None:
-        """Remember a JSON answer for later requests."""
-        self.memory[name] = json.loads(answer.body)
+    def keep(self, name: str, response: HttpResponse) -> None:
+        """Save a JSON response for use in later requests."""
+        self.memory[name] = json.loads(response.body)
 
-    def open(self, path: str) -> Conversation:
-        """Begin a request whose body is sent in pieces while the answer is read."""
-        return Conversation(self, path)
+    def open(self, path: str) -> ChunkedRequest:
+        """Start a request whose body is sent in chunks while the response is read."""
+        return ChunkedRequest(self, path)
 
 
-def expect(side: Side, test: str, answers: dict[str, Any]) -> None:
-    """Compare what was seen with the record of that test, or record it."""
-    if os.environ.get("QUORATE_RECORD") and side.member.kind != "quorate":
-        ANSWERS[test] = answers
-        RECORD.write_text(_lines({test: _lines(ANSWERS[test], json.dumps) for test in sorted(ANSWERS)}, str) + "\n")
-    known = ANSWERS[test]
-    assert list(answers) == list(known)
-    others = [f"{name}: {answers[name]}\n  not {known[name]}" for name in answers if answers[name] != known[name]]
+def expect(gateway: GatewayClient, test: str, responses: dict[str, Any]) -> None:
+    """Compare responses with the recorded ones of a test. With QUORATE_RECORD set, record upstream's first."""
+    if os.environ.get("QUORATE_RECORD") and gateway.member.kind != "quorate":
+        RECORDED[test] = responses
+        RECORD.write_text(_lines({test: _lines(RECORDED[test], json.dumps) for test in sorted(RECORDED)}, str) + "\n")
+    known = RECORDED[test]
+    assert list(responses) == list(known)
+    others = [f"{name}: {responses[name]}\n  not {known[name]}" for name in responses if responses[name] != known[name]]
     assert not others, "\n".join(others)
 
 
@@ -119,20 +123,20 @@ def _lines(members: dict[str, Any], shown: Callable[[Any], str]) -> str:
 
 
 def _sort_members(match: re.Match[str]) -> str:
-    """Order members by their URLs instead of their ids, which are drawn."""
+    """Sort members by their peer URLs, because their IDs are random."""
     members = re.findall(r"\{[^{}]*\}", match[0])
     return ",".join(sorted(members, key=lambda member: str(re.findall(r'"peerURLs":\[[^\]]*', member)))) + "]"
 
 
-class Conversation:
-    """A chunked POST whose answer is read line by line."""
+class ChunkedRequest:
+    """A chunked POST whose response is read line by line."""
 
-    def __init__(self, side: Side, path: str) -> None:
-        self.side = side
-        self.socket = socket.create_connection(("127.0.0.1", side.member.client_port), 20)
+    def __init__(self, gateway: GatewayClient, path: str) -> None:
+        self.gateway = gateway
+        self.socket = socket.create_connection(("127.0.0.1", gateway.member.client_port), 20)
         head = f"POST {path} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
         self.socket.sendall(head.encode())
-        self.answer: http.client.HTTPResponse | None = None
+        self.response: http.client.HTTPResponse | None = None
 
     def send(self, data: bytes) -> None:
         """Send a piece of the body."""
@@ -143,14 +147,14 @@ class Conversation:
         self.socket.sendall(b"0\r\n\r\n")
 
     def line(self) -> str:
-        """Read the next line of the answer, made comparable."""
-        if self.answer is None:
-            self.answer = http.client.HTTPResponse(self.socket)
-            self.answer.begin()
-        return self.side.normal(self.answer.readline().decode())
+        """Read the next line of the response, and normalize it."""
+        if self.response is None:
+            self.response = http.client.HTTPResponse(self.socket)
+            self.response.begin()
+        return self.gateway.normalize(self.response.readline().decode())
 
     def close(self) -> None:
-        """Hang up."""
-        if self.answer is not None:
-            self.answer.close()
+        """Close the connection."""
+        if self.response is not None:
+            self.response.close()
         self.socket.close()

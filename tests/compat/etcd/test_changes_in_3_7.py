@@ -20,13 +20,13 @@ REFUSED = [
 
 
 @pytest.mark.parametrize("words", REFUSED, ids=" ".join)
-def test_refused_words(words: list[str], tmp_path: Path) -> None:
+def test_flags_that_3_7_rejects_fail_with_same_error(words: list[str], tmp_path: Path) -> None:
     assert failure(run(quorate_command(), words, tmp_path)) == failure(
         run([upstream_release("3.7", "etcd")], words, tmp_path)
     )
 
 
-def test_a_member_advertises_a_socket() -> None:
+def test_member_can_advertise_unix_socket() -> None:
     with running("quorate") as plain:
         socket = f"unix://{plain.owned}/member.sock"
         flags = [f"--listen-client-urls={plain.url},{socket}", f"--advertise-client-urls={socket}"]
@@ -37,7 +37,7 @@ def test_a_member_advertises_a_socket() -> None:
         assert listed["clientURLs"] == [socket]
 
 
-def test_the_line_at_the_start_has_etcd_s_fields() -> None:
+def test_startup_log_line_has_upstream_fields() -> None:
     found = []
     for kind in ("3.7", "quorate"):
         with running(kind) as member:
@@ -55,7 +55,7 @@ def test_the_line_at_the_start_has_etcd_s_fields() -> None:
 
 
 @pytest.mark.parametrize("name", ["gateway", "grpc-proxy"])
-def test_flags_may_stand_before_start(name: str) -> None:
+def test_proxy_flags_may_precede_start_subcommand(name: str) -> None:
     port = free_port()
     for kind in ("3.7", "quorate"):
         member = Member(kind)

@@ -15,32 +15,32 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @pytest.fixture(autouse=True)
-def alone(twins: Twins) -> Iterator[None]:
-    """What a test has started ends with it, and the next one counts no watch but its own."""
+def no_leftover_jobs(twins: Twins) -> Iterator[None]:
+    """Kill a test's background commands, so that the next test counts only its own watchers."""
     yield
     twins.end_jobs()
     wait_watchers(twins.tools, 0)
 
 
 def wait_watchers(tools: Sequence[Tool], count: int) -> None:
-    """Wait until each server has so many watchers: watches print nothing when they begin."""
+    """Wait until each server has `count` watchers. `etcdctl watch` prints nothing when it starts."""
     for tool in tools:
         until(lambda tool=tool: tool.member.watchers() == count, LIMIT_S)
 
 
-def wait_in_line(twins: Twins, name: str, count: int) -> None:
-    """Wait until so many hold a lock or an election, or wait for it."""
+def wait_for_queue_length(twins: Twins, name: str, count: int) -> None:
+    """Wait until a lock or election has `count` keys, which includes the holder's."""
     for tool in twins.tools:
-        until(lambda tool=tool: len(in_line(tool, name)) == count, LIMIT_S)
+        until(lambda tool=tool: len(queue_keys(tool, name)) == count, LIMIT_S)
 
 
-def in_line(tool: Tool, name: str) -> list[str]:
-    """Return the keys of those who hold or wait, in their order."""
+def queue_keys(tool: Tool, name: str) -> list[str]:
+    """Return the keys of the holder and the waiters, in queue order."""
     return tool.run(("get", f"{name}/", "--prefix", "--keys-only", "--sort-by=CREATE")).stdout.split()
 
 
 def put_until_seen(twins: Twins, jobs: list[Job], key: str, lines: int, watchers: int = 1) -> None:
-    """Wait until the servers have the watches, then make all see a first event."""
+    """Wait until the watches exist, put a key, and wait until every job has printed the event."""
     wait_watchers(twins.tools, watchers)
     twins.run("put", key, "first", code=0)
     for job in jobs:
@@ -58,7 +58,7 @@ def put_until_seen(twins: Twins, jobs: list[Job], key: str, lines: int, watchers
         (["w/a", "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"], 4, 16),
     ],
 )
-def test_watch(twins: Twins, args: list[str], first: int, last: int) -> None:
+def test_watch_output_matches_upstream(twins: Twins, args: list[str], first: int, last: int) -> None:
     """`first` and `last`: how many lines there are after the first and the last event."""
     twins.run("del", "w/", "--prefix")
     jobs = twins.jobs_of("watch", *args)
@@ -71,8 +71,8 @@ def test_watch(twins: Twins, args: list[str], first: int, last: int) -> None:
 
 
 @pytest.mark.parametrize("command", [["sh", "-c", "kill -9 $$"], ["sh", "-c", "exit 3"], ["/none"], ["none"], ["/tmp"]])
-def test_commands_that_fail(twins: Twins, command: list[str]) -> None:
-    """The last line says how: on its own behind `lock`, in brackets behind `watch`."""
+def test_lock_and_watch_report_failed_child_command_as_upstream_does(twins: Twins, command: list[str]) -> None:
+    """The last line of stderr has the reason for the failure."""
     twins.run("put", "failing", "x", code=0)
     for words in (["lock", "failing"], ["watch", "failing", "--rev=1"]):
         found = twins.all(*words, "--", *command)
@@ -80,7 +80,7 @@ def test_commands_that_fail(twins: Twins, command: list[str]) -> None:
         assert seen == [seen[0]] * len(found)
 
 
-def test_watch_endings(twins: Twins) -> None:
+def test_watch_errors_and_environment_variables_match_upstream(twins: Twins) -> None:
     for number in range(4):
         twins.run("put", "k", str(number))
     revision = twins.revision()
@@ -104,7 +104,7 @@ def test_watch_endings(twins: Twins) -> None:
     twins.finish(jobs)
 
 
-def test_interactive_watch(twins: Twins) -> None:
+def test_interactive_watch_skips_invalid_lines_and_exits_at_end_of_input(twins: Twins) -> None:
     jobs = twins.jobs_of("watch", "-i", stdin=True)
     for job in jobs:
         for line in ("nonsense", "", "watch", "watch i1", "watch i2 --prefix"):
@@ -118,7 +118,7 @@ def test_interactive_watch(twins: Twins) -> None:
         assert job.process.wait(LIMIT_S) == 3
 
 
-def test_watch_outlives_a_server_restart(twins: Twins) -> None:
+def test_watch_survives_server_restart(twins: Twins) -> None:
     job = Job(twins.quorate, ("watch", "r", "--prefix"), False, None)
     twins.jobs.append(job)
     wait_watchers([twins.quorate], 1)
@@ -133,12 +133,12 @@ def test_watch_outlives_a_server_restart(twins: Twins) -> None:
 
 
 @pytest.mark.parametrize("sig", [signal.SIGINT, signal.SIGTERM])
-def test_lock(twins: Twins, sig: int) -> None:
+def test_signal_releases_lock_to_next_waiter(twins: Twins, sig: int) -> None:
     jobs = twins.jobs_of("lock", "l1")
     for job in jobs:
         job.wait_lines(2)
     waiting = twins.jobs_of("lock", "l1")
-    wait_in_line(twins, "l1", 2)
+    wait_for_queue_length(twins, "l1", 2)
     assert not any(job.lines for job in waiting)
     twins.finish(jobs, sig)
     for job in waiting:
@@ -147,46 +147,46 @@ def test_lock(twins: Twins, sig: int) -> None:
     twins.run("get", "l1/", "--prefix", "--keys-only")
 
 
-def test_lock_with_a_command(twins: Twins) -> None:
+def test_lock_runs_command_and_returns_its_exit_code(twins: Twins) -> None:
     twins.run("lock", "l2", "sh", "--", "-c", "echo ${ETCD_LOCK_KEY%/*}; exit 7", code=7)
     twins.run("lock", "l2", "--ttl=3", "true", code=0)
     twins.run("lock", "l2", "none-such", code=1)
     twins.run("lock", code=128)
 
 
-def test_a_waiting_lock_is_given_up(twins: Twins) -> None:
+def test_interrupt_while_waiting_for_lock_matches_upstream(twins: Twins) -> None:
     holders = twins.jobs_of("lock", "l3")
     for job in holders:
         job.wait_lines(2)
     waiting = twins.jobs_of("lock", "l3")
-    wait_in_line(twins, "l3", 2)
+    wait_for_queue_length(twins, "l3", 2)
     twins.finish(waiting)
     twins.finish(holders)
 
 
-def test_a_waiter_without_its_lease_gets_nothing(twins: Twins) -> None:
-    """The lock passes it by, and its command does not run."""
+def test_waiter_with_revoked_lease_does_not_get_lock(twins: Twins) -> None:
+    """The waiter exits with an error and does not run its command."""
     holders = twins.jobs_of("lock", "l4")
     for job in holders:
         job.wait_lines(2)
     waiting = twins.jobs_of("lock", "l4", "echo", "mine")
-    wait_in_line(twins, "l4", 2)
+    wait_for_queue_length(twins, "l4", 2)
     for tool in twins.tools:
-        assert tool.run(("lease", "revoke", in_line(tool, "l4")[1].rpartition("/")[2])).code == 0
+        assert tool.run(("lease", "revoke", queue_keys(tool, "l4")[1].rpartition("/")[2])).code == 0
     twins.finish(holders)
     for job in waiting:
         assert job.process.wait(LIMIT_S) == 1
     twins.finish(waiting)
 
 
-def test_elect(twins: Twins) -> None:
+def test_elect_passes_leadership_to_next_candidate_and_notifies_observer(twins: Twins) -> None:
     observers = twins.jobs_of("elect", "-l", "e1")
     lines = 2
     first = twins.jobs_of("elect", "e1", "one")
     for job in (*first, *observers):
         job.wait_lines(lines)
     second = twins.jobs_of("elect", "e1", "two")
-    wait_in_line(twins, "e1", 2)
+    wait_for_queue_length(twins, "e1", 2)
     twins.finish(first)
     for job in second:
         job.wait_lines(lines)
@@ -198,7 +198,7 @@ def test_elect(twins: Twins) -> None:
         twins.run("elect", *args, code=128)
 
 
-def test_keep_alive(twins: Twins) -> None:
+def test_keep_alive_renews_lease_until_it_is_revoked(twins: Twins) -> None:
     twins.save("lease", r"lease (\w+) granted", twins.run("lease", "grant", "6"))
     jobs = twins.jobs_of("lease", "keep-alive", "{lease}")
     for job in jobs:
@@ -214,7 +214,7 @@ def wait_copies(twins: Twins, wanted: str) -> None:
         until(lambda tool=tool: tool.run(("get", "copy/", "--prefix")).stdout == wanted, LIMIT_S)
 
 
-def test_make_mirror(twins: Twins) -> None:
+def test_make_mirror_copies_existing_keys_and_later_changes(twins: Twins) -> None:
     twins.run("put", "m/1", "v1")
     for tool in twins.tools:
         job = Job(tool, ("make-mirror", "ENDPOINT", "--prefix=m/", "--dest-prefix=copy/"), False, None)
@@ -226,8 +226,8 @@ def test_make_mirror(twins: Twins) -> None:
     twins.run("make-mirror", code=128)
 
 
-def test_make_mirror_with_a_user(twins: Twins) -> None:
-    """To a destination that wants a user: in the flag, in two flags, asked for, and a wrong one."""
+def test_make_mirror_authenticates_to_destination(twins: Twins) -> None:
+    """Covers a wrong password, a password in --dest-user, and one in --dest-password."""
     twins.run("user", "add", "root:pw", code=0)
     twins.run("put", "u/1", "v1", code=0)
     destinations = [Member("upstream", flags=["--bcrypt-cost=4"]) for _ in twins.tools]

@@ -14,8 +14,8 @@ QUIET_S = 0.25
 _HIDDEN = {"cluster_id", "member_id", "raft_term", "leader", "raftTerm", "raftIndex", "raftAppliedIndex"}
 
 
-def plain(message: Any, own_id: int = 0) -> Any:
-    """Return a message as plain data without what differs between any two servers."""
+def masked(message: Any, own_id: int = 0) -> Any:
+    """Return a message as a dict, with IDs, terms and Raft indexes masked."""
     fields = MessageToDict(message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True)
     return _scrub(fields, str(own_id))
 
@@ -29,7 +29,7 @@ def _scrub(value: Any, own_id: str) -> Any:
 
 
 class Client:
-    """A gRPC client of one server, without any of a client library's wisdom."""
+    """A bare gRPC client of one server, without retries or request validation."""
 
     def __init__(self, endpoint: str) -> None:
         self.channel = grpc.insecure_channel(
@@ -48,12 +48,12 @@ class Client:
         except grpc.RpcError as error:
             return (error.code().name, error.details())
 
-    def note(self, path: str, request: Any, response_type: Any, metadata: Any = ()) -> Any:
-        """Return what a unary call gives, as plain data."""
+    def call_masked(self, path: str, request: Any, response_type: Any, metadata: Any = ()) -> Any:
+        """Make a unary call; return the response as a masked dict, or (code, text)."""
         answer = self.call(path, request, response_type, metadata)
-        return answer if isinstance(answer, tuple) else plain(answer, self.own_id)
+        return answer if isinstance(answer, tuple) else masked(answer, self.own_id)
 
-    def talk(self, path: str, response_type: Any, metadata: Any = ()) -> Stream:
+    def open_stream(self, path: str, response_type: Any, metadata: Any = ()) -> Stream:
         """Open a stream."""
         return Stream(self, path, response_type, metadata)
 
@@ -63,12 +63,12 @@ class Client:
 
 
 class Stream:
-    """A bidirectional stream: send, and take what has come when nothing comes any more."""
+    """A bidirectional stream whose responses are collected by a background thread."""
 
     def __init__(self, client: Client, path: str, response_type: Any, metadata: Any) -> None:
         self._client = client
         self._requests: queue.Queue[bytes | None] = queue.Queue()
-        self._answers: queue.Queue[Any] = queue.Queue()
+        self._responses: queue.Queue[Any] = queue.Queue()
         method = client.channel.stream_stream(path, lambda data: data, response_type.FromString)
         self._call = method(self._iterate(), timeout=60, metadata=metadata)
         self._thread = threading.Thread(target=self._read, daemon=True)
@@ -81,35 +81,35 @@ class Stream:
     def _read(self) -> None:
         try:
             for answer in self._call:
-                self._answers.put(plain(answer, self._client.own_id))
-            self._answers.put("the end")
+                self._responses.put(masked(answer, self._client.own_id))
+            self._responses.put("the end")
         except grpc.RpcError as error:
-            self._answers.put((error.code().name, error.details()))
+            self._responses.put((error.code().name, error.details()))
 
     def send(self, request: Any) -> None:
         """Send one message."""
         self._requests.put(request if isinstance(request, bytes) else request.SerializeToString())
 
     def half_close(self) -> None:
-        """Send nothing more."""
+        """Close the sending side of the stream."""
         self._requests.put(None)
 
     def take(self, quiet_s: float = QUIET_S) -> list[Any]:
-        """Return what came until nothing came for a while."""
-        answers = []
+        """Return the responses that arrive until the stream has been idle for `quiet_s`."""
+        responses = []
         while True:
             try:
-                answers.append(self._answers.get(timeout=quiet_s))
+                responses.append(self._responses.get(timeout=quiet_s))
             except queue.Empty:
-                return answers
+                return responses
 
-    def ask(self, request: Any) -> list[Any]:
-        """Send one message and take what comes of it."""
+    def exchange(self, request: Any) -> list[Any]:
+        """Send one message and return the responses."""
         self.send(request)
         return self.take()
 
-    def ask_once(self, request: Any) -> list[Any]:
-        """Send the only message and take what comes of it."""
+    def exchange_and_close(self, request: Any) -> list[Any]:
+        """Send one message, half-close the stream, and return the responses."""
         self.send(request)
         self.half_close()
         return self.take()

@@ -21,11 +21,11 @@ from tests.support.oracle import Member, environment, free_port, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 V3 = {"ETCDCTL_API": "3"}
-OURS = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
+ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 
 
 class Terminal:
-    """A command on a terminal of its own."""
+    """A command that runs on its own pseudo-terminal."""
 
     def __init__(self, words: Sequence[str], cwd: str, env: dict[str, str] | None = None) -> None:
         self._master, slave = pty.openpty()
@@ -36,7 +36,7 @@ class Terminal:
         self.text = ""
 
     def read(self, until: str = "", timeout_s: float = 30) -> str:
-        """Read until a text comes, or the command ends."""
+        """Read until the text `until` appears or the command exits."""
         end = time.monotonic() + timeout_s
         while not until or until not in self.text:
             assert time.monotonic() < end, self.text
@@ -44,7 +44,7 @@ class Terminal:
                 continue
             try:
                 data = os.read(self._master, 65536)
-            except OSError:  # nobody holds the other side
+            except OSError:  # The command has exited and closed the terminal.
                 break
             if not data:
                 break
@@ -61,35 +61,37 @@ class Terminal:
         return code
 
 
-def shown(twins: Twins, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
+def run_on_terminal(twins: Twins, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
     member = twins.quorate.member
-    terminal = Terminal([*OURS, f"--endpoints={member.endpoint}", *words], member.owned, env)
+    terminal = Terminal([*ETCDCTL, f"--endpoints={member.endpoint}", *words], member.owned, env)
     text = terminal.read()
     code = terminal.process.wait(10)
     terminal.close()
     return text, code
 
 
-def test_a_terminal_gets_what_a_pipe_gets(twins: Twins) -> None:
+def test_output_on_terminal_equals_output_in_pipe(twins: Twins) -> None:
     """Scripts run etcdctl on terminals, too: `kubectl exec -it`, `expect`."""
     twins.quorate.run(["put", "k", "v"])
     for words in (["member", "list"], ["get", "k"], ["user", "list"], ["lease", "list"], ["alarm", "list"]):
         piped = twins.quorate.run(words)
-        assert shown(twins, *words) == (piped.stdout, 0)
-    health, _ = shown(twins, "endpoint", "health")
+        assert run_on_terminal(twins, *words) == (piped.stdout, 0)
+    health, _ = run_on_terminal(twins, "endpoint", "health")
     assert re.fullmatch(r"127.0.0.1:\d+ is healthy: successfully committed proposal: took = [\d.]+m?s\n", health)
 
 
-def test_errors_say_what_to_try(twins: Twins) -> None:
-    text, code = shown(twins, "lease", "revoke", "1234")
+def test_errors_include_hint_only_on_terminal(twins: Twins) -> None:
+    text, code = run_on_terminal(twins, "lease", "revoke", "1234")
     assert code == 1
     warning, error, advice = text.splitlines()
     assert json.loads(warning)["msg"] == "retrying of unary invoker failed"
     assert error == "Error: failed to revoke lease (etcdserver: requested lease not found)"
     assert advice == "  Try: list the active leases with `etcdctl lease list`"
-    assert "  Try: use `etcdctl endpoint health --cluster`, or set" in shown(twins, "cluster-health", env=V3)[0]
-    assert "set ETCDCTL_API=2 for the v2 flags" in shown(twins, "--ca-file=x", "member", "list", env=V3)[0]
-    dead = [*OURS, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
+    assert (
+        "  Try: use `etcdctl endpoint health --cluster`, or set" in run_on_terminal(twins, "cluster-health", env=V3)[0]
+    )
+    assert "set ETCDCTL_API=2 for the v2 flags" in run_on_terminal(twins, "--ca-file=x", "member", "list", env=V3)[0]
+    dead = [*ETCDCTL, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
     terminal = Terminal(dead, twins.quorate.member.owned)
     assert "  Try: check that the member is running" in terminal.read()
     terminal.close()
@@ -97,22 +99,22 @@ def test_errors_say_what_to_try(twins: Twins) -> None:
     assert "Try" not in piped.stderr
 
 
-def test_bars_of_snapshots(twins: Twins) -> None:
+def test_snapshot_commands_show_progress_bar_only_on_terminal(twins: Twins) -> None:
     twins.quorate.run(["put", "big", "v" * 100_000])
-    text, code = shown(twins, "snapshot", "save", "seen.db", env={"NO_COLOR": "1"})
+    text, code = run_on_terminal(twins, "snapshot", "save", "seen.db", env={"NO_COLOR": "1"})
     assert code == 0
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
     assert "\nSnapshot saved at seen.db\n" in text
-    text, code = shown(twins, "snapshot", "restore", "seen.db", "--data-dir=seen")
+    text, code = run_on_terminal(twins, "snapshot", "restore", "seen.db", "--data-dir=seen")
     assert code == 0, text
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
     piped = twins.quorate.run(["snapshot", "save", "piped.db"])
     assert "100.00%" not in piped.stdout + piped.stderr
 
 
-def test_a_watch_says_that_it_waits_for_the_server() -> None:
+def test_watch_on_terminal_reports_lost_connection_and_resumes() -> None:
     member = Member("quorate").start()
-    terminal = Terminal([*OURS, f"--endpoints={member.endpoint}", "watch", "k", "--rev=1"], member.owned)
+    terminal = Terminal([*ETCDCTL, f"--endpoints={member.endpoint}", "watch", "k", "--rev=1"], member.owned)
     try:
         put = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", "put", "k"]
         subprocess.run([*put, "first"], check=True, capture_output=True)
@@ -143,7 +145,7 @@ def test_a_watch_says_that_it_waits_for_the_server() -> None:
         ("etcdutl snap", "etcdutl snapshot "),
     ],
 )
-def test_bash_completes(twins: Twins, tmp_path: Path, typed: str, completed: str) -> None:
+def test_bash_completes_commands_and_flags(twins: Twins, tmp_path: Path, typed: str, completed: str) -> None:
     for name in ("etcdctl", "etcdutl"):
         words = [sys.executable, "-m", f"quorate.cli.{name}.main", "completion", "bash"]
         done = subprocess.run(words, env=environment(), check=True, capture_output=True, text=True)
@@ -161,8 +163,8 @@ def test_bash_completes(twins: Twins, tmp_path: Path, typed: str, completed: str
 
 
 @pytest.mark.parametrize("name", ["zsh", "fish"])
-def test_other_shells_take_the_script(twins: Twins, tmp_path: Path, name: str) -> None:
-    """Where the shell is installed; the words are in the script in any case."""
+def test_zsh_and_fish_completion_scripts_are_valid(twins: Twins, tmp_path: Path, name: str) -> None:
+    """The syntax is checked only if the shell is installed."""
     script = twins.quorate.run(["completion", name], endpoint=False).stdout
     assert {"keep-alive", "print-value-only", "grant"} <= set(re.findall(r"[\w-]+[\w]", script.replace("--", " ")))
     found = shutil.which(name)
