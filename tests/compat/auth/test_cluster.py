@@ -10,7 +10,7 @@ from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.test_directories import DENIED, Client, set_up, view, write_as_users
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.cluster.test_mixed import lead
-from tests.support.oracle import old_real, running
+from tests.support.oracle import running
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -29,11 +29,6 @@ def test_every_member_accepts_tokens_of_others_and_enforces_permissions(kinds: l
             issuer, *others = clients[number % 3 :] + clients[: number % 3]
             issuer.log_in("alice", "alice")
             for other in others:
-                if old_real() and [kinds[clients.index(client)] for client in (issuer, other)] == [
-                    "quorate",
-                    "upstream",
-                ]:
-                    continue  # our tokens are named as etcd does it from 3.5.4 on
                 # This member may not yet have applied the entries that enabled authentication and issued the token.
                 other.token = issuer.token
                 response = other.put(b"a%d" % number)
@@ -83,10 +78,6 @@ def test_raft_snapshot_transfers_users_to_lagging_member(kinds: list[str]) -> No
             expected = view(client)
         lagging.start()
         until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
-        if lagging.kind == "upstream" and old_real():
-            # It enforces what a snapshot says and then forgets every token that it makes, until it is started anew.
-            lagging.stop()
-            lagging.start()
         with Client(lagging) as client:
             assert view(client) == expected
             client.log_in("alice", "alice")

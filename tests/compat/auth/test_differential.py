@@ -112,10 +112,6 @@ class Pair:
             call = method(iter([request]), timeout=15, metadata=metadata)
             response = next(call)
             call.cancel()
-            if response.canceled and "rpc error" in response.cancel_reason:
-                # 3.5.1 says PermissionDenied whatever the reason, and repeats the watch id that was asked for.
-                response.cancel_reason = "refused"
-                response.watch_id = 0
             outcomes.append(response)
         self.compare(outcomes)
 

@@ -120,6 +120,7 @@ def send_secrets(member: Member) -> list[str]:
     return [*PASSWORDS, *client.tokens, *invalid_tokens, VALUE.decode()]
 
 
+@pytest.mark.oracle
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
 def test_nothing_secret_is_logged(tmp_path, tokens):
     private, public = key_pair(tmp_path)

@@ -9,7 +9,7 @@ import pytest
 from quorate.auth.jwt import JwtTokens
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.test_directories import Client, set_up
-from tests.support.oracle import Member, old_real, running
+from tests.support.oracle import Member, running
 from tests.unit.auth.test_tokens import Loop, keys_of
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -42,10 +42,7 @@ def test_jwt_tokens_are_interchangeable_with_upstream(tmp_path: Path, method: st
             client.token = tokens.sign("alice", 99)[:-4] + "AAAA"
             assert client.put(b"a") == "etcdserver: invalid auth token"
             client.token = tokens.sign("alice", 1)
-            # 3.5.1 does not give this error its public form.
-            assert client.put(b"a") == (
-                "auth: revision in header is old" if old_real() and kind == "upstream" else OLD_AUTH_REVISION
-            )
+            assert client.put(b"a") == OLD_AUTH_REVISION
             client.token = tokens.sign("root", 1)
             status = client.call("Auth/AuthStatus", pb.AuthStatusRequest())
             assert isinstance(status, pb.AuthStatusResponse), status

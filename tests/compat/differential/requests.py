@@ -24,7 +24,6 @@ from dataclasses import dataclass, field
 from hypothesis import strategies as st
 
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import old_real
 
 MAX_TXN_OPS = 128
 INT64_MAX = (1 << 63) - 1
@@ -297,48 +296,17 @@ def watch_creates() -> st.SearchStrategy[Build]:
     )
 
 
-# What follows a message on the wire and does not belong there, or is written in an unusual way: wrong wire types, cut
-# fields, lengths and numbers that overflow, groups, unknown fields, fields that are present but empty or come twice.
-FRAGMENTS = [
-    b"\x08\x01",
-    b"\x0a",
-    b"\x0a\x00",
-    b"\x0a\x05ab",
-    b"\x0a\x01z",
-    b"\x12\x00\x12\x01b",  # behind another one 3.5.1 takes it for no end at all
-    b"\x1a\x00",
-    b"\x0b\x0c",
-    b"\x0c",
-    b"\x0f",
-    b"\x00\x00",
-    b"\x07",
-    b"\x09\0\0\0\0\0\0\0\0",
-    b"\xff" * 11,
-    b"\x0a" + b"\xff" * 8 + b"\x01",
-    b"\x0a" + b"\xff" * 9 + b"\x01",
-    b"\x20" + b"\xff" * 9 + b"\x01",
-    b"\x20" + b"\x80" * 9 + b"\x02",
-    b"\xf8\x01\x05",
-    b"\xfa\x01\x00",
-    b"\xfb\x01\xfc\x01",
-    b"\xfb\x01\x08\x01",
-    b"\xf9\x01abcd",
-]
+# Unknown fields that a server must ignore: a varint, an empty string and a group.
+UNKNOWN_FIELDS = [b"\xf8\x01\x05", b"\xfa\x01\x00", b"\xfb\x01\xfc\x01"]
 
 
-# What ours judges as 3.5.1 does, for members of that age would stop at it in the log, is sent to 3.5.1 only.
-HARMLESS = [b"\xf8\x01\x05", b"\xfa\x01\x00", b"\xfb\x01\xfc\x01"]
+def with_unknown_field(strategy: st.SearchStrategy[Build]) -> st.SearchStrategy[Build]:
+    """Generate serialized requests with an unknown field appended."""
 
+    def build(inner: Build, unknown: bytes) -> Build:
+        return lambda s: inner(s).SerializeToString() + unknown
 
-def odd_bytes(strategy: st.SearchStrategy[Build]) -> st.SearchStrategy[Build]:
-    """The bytes of a request with a fragment behind them, or cut short."""
-
-    def build(inner: Build, fragment: bytes, cut: int) -> Build:
-        return lambda s: (inner(s).SerializeToString() + fragment)[: -cut or None]
-
-    if not old_real():
-        return st.builds(build, strategy, st.sampled_from(HARMLESS), st.just(0))
-    return st.builds(build, strategy, st.sampled_from(FRAGMENTS), st.sampled_from([0, 0, 0, 0, 1, 2, 4]))
+    return st.builds(build, strategy, st.sampled_from(UNKNOWN_FIELDS))
 
 
 # Invalid protobuf messages to send on a stream.

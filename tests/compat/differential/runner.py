@@ -5,15 +5,13 @@ further comparisons are meaningless, so every later example reports that differe
 differences:
 
     cluster and member IDs, Raft terms, names and URLs       specific to each member
-    hash_revision of HashKV                                  3.5.1 does not set it
     Hash                                                     includes the member names
-    the error when two operations of a transaction fail      3.5.1 checks puts before ranges; 3.6 checks in order
-    a colon in the error for a malformed stream message      added by the gRPC library of 3.6
-    a field with the wrong wire type in Range                Quorate treats it as unknown, as 3.7 does
+    the error when two operations of a transaction fail      the order of checks varies between etcd versions
+    the reason why a stream message is malformed             upstream has one text for all reasons
     the lease in a keys_only response                        3.7.4 returns 0; see docs/compatibility.md
     order of keys that sort equal, and of a lease's keys     unspecified
     the batching of watch events                             depends on timing
-    responses to progress requests                           3.5.1 responds at once; 3.6 when all watchers are synced
+    responses to progress requests                           depend on timing
 """
 
 from __future__ import annotations
@@ -29,13 +27,12 @@ from typing import NoReturn
 
 import grpc
 
-from quorate.api.decode_errors import decode_error
 from quorate.interfaces import NullLog
 from quorate.proto import rpc_pb2 as pb
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt.db import Db
 from tests.compat.differential.requests import State
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 
 KV = "/etcdserverpb.KV/"
 LEASE = "/etcdserverpb.Lease/"
@@ -469,18 +466,14 @@ def _outcome(future: grpc.Future) -> object:
 
 
 def _status(error: grpc.RpcError) -> tuple[str, str]:
-    # The gRPC library in 3.5.1 has no colon there, the one in 3.6 has.
-    text = re.sub("(failed to unmarshal the received message):? ", r"\1: ", error.details() or "")
-    if not old_real():  # it has one text for all reasons
-        text = re.sub("(failed to unmarshal the received message:).*", r"\1", text)
+    # Quorate gives the reason why a message is malformed, and upstream does not.
+    text = re.sub("(failed to unmarshal the received message:).*", r"\1", error.details() or "")
     return error.code().name, text
 
 
 def same(path: str, request: object, upstream: object, quorate: object) -> bool:
     """Return whether two outcomes of one request are equivalent for a client."""
     if isinstance(upstream, tuple) or isinstance(quorate, tuple):
-        if path == KV + "Range" and isinstance(request, bytes) and (text := decode_error(pb.RangeRequest, request)):
-            return upstream == ("INTERNAL", "grpc: error unmarshalling request: " + text)
         if path == KV + "Txn" and {upstream, quorate} <= CHECK_ERRORS:
             return upstream == quorate or _count_ops(_parsed(pb.TxnRequest, request)) > 1
         return upstream == quorate
@@ -503,10 +496,6 @@ def same(path: str, request: object, upstream: object, quorate: object) -> bool:
         return near and a == b
     if path == LEASE + "LeaseLeases":
         return sorted(x.ID for x in a.leases) == sorted(x.ID for x in b.leases)
-    if path == MAINTENANCE + "HashKV":
-        if old_real():
-            b.hash_revision = 0
-        return a == b
     if path == MAINTENANCE + "Hash":
         return a.header == b.header  # The hashes differ, because they include each member's ID and URLs.
     if path == MAINTENANCE + "Status":

@@ -191,17 +191,19 @@ watches = st.one_of(
     composite(lambda run: run.watch(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))),
 )
 
-odd = st.one_of(
-    unary(KV + "Range", r.odd_bytes(r.ranges())),
-    unary(KV + "Put", r.odd_bytes(r.puts())),
-    unary(KV + "DeleteRange", r.odd_bytes(r.deletes())),
-    unary(KV + "Txn", r.odd_bytes(r.txns())),
-    unary(LEASE + "LeaseRevoke", r.odd_bytes(st.just(lambda s: pb.LeaseRevokeRequest(ID=3)))),
-    unary(LEASE + "LeaseTimeToLive", r.odd_bytes(st.just(lambda s: pb.LeaseTimeToLiveRequest(ID=1, keys=True)))),
-    unary(LEASE + "LeaseLeases", r.odd_bytes(st.just(lambda s: pb.LeaseLeasesRequest()))),
-    unary(MAINTENANCE + "Status", r.odd_bytes(st.just(lambda s: pb.StatusRequest()))),
-    unary(CLUSTER + "MemberList", r.odd_bytes(st.just(lambda s: pb.MemberListRequest()))),
-    unary(MAINTENANCE + "MoveLeader", r.odd_bytes(st.just(lambda s: pb.MoveLeaderRequest(targetID=5)))),
+unknown_fields = st.one_of(
+    unary(KV + "Range", r.with_unknown_field(r.ranges())),
+    unary(KV + "Put", r.with_unknown_field(r.puts())),
+    unary(KV + "DeleteRange", r.with_unknown_field(r.deletes())),
+    unary(KV + "Txn", r.with_unknown_field(r.txns())),
+    unary(LEASE + "LeaseRevoke", r.with_unknown_field(st.just(lambda s: pb.LeaseRevokeRequest(ID=3)))),
+    unary(
+        LEASE + "LeaseTimeToLive", r.with_unknown_field(st.just(lambda s: pb.LeaseTimeToLiveRequest(ID=1, keys=True)))
+    ),
+    unary(LEASE + "LeaseLeases", r.with_unknown_field(st.just(lambda s: pb.LeaseLeasesRequest()))),
+    unary(MAINTENANCE + "Status", r.with_unknown_field(st.just(lambda s: pb.StatusRequest()))),
+    unary(CLUSTER + "MemberList", r.with_unknown_field(st.just(lambda s: pb.MemberListRequest()))),
+    unary(MAINTENANCE + "MoveLeader", r.with_unknown_field(st.just(lambda s: pb.MoveLeaderRequest(targetID=5)))),
 )
 
 other = st.one_of(
@@ -234,5 +236,5 @@ steps = st.one_of(
     leases,
     watches,
     other,
-    st.one_of(odd, odd, odd, rare),
+    st.one_of(unknown_fields, unknown_fields, unknown_fields, rare),
 )

@@ -29,7 +29,7 @@ from tests.compat.differential.watch_clients import (
     put,
     unrelated_puts,
 )
-from tests.support.oracle import real_version, running
+from tests.support.oracle import running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -110,10 +110,10 @@ def random_plans(rng: random.Random) -> list[Plan]:
 class Watcher:
     """A client that follows a plan. The constructor creates the watch, and `run` reads it."""
 
-    def __init__(self, plan: Plan, connection: Connection, exact_progress: bool) -> None:
+    def __init__(self, plan: Plan, connection: Connection) -> None:
         self.plan = plan
         self.connection = connection
-        self.requests_progress = exact_progress and "progress" in plan.habits
+        self.requests_progress = "progress" in plan.habits
         self.received = Received()
         self.next_revision = plan.start_revision or plan.joins_after + 1
         self.watch_id = 1
@@ -173,9 +173,7 @@ class Watcher:
 
 
 def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan]) -> dict[Plan, Received]:
-    # etcd 3.5.1 answers a progress request at once, ahead of the events, and has another name for the flag.
-    old = kind == "upstream" and real_version() == "3.5"
-    flags = [f"--{'experimental-' if old else ''}watch-progress-notify-interval=100ms"]
+    flags = ["--watch-progress-notify-interval=100ms"]
     writes_done = threading.Event()
     with running(kind, flags=flags) as member, ThreadPoolExecutor(len(plans)) as pool, ExitStack() as stack:
         stack.callback(writes_done.set)
@@ -186,7 +184,7 @@ def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan])
             for plan in plans:
                 if plan.joins_after == revision:
                     limit = DEFAULT_MESSAGE_LIMIT if kind == "quorate" and plan.uses_default_limit else -1
-                    watcher = Watcher(plan, stack.enter_context(Connection(member.endpoint, limit)), not old)
+                    watcher = Watcher(plan, stack.enter_context(Connection(member.endpoint, limit)))
                     results[plan] = pool.submit(watcher.run, writes_done)
         writes_done.set()
         return {plan: result.result() for plan, result in results.items()}

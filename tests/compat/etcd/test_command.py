@@ -189,6 +189,7 @@ def test_help_prints_usage_to_stderr_and_flags_to_stdout(tmp_path: Path) -> None
     assert "\nMember:\n  --name 'default'\n" in done.stdout
 
 
+@pytest.mark.oracle
 def test_help_lists_same_subcommands_as_upstream(tmp_path: Path) -> None:
     quorate, upstream = (
         run(command, ["--help"], tmp_path).stderr for command in (quorate_command(), [upstream_binary("etcd")])

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ast
-import re
 from pathlib import Path
 
 import pytest
@@ -16,7 +14,7 @@ from quorate.cli.etcd.values import SettingError, Values, effective_gates
 from quorate.cli.framework.program import ExitError
 from quorate.interfaces import NullLog
 from tests.compat.etcd.test_command import failure, run
-from tests.support.oracle import old_real, quorate_command, upstream_binary
+from tests.support.oracle import quorate_command, upstream_binary
 
 
 def write(folder: Path, text: str) -> str:
@@ -136,6 +134,4 @@ def test_invalid_config_file_fails_as_in_upstream(text: str, tmp_path: Path) -> 
         failure(run(command, words, tmp_path)) for command in (quorate_command(), [upstream_binary("etcd")])
     )
     assert quorate[0] == 1
-    if old_real():  # it does not name the part of the struct
-        quorate = ast.literal_eval(re.sub(r"configYAML\.\w+\.", "configYAML.", repr(quorate)))
     assert quorate == upstream

@@ -18,7 +18,7 @@ from quorate.cli.framework.flags import GoFlagSet, variable_of
 from quorate.interfaces import NullLog
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
-from tests.support.oracle import ROOT, old_real, upstream_binary, upstream_release
+from tests.support.oracle import ROOT, upstream_binary, upstream_release
 
 # Defaults that upstream's --help omits, or prints in another notation.
 DEFAULTS_NOT_IN_HELP = {
@@ -29,31 +29,16 @@ DEFAULTS_NOT_IN_HELP = {
     "compaction-sleep-interval": "0s", "downgrade-check-time": "5s", "snapshot-catchup-entries": "5000",
 }  # fmt: skip
 
-# The same for 3.5.1, and what has changed since.
-CHANGED = {
-    "snapshot-count": "10000",
-    "backend-bbolt-freelist-type": "",
-    "backend-batch-interval": "0s",
-    "discovery-fallback": "exit",
-    "v2-deprecation": "write-only",
-    "grpc-keepalive-interval": "2h0m0s",
-    "data-dir": "",
-    "experimental-compaction-batch-limit": "0",
-    "experimental-watch-progress-notify-interval": "0s",
-    "experimental-bootstrap-defrag-threshold-megabytes": "0",
-}
-
 
 @pytest.mark.oracle
 def test_every_upstream_flag_exists_with_same_default() -> None:
     text = subprocess.run([upstream_binary("etcd"), "--help"], capture_output=True, text=True, check=True).stdout
     entries = list(re.finditer(r"^  --([a-z0-9-]+)(?: +'?([^'\n]*)'?)?$", text, re.M))
     assert len(entries) > 80
-    known = CHANGED if old_real() else DEFAULTS_NOT_IN_HELP
     wrong = {}
     for name, default in (each.groups("false") for each in entries):
         flag = FLAGS[OLD_NAMES.get(name, name)]
-        if flag.default != known.get(name, default):
+        if flag.default != DEFAULTS_NOT_IN_HELP.get(name, default):
             wrong[name] = (flag.default, default)
     assert wrong == {}
 
@@ -100,6 +85,7 @@ def test_environment_variable_name_is_derived_from_flag_name() -> None:
     assert variable_of("initial-advertise-peer-urls") == "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 
+@pytest.mark.oracle
 def test_help_equals_upstream_plus_section_of_quorate_flags() -> None:
     for name in re.findall(r"^  --([a-z0-9-]+)", etcd_help.FLAGS, re.MULTILINE):
         assert name in FLAGS or name in OLD_NAMES or name in IGNORED, name

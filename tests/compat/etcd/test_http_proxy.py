@@ -32,7 +32,6 @@ from tests.support.oracle import (
     quorate_path,
     run,
     running,
-    today_only,
     upstream_binary,
 )
 
@@ -90,7 +89,6 @@ def test_variable_and_default_port_depend_on_the_protocol() -> None:
 
 
 @pytest.mark.oracle
-@today_only("older versions of grpc-go decide for each endpoint")
 @pytest.mark.parametrize(
     ("endpoints", "variables", "proxied"),
     [

@@ -15,10 +15,8 @@ from quorate.proto import rpc_pb2 as pb
 from tests.support.oracle import (
     Member,
     environment,
-    old_real,
     quorate_command,
     running,
-    today_only,
     upstream_binary,
     upstream_release,
 )
@@ -54,10 +52,6 @@ def send_requests(member: Member) -> None:
     member.etcdctl("compaction", "1000")
 
 
-ANOTHER_FORM = "3.5.1 writes requests in another form"
-
-
-@today_only(ANOTHER_FORM)
 def test_debug_request_log_matches_upstream() -> None:
     logged = {}
     for kind in ("upstream", "quorate"):
@@ -94,7 +88,6 @@ def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> No
         assert [line["response size"] for line in lines] == [size]
 
 
-@today_only(ANOTHER_FORM)
 def test_slow_apply_warning_formats_requests_as_upstream_does() -> None:
     odd = b"k\x00\xff\xc3\xa9\n\"\\'\x7f\x1b\xc2\x85"
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"z", range_end=b"\x00"))
@@ -131,7 +124,6 @@ def test_slow_apply_warning_formats_requests_as_upstream_does() -> None:
     assert logged[1][-len(requests) :] == logged[0][-len(requests) :]
 
 
-@today_only(ANOTHER_FORM)
 def test_failed_apply_is_logged_as_upstream_does() -> None:
     logged = {}
     for kind in ("upstream", "quorate"):
@@ -167,8 +159,6 @@ def test_invalid_log_outputs_fail_as_in_upstream(flags: list[str], tmp_path: Pat
         assert done.returncode == 1
         lines = [json.loads(line) for line in done.stderr.splitlines()]
         logged.append([line["error"] for line in lines if line["msg"] == "failed to verify flags"])
-    if old_real():
-        logged[0] = [error.removeprefix("couldn't ") for error in logged[0]]  # as later versions of zap say it
     assert logged[1] == logged[0]
     assert len(logged[0]) == 1
 

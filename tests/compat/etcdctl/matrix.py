@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tests.support.oracle import old_real, upstream_binary
+from tests.support.oracle import upstream_binary
 
 SETUP_COMMANDS = (
     *[f"put k/1 version{number}" for number in range(2, 7)], "compaction 2",
@@ -51,8 +51,12 @@ RUNS: dict[str, list[Run]] = {
     "check datascale": runs("--load=q", "--load=q --prefix=/p/", "--load=q --auto-compact --auto-defrag"),
     "check perf": runs("--load=q", "--load=q --prefix=/p/", "--load=q --auto-compact --auto-defrag"),
     "compaction": runs("3", "4 --physical"),
+    "completion": runs("", "csh"),
     "defrag": runs(Run("", only_code=True), Run("--cluster", only_code=True)),
-    "del": runs("k/1 k/2", "k/2 --prev-kv", "k/ --prefix", "z --from-key"),
+    "del": runs("k/1 k/2", "k/2 --prev-kv", "k/ --prefix", "z --from-key", "k/1 k/3 --range", "k/1 --range"),
+    "downgrade cancel": runs("", "x", "-w json"),
+    "downgrade enable": runs("", "3.9", "3.6 x"),
+    "downgrade validate": runs("", "3.6", "3.7", "3.6 x", "nonsense", "3.6 -w json"),
     "elect": runs("", "e p --listen", "e p -l"),
     "endpoint hashkv": runs("--rev=99999", "--cluster --rev=99999"),
     "endpoint health": runs("", "--cluster"),
@@ -60,6 +64,9 @@ RUNS: dict[str, list[Run]] = {
     "get": runs(
         "k/1", "k/ --prefix --consistency=s", "k/ --prefix --count-only -w fields", "k/2 --from-key --limit=1",
         "k/ --prefix --keys-only", "k/ --prefix --order=DESCEND --sort-by=KEY", "k/1 --print-value-only", "k/1 --rev=6",
+        "k/ --prefix --min-mod-rev=9 --max-mod-rev=1", "k/ --prefix --min-mod-rev=9", "k/ --prefix --max-mod-rev=9",
+        "k/ --prefix --min-create-rev=9", "k/ --prefix --max-create-rev=9", "k/ --prefix --stream",
+        "k/ --prefix --stream -w json",
     ),
     "help": runs("get", ""),
     "lease grant": runs("1000"),
@@ -70,16 +77,20 @@ RUNS: dict[str, list[Run]] = {
     "lock": runs("l --ttl=5 true", "l none-such"),
     "make-mirror": runs(
         "", "a b", "x --dest-prefix=a --no-dest-prefix", "x --dest-cert=c", "x --dest-key=k --dest-cacert=none",
-        "x --dest-insecure-transport=maybe",
+        "x --dest-insecure-transport=maybe", "a b --rev=1", "a b --max-txn-ops=1",
     ),
     "member add": runs(
         "m9", "m9 http://a:1", Run("m9 --peer-urls=PEERURL", sort=True), "m9 --peer-urls=PEERURL --learner",
     ),
-    "member list": runs(Run("", sort=True), Run("-w table", sort=True)),
+    "member list": runs(
+        Run("", sort=True), Run("-w table", sort=True), Run("--consistency=s", sort=True),
+        Run("--consistency=x", only_code=True),
+    ),
     "member promote": runs("1234"),
     "member remove": runs("1234"),
     "member update": runs("1234 --peer-urls=http://127.0.0.1:1"),
     "move-leader": runs("1234"),
+    "options": runs("", "x"),
     "put": runs(
         "k/1 v", "k/1 w --prev-kv", "k/1 --ignore-value", "k/1 x --ignore-lease", "k/1 x --lease=1234",
         Run("k/2", stdin="from stdin"),
@@ -115,6 +126,7 @@ def variable(name: str, value: str) -> Run:
 
 
 GLOBALS: dict[str, list[Run]] = {
+    "auth-jwt-token": runs("get k/1 --auth-jwt-token=x", "get k/1 --auth-jwt-token=x --user=u:p"),
     "cacert": runs("get k/1 --cacert=none.pem", "get k/1 --cacert="),
     "cert": runs("get k/1 --cert=c.pem"),
     "command-timeout": runs(*[f"get k/1 --command-timeout={each}" for each in ("1ns", "x", "9s")]),
@@ -133,6 +145,11 @@ GLOBALS: dict[str, list[Run]] = {
     "keepalive-time": runs("get k/1 --keepalive-time=20s"),
     "keepalive-timeout": runs("get k/1 --keepalive-timeout=1s"),
     "key": runs("get k/1 --key=k.pem"),
+    "max-recv-bytes": runs("get k/1 --max-recv-bytes=5", "get k/1 --max-recv-bytes=x"),
+    "max-request-bytes": runs(
+        "put k/1 0123456789 --max-request-bytes=5", "get k/1 --max-request-bytes=-1",
+        "get k/1 --max-request-bytes=9 --max-recv-bytes=8",
+    ),
     "password": runs("get k/1 --user=u --password=x", "get k/1 --password=x"),
     "user": runs("get k/1 --user=u:x", Run("get k/1 --user=u", stdin="pw\n"), variable("USER", "u:x")),
     "write-out": runs("get k/1 --write-out=json", "get k/1 -w fields", variable("WRITE_OUT", "json")),
@@ -175,52 +192,6 @@ ELSEWHERE: dict[str, str] = {
 
 HOLES: dict[str, str] = {}
 
-OLDER: dict[str, str] = {
-    "snapshot restore": "test_offline.py::test_snapshot_restore_matches_etcdctl_3_5",
-    "snapshot status": "test_offline.py::test_snapshot_status_matches_etcdctl_3_5",
-    "defrag --data-dir": "test_offline.py::test_defrag_of_data_directory_matches_etcdctl_3_5",
-    **{
-        f"snapshot restore --{name}": "test_offline.py::test_snapshot_restore_matches_etcdctl_3_5"
-        for name in (
-            "data-dir", "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-token", "name",
-            "skip-hash-check", "wal-dir",
-        )
-    },
-}  # fmt: skip
-"""What 3.5's etcdctl has, and ours, but 3.7's has not."""
-
-NEWER: dict[str, list[Run]] = {
-    "completion": runs("", "csh"),
-    "del": runs("k/1 k/3 --range", "k/1 --range"),
-    "downgrade cancel": runs("", "x", "-w json"),
-    "downgrade enable": runs("", "3.9", "3.6 x"),
-    "downgrade validate": runs("", "3.6", "3.7", "3.6 x", "nonsense", "3.6 -w json"),
-    "get": runs(
-        "k/ --prefix --min-mod-rev=9 --max-mod-rev=1", "k/ --prefix --min-mod-rev=9", "k/ --prefix --max-mod-rev=9",
-        "k/ --prefix --min-create-rev=9", "k/ --prefix --max-create-rev=9", "k/ --prefix --stream",
-        "k/ --prefix --stream -w json",
-    ),
-    "make-mirror": runs("a b --rev=1", "a b --max-txn-ops=1"),
-    "member list": runs(Run("--consistency=s", sort=True), Run("--consistency=x", only_code=True)),
-    "options": runs("", "x"),
-}  # fmt: skip
-NEWER_GLOBALS: dict[str, list[Run]] = {
-    "auth-jwt-token": runs("get k/1 --auth-jwt-token=x", "get k/1 --auth-jwt-token=x --user=u:p"),
-    "max-recv-bytes": runs("get k/1 --max-recv-bytes=5", "get k/1 --max-recv-bytes=x"),
-    "max-request-bytes": runs(
-        "put k/1 0123456789 --max-request-bytes=5",
-        "get k/1 --max-request-bytes=-1",
-        "get k/1 --max-request-bytes=9 --max-recv-bytes=8",
-    ),
-}
-"""What 3.7's has and 3.5's has not."""
-
-if old_real():
-    ELSEWHERE |= OLDER
-else:
-    RUNS |= {command: [*RUNS.get(command, []), *more] for command, more in NEWER.items()}
-    GLOBALS |= NEWER_GLOBALS
-
 
 def upstream_help(*path: str) -> str:
     done = subprocess.run(
@@ -237,8 +208,6 @@ def section(text: str, name: str) -> str:
 def upstream_commands(*path: str) -> list[str]:
     """Return the leaf commands of upstream's etcdctl below a command path."""
     text = upstream_help(*path)
-    if old_real():
-        return [line.strip().split("\t")[0] for line in section(text, "COMMANDS").splitlines()]
     names = [name for group in re.findall(r" [Cc]ommands:?\n((?:  \S.*\n)+)", text) for name in first_words(group)]
     return [command for name in names for command in upstream_commands(*path, name)] or [" ".join(path)]
 
@@ -253,8 +222,6 @@ def flags_in(text: str) -> list[str]:
 
 def global_flags() -> list[str]:
     """Return the global flags of upstream's etcdctl."""
-    if old_real():
-        return flags_in(section(upstream_help(), "OPTIONS"))
     command = [upstream_binary("etcdctl"), "options"]
     return flags_in(subprocess.run(command, capture_output=True, text=True, check=True, env={}).stdout)
 
@@ -265,8 +232,7 @@ def upstream_flags(command: str) -> list[str]:
     if not command:
         return known
     text = upstream_help(*command.split())
-    titles = ("OPTIONS", "GLOBAL OPTIONS") if old_real() else ("Flags", "Global Flags")
-    found = [name for title in titles for name in flags_in(section(text, title))]
+    found = [name for title in ("Flags", "Global Flags") for name in flags_in(section(text, title))]
     return [name for name in found if name not in known and name != "help"]
 
 

@@ -3,22 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import today_only, upstream_binary
+from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 MODES = ("simple", "json", "fields", "table")
-
-
-def no_zero_revision(text: str) -> str:
-    """Put back the line that 3.7 leaves out of fields when the revision is 0."""
-    return re.sub(r'("MemberID" : \S+\n)("RaftTerm")', r'\1"Revision" : 0\n\2', text)
 
 
 def test_lease_commands_match_upstream(twins: Twins) -> None:
@@ -59,7 +53,7 @@ def test_lease_list_matches_upstream(twins: Twins) -> None:
 
 @pytest.mark.parametrize("mode", MODES)
 def test_member_list_matches_upstream(twins: Twins, mode: str) -> None:
-    twins.run("member", "list", "-w", mode, change=no_zero_revision if mode == "fields" else str)
+    twins.run("member", "list", "-w", mode)
 
 
 def test_member_add_update_promote_and_remove_match_upstream(twins: Twins) -> None:
@@ -80,44 +74,27 @@ def test_member_add_update_promote_and_remove_match_upstream(twins: Twins) -> No
     twins.save("first", r"(?m)^(\w+), started, m1", twins.run("member", "list"))
     for mode in ("simple", "json"):
         peer = f"http://127.0.0.1:{7 + (mode == 'json')}"
-        # 3.5.1 does not say "as learner".
-        added = twins.run(
-            "member", "add", "late", f"--peer-urls={peer}", "--learner", "-w", mode,
-            change=lambda text: text.replace("as learner ", ""), sort=True,
-        )  # fmt: skip
+        added = twins.run("member", "add", "late", f"--peer-urls={peer}", "--learner", "-w", mode, sort=True)
         pattern = r"Member +(\w+) added" if mode == "simple" else r'"member":\{"ID":(\d+)'
         twins.save("late", pattern, added)
         if mode == "json":
             for tool in twins.tools:
                 tool.saved["late"] = f"{int(tool.saved['late']):x}"
         twins.run("member", "list", "-w", mode, sort=True)
-        # A voter: of a learner real 3.5.1 forgets with an update that it is one.
         twins.run("member", "update", "{first}", "--peer-urls=PEERURL", "-w", mode, sort=True)
         twins.run("member", "promote", "{late}", "-w", mode)
         twins.run("member", "remove", "{late}", "-w", mode, sort=True)
     twins.run("member", "remove", "{late}", "-w", "fields")
 
 
-def columns_of_3_5(text: str) -> str:
-    """Leave out the columns that are new."""
-    rows = [row.split(", ") for row in text.splitlines()]
-    return "".join(", ".join([*row[:3], row[4], *row[8:14]]) + "\n" for row in rows)
-
-
-def fields_of_3_5(text: str) -> str:
-    """Leave out what our server says more."""
-    return re.sub(r',"storageVersion".*"downgradeInfo":\{\}', "", text)
-
-
 def test_endpoint_status_matches_upstream(twins: Twins) -> None:
-    twins.run("endpoint", "status", change=columns_of_3_5)
-    twins.run("endpoint", "status", "--cluster", change=columns_of_3_5)
-    twins.run("endpoint", "status", "-w", "json", own=fields_of_3_5)
+    twins.run("endpoint", "status")
+    twins.run("endpoint", "status", "--cluster")
+    twins.run("endpoint", "status", "-w", "json")
     twins.run("endpoint", "status", "-w", "protobuf", code=4)
     twins.run("endpoint", "status", "--endpoints=127.0.0.1:1", "--command-timeout=300ms", endpoint=False)
 
 
-@today_only("3.5.1 shows less")
 @pytest.mark.parametrize("mode", ["fields", "table"])
 def test_endpoint_status_as_fields_and_table_matches_upstream(twins: Twins, mode: str) -> None:
     twins.run("endpoint", "status", "-w", mode, code=0)
@@ -135,9 +112,7 @@ def test_endpoint_health_and_hashkv_match_upstream(twins: Twins) -> None:
         quorate = tool.run(["endpoint", "hashkv"]).stdout
         words = [upstream_binary("etcdctl"), "endpoint", "hashkv", f"--endpoints={tool.member.endpoint}"]
         upstream = subprocess.run(words, capture_output=True, text=True, check=True).stdout
-        assert upstream == (
-            re.sub(r", \d+\n", "\n", quorate) if twins.old else quorate
-        )  # 3.5.1 does not tell the revision
+        assert upstream == quorate
     twins.run("endpoint", "hashkv", "--rev=99999", code=1)
 
 
@@ -147,9 +122,8 @@ def test_alarm_and_defrag_match_upstream(twins: Twins) -> None:
     twins.run("alarm", "list", "x")
     twins.run("alarm", "disarm")
     twins.run("alarm", "disarm", "-w", "json")
-    # 3.5.1 does not say how long it took.
-    twins.run("defrag", change=lambda text: text.partition(". took")[0] + "\n")
-    twins.run("defrag", "--cluster", change=lambda text: text.partition(". took")[0] + "\n")
+    twins.run("defrag")
+    twins.run("defrag", "--cluster")
 
 
 def test_snapshot_save_matches_upstream_and_writes_valid_file(twins: Twins) -> None:

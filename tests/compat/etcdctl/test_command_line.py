@@ -12,7 +12,7 @@ import pytest
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
 from tests.compat.etcdctl.twins import HELP_FOOTER, Twins
-from tests.support.oracle import environment, free_port, today_only, upstream_release
+from tests.support.oracle import environment, free_port, upstream_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -158,7 +158,6 @@ def test_get_imports_only_client_modules(twins: Twins) -> None:
     assert not loaded & {"quorate.sched.scheduler", "quorate.cli.quorate", "quorate.cli.framework.guide"}
 
 
-@today_only("3.5.1 has no such command")
 def test_downgrade_commands_match_upstream(twins: Twins) -> None:
     """The response to a second `enable` depends on the cluster version, so the test waits until that is 3.6."""
 

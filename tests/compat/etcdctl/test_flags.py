@@ -191,8 +191,7 @@ def test_debug_prints_effective_flag_values(twins: Twins) -> None:
     assert len(shown[0]) > 15
     shown[0][shown[0].index("ETCDCTL_PASSWORD=p")] = "ETCDCTL_PASSWORD=[redacted]"
     for lines in shown[1:]:
-        new = ("ETCDCTL_MAX_", "ETCDCTL_AUTH_JWT") if twins.old else ()
-        assert [line for line in lines if not line.startswith(new)] == shown[0]
+        assert lines == shown[0]
 
 
 def test_environment_variable_that_conflicts_with_flag_is_fatal(twins: Twins) -> None:

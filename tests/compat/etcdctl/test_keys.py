@@ -25,7 +25,7 @@ def test_put_get_and_del_match_upstream_in_every_output_format(twins: Twins, mod
         ["put", "k<&>é", 'quote " and \\ and \n'],
         ["put", "k", "--ignore-value"],
         ["get", "k"],
-        ["get", "k", "--prefix", *([] if mode == "fields" and twins.old else ["--hex"])],  # of 3.5.1 ids are decimal
+        ["get", "k", "--prefix", "--hex"],
         ["get", "none"],
         ["get", "k", "--keys-only"],
         ["get", "k", "--count-only"],

@@ -13,7 +13,6 @@ from quorate.cli.framework.flags import Flag
 from tests.compat.etcdctl import matrix
 from tests.compat.etcdctl.matrix import ELSEWHERE, GLOBALS, HOLES, RUNS, Run
 from tests.compat.etcdctl.twins import Twins
-from tests.support.oracle import old_real
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 HERE = Path(__file__).parent
@@ -86,20 +85,9 @@ def test_help_shows_only_known_additions_to_upstream_commands_and_flags() -> Non
     more = {command: quorate[command] - flags for command, flags in upstream.items() if quorate[command] != flags}
     assert all(flags <= quorate[command] for command, flags in upstream.items())
     own_globals = {flag.name for flag in GLOBAL_FLAGS} - set(matrix.upstream_flags(""))
-    if old_real():
-        assert set(quorate) - set(upstream) - hidden == set(matrix.NEWER) - set(RUNS)
-        assert more == {
-            "del": {"range"},
-            "get": {"min-create-rev", "max-create-rev", "min-mod-rev", "max-mod-rev", "stream"},
-            "make-mirror": {"rev", "max-txn-ops"},
-            "member list": {"consistency"},
-            "snapshot restore": {"bump-revision", "mark-compacted", "initial-memory-map-size"},
-        }
-        assert own_globals == set(matrix.NEWER_GLOBALS)
-    else:
-        assert set(quorate) - set(upstream) - hidden == set()
-        assert more == {"defrag": {"data-dir"}}  # Upstream had this flag until 3.5.
-        assert own_globals == set()
+    assert set(quorate) - set(upstream) - hidden == set()
+    assert more == {"defrag": {"data-dir"}}  # Upstream had this flag until 3.5.
+    assert own_globals == set()
 
 
 def walk(

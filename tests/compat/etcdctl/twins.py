@@ -18,10 +18,9 @@ from collections.abc import Callable, Sequence
 
 from tests.compat.etcdctl.forking import ForkServer, Run
 from tests.compat.parity.pair import Outcome, Side, level, without_widths
-from tests.support.oracle import Member, environment, old_real, real_version, upstream_release
+from tests.support.oracle import REFERENCE, Member, environment, upstream_release
 from tests.support.waiting import until
 
-Change = Callable[[str], str]
 LIMIT_S = 40
 HELP_FOOTER = 'Use "quorate --help" for the commands that Quorate adds, such as doctor and top.\n'
 """The only difference between Quorate's `etcdctl --help` and upstream's."""
@@ -32,7 +31,7 @@ class Tool:
 
     def __init__(self, member: Member, forks: ForkServer | None = None, version: str = "") -> None:
         self.forks = forks
-        self.path = "" if forks else upstream_release(version or real_version(), "etcdctl")
+        self.path = "" if forks else upstream_release(version or REFERENCE, "etcdctl")
         self.member = member
         self.side = Side(member)
         self.saved: dict[str, str] = {}
@@ -110,7 +109,7 @@ class Twins:
         `version` is the real ones', for what only an old one has.
         """
         make = make or (lambda kind, flags: Member(kind, flags=flags))
-        self.old = version == "3.5" or old_real()
+        self.old = version == "3.5"
         flags = ["--bcrypt-cost=4"]
         self.upstream = Tool(make(version or "upstream", [*flags, *real_flags]), version=version)
         self.forks = ForkServer()
@@ -155,21 +154,11 @@ class Twins:
         stdin: str | None = None,
         env: dict[str, str] | None = None,
         code: int | None = None,
-        change: Change = str,
-        own: Change = str,
         endpoint: bool = True,
         sort: bool = False,
     ) -> list[Outcome]:
-        """Run with all and compare.
-
-        `sort` is for what stands in the order of random ids. Beside 3.5.1 `change` is applied to what our tool prints,
-        and `own` to what it prints of our server.
-        """
+        """Run a command in every setup and compare. `sort` is for output that is ordered by random IDs."""
         found = self.all(*args, stdin=stdin, env=env, endpoint=endpoint)
-        if self.old:
-            found[2].stdout = own(found[2].stdout)
-            for outcome in found[1:]:
-                outcome.stdout = change(outcome.stdout)
         seen = self.views(found)
         if "table" in args and re.search(r"ID\d", seen[0].stdout):
             for outcome in seen:

@@ -11,9 +11,9 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.compat.offline.history import UTL, saved
+from tests.compat.offline.history import saved
 from tests.compat.parity.pair import level
-from tests.support.oracle import ROOT, real_version, upstream_release
+from tests.support.oracle import REFERENCE, ROOT, upstream_binary, upstream_release
 
 TIMEOUT = (
     "      --timeout duration   time to wait to obtain a file lock on db file, 0 to block indefinitely (default 10s)\n"
@@ -67,7 +67,7 @@ def quorate(folder: Path, *args: str) -> Outcome:
 
 
 def upstream(folder: Path, *args: str) -> Outcome:
-    return run([UTL], folder, *args)
+    return run([upstream_binary("etcdutl")], folder, *args)
 
 
 class Pair:
@@ -98,12 +98,11 @@ class Pair:
         """Run both tools; return Quorate's outcome and upstream's."""
         return quorate(self.folders["quorate"], *args), upstream(self.folders["upstream"], *args)
 
-    def compare(self, *args: str, code: int | None = None, log: bool = True, version: str = "") -> Outcome:
+    def compare(self, *args: str, code: int | None = None, log: bool = True, version: str = REFERENCE) -> Outcome:
         """Run both tools and compare stdout, stderr, the exit status and the log.
 
         `version` selects an older upstream etcdutl, for commands that 3.7 has removed.
         """
-        version = version or real_version()
         actual = quorate(self.folders["quorate"], *args)
         expected = run([upstream_release(version, "etcdutl")], self.folders["upstream"], *args)
         found, errors = actual.stdout.decode(), actual.errors

@@ -14,7 +14,7 @@ from quorate.version import VERSION
 from tests.compat.etcdutl.side import Pair, quorate, run, upstream
 from tests.compat.interchange.visible import Client
 from tests.compat.offline.history import records
-from tests.support.oracle import Member, old_real, today_only, upstream_release
+from tests.support.oracle import Member, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -45,8 +45,7 @@ def test_snapshot_status_of_unusual_or_invalid_files_matches_upstream(pair: Pair
     assert (actual.errors.partition(" (")[0], actual.code) == ("Error: invalid database", 1)
     for folder in pair.folders.values():
         (folder / "folder").mkdir()
-    if not old_real():  # which says how it failed to open it
-        pair.compare("snapshot", "status", "folder", code=1)
+    pair.compare("snapshot", "status", "folder", code=1)
 
 
 @pytest.mark.parametrize("form", FORMATS[:4])
@@ -163,8 +162,7 @@ def test_help_version_and_usage_errors_match_upstream(pair: Pair) -> None:
             == (0, args != ["help", "foo"])
         )
         lines = (actual.stdout.decode() + actual.errors).splitlines()
-        added = ("  completion", "  hashkv", "  migrate", "      --timeout") if old_real() else ("  backup",)
-        added = ("  check", "  verify", *added)
+        added = ("  check", "  verify", "  backup")
         assert [line for line in lines if not line.startswith(added)] == (
             expected.stdout.decode() + expected.errors
         ).splitlines()
@@ -174,7 +172,7 @@ def test_help_version_and_usage_errors_match_upstream(pair: Pair) -> None:
     actual, expected = pair.run("version", "-w", "bogus")
     assert (actual.stdout, expected.stdout) == (
         f"etcdutl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n".encode(),
-        b"etcdutl version: 3.5.1\nAPI version: 3.5\n" if old_real() else b"etcdutl version: 3.7.4\nAPI version: 3.7\n",
+        b"etcdutl version: 3.7.4\nAPI version: 3.7\n",
     )
 
 
@@ -190,8 +188,7 @@ def test_defrag_matches_upstream(pair: Pair) -> None:
     assert facts[0]["totalSize"] <= facts[1]["totalSize"]
     assert quorate(pair.folders["upstream"], "verify", "--data-dir=data").code == 0
     assert quorate(pair.folders["quorate"], "verify", "--data-dir=data").code == 0
-    if not old_real():  # which crashes there
-        pair.compare("defrag", "--data-dir=nope", code=1)
+    pair.compare("defrag", "--data-dir=nope", code=1)
 
 
 @pytest.fixture(scope="module")
@@ -236,7 +233,6 @@ def test_backup_matches_etcdutl_3_5(pair: Pair, data_dir_3_5: Path, flags: list[
     assert facts[0] == facts[1]
 
 
-@today_only("3.5.1 has neither")
 def test_migrate_and_hashkv_match_upstream(pair: Pair) -> None:
     pair.directory()
     for words in (

@@ -12,12 +12,12 @@ import websocket
 
 from quorate.client import BlockingClient
 from tests.compat.gateway.recorded import b64
-from tests.support.oracle import running, today_only
+from tests.support.oracle import running
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
-KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, today_only("3.5.1 has another gateway")])]
+KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)]
 
 
 @pytest.fixture(scope="module", params=KINDS)

@@ -9,14 +9,8 @@ import grpc
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 from tests.support.rpc import Client
-
-
-@pytest.fixture(autouse=True)
-def current_upstream(member: Member) -> None:
-    if member.kind == "upstream" and old_real():
-        pytest.skip("etcd 3.5.1 negotiates compression differently")
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,8 @@ def test_profile_with_invalid_duration_is_rejected(profiled: Member, seconds: st
     assert get(f"{profiled.url}/debug/pprof/profile?seconds={seconds}")[0] == 400
 
 
-def test_the_log_level_can_be_changed(profiled: Member) -> None:
+@pytest.mark.oracle
+def test_log_level_can_be_changed_at_runtime(profiled: Member) -> None:
     url = f"{profiled.url}/config/local/log"
     assert get(url)[0] == 405
     assert get(url, "PUT", b"x")[::2] == (400, b'{"message":"Invalid json body"}')

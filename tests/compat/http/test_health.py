@@ -211,6 +211,7 @@ def test_version_members_and_probing_endpoints_have_upstream_format(
     assert found[0] == found[1]
 
 
+@pytest.mark.oracle
 @pytest.mark.process
 def test_livez_and_readyz_are_served_on_client_and_metrics_ports(pair: tuple[Member, Member, dict[str, int]]) -> None:
     for port in (pair[1].client_port, pair[2]["quorate"]):

@@ -8,28 +8,10 @@ import pytest
 
 from quorate.http.collect import FAMILIES
 from tests.compat.http.scrape import Family, scrape
-from tests.support.oracle import Member, old_real, running
+from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-# Later than 3.5.1, by etcd's sources.
-NEWER = {
-    "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",
-    "etcd_debugging_server_watch_send_loop_progress_duration_seconds",
-    "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-    "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds",
-    "etcd_server_request_duration_seconds",
-    "go_gc_gogc_percent", "go_gc_gomemlimit_bytes", "go_sched_gomaxprocs_threads",
-    "etcd_disk_wal_write_duration_seconds", "etcd_network_known_peers", "etcd_server_feature_enabled",
-    "etcd_server_healthcheck", "etcd_server_healthchecks_total", "etcd_server_range_duration_seconds",
-    "process_network_receive_bytes_total", "process_network_transmit_bytes_total",
-}  # fmt: skip
-
-# What 3.5.1 has, and no later one.
-GONE = {
-    "etcd_debugging_mvcc_range_total", "etcd_debugging_store_reads_total", "etcd_debugging_store_writes_total",
-    "go_memstats_gc_cpu_fraction", "go_memstats_lookups_total",
-}  # fmt: skip
 QUORATE_PREFIXES = ("quorate_", "python_")
 
 # Labels whose values identify the member or its build, and are not compared.
@@ -41,7 +23,6 @@ VALUES_NOT_COMPARED = {
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",
     "etcd_debugging_disk_backend_commit_write_duration_seconds",
     "etcd_debugging_mvcc_db_compaction_last",
-    *(["etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds"] if old_real() else []),  # not the last one
     "etcd_disk_backend_commit_duration_seconds",
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_disk_wal_write_duration_seconds",
@@ -96,8 +77,6 @@ def scrapes() -> tuple[dict[str, Family], dict[str, Family]]:
             run_workload(member)
             urllib.request.urlopen(f"{member.url}/metrics", timeout=20).read()
             found.append(scrape(member.url))
-    if old_real():
-        found[0] = {name: family for name, family in found[0].items() if name not in GONE}
     return found[0], found[1]
 
 
@@ -105,13 +84,10 @@ def test_every_upstream_metric_exists_with_same_type_and_help(
     scrapes: tuple[dict[str, Family], dict[str, Family]],
 ) -> None:
     upstream, quorate = scrapes
-    texts = [
-        {name: (one.kind, one.help) for name, one in each.items() if not (old_real() and name.startswith("go_"))}
-        for each in (upstream, quorate)
-    ]
+    texts = [{name: (one.kind, one.help) for name, one in each.items()} for each in (upstream, quorate)]
     assert texts[0] == {name: text for name, text in texts[1].items() if name in upstream}
     more = {name for name in set(quorate) - set(upstream) if not name.startswith(QUORATE_PREFIXES)}
-    assert more <= (NEWER if old_real() else set())
+    assert more == set()
     assert set(quorate) <= set(FAMILIES)
 
 
@@ -128,8 +104,6 @@ def test_every_upstream_series_exists_with_same_labels_and_buckets(
     upstream, quorate = scrapes
     for name, family in upstream.items():
         missing = _shape(family) - _shape(quorate[name])
-        if old_real():  # it writes a member's attributes as a v2 entry
-            missing = {one for one in missing if ("op", "PUT") not in one[1]}
         assert missing == set(), name
 
 
@@ -148,9 +122,7 @@ def _counts(families: dict[str, Family]) -> dict[tuple[str, tuple[tuple[str, str
     """Return the values that depend only on the workload: counters, gauges and histogram counts."""
     counts = {}
     for name, family in families.items():
-        if name.startswith(("go_", "process_", *QUORATE_PREFIXES)) or name in VALUES_NOT_COMPARED | (
-            NEWER if old_real() else set()
-        ):
+        if name.startswith(("go_", "process_", *QUORATE_PREFIXES)) or name in VALUES_NOT_COMPARED:
             continue
         for (series, labels), number in family.samples.items():
             if series.endswith(("_bucket", "_sum")) and family.kind == "histogram":
@@ -165,10 +137,7 @@ def _counts(families: dict[str, Family]) -> dict[tuple[str, tuple[tuple[str, str
 
 def test_metric_values_match_upstream_after_same_workload(scrapes: tuple[dict[str, Family], dict[str, Family]]) -> None:
     upstream, quorate = (_counts(one) for one in scrapes)
-    other_form = {"PUT", "ClusterVersionSet", "ClusterMemberAttrSet"} if old_real() else set()
     different = {
-        series: (number, quorate.get(series))
-        for series, number in upstream.items()
-        if quorate.get(series) != number and dict(series[1]).get("op") not in other_form
+        series: (number, quorate.get(series)) for series, number in upstream.items() if quorate.get(series) != number
     }
     assert different == {}

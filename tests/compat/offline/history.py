@@ -11,9 +11,8 @@ from quorate.proto.wal_pb2 import Record
 from quorate.raft.codec import decode_conf_change
 from quorate.storage.wal_record import ENTRY, FRAME_BYTES, SNAPSHOT, decode_wal_snapshot
 from tests.compat.interchange.visible import Client, View
-from tests.support.oracle import Member, upstream_binary
+from tests.support.oracle import Member
 
-UTL = upstream_binary("etcdutl")
 _kept: list[tempfile.TemporaryDirectory[str]] = []
 
 

@@ -16,8 +16,8 @@ from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.status import snapshot_status
 from quorate.runtime.disk import OsDisk
 from quorate.storage.snapfile import decode_snap
-from tests.compat.offline.history import UTL, records, saved
-from tests.support.oracle import old_real
+from tests.compat.offline.history import records, saved
+from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 DISK, QUIET = OsDisk(), NullLog()
@@ -38,7 +38,9 @@ class WarningLog(Log):
 
 
 def upstream_status(path: Path) -> dict[str, int | str]:
-    done = subprocess.run([UTL, "snapshot", "status", str(path), "-w", "json"], check=True, capture_output=True)
+    done = subprocess.run(
+        [upstream_binary("etcdutl"), "snapshot", "status", str(path), "-w", "json"], check=True, capture_output=True
+    )
     found: dict[str, int | str] = json.loads(done.stdout)
     return found
 
@@ -50,9 +52,9 @@ def quorate_status(path: Path) -> dict[str, int | str]:
     return {
         "hash": status.hash,
         "revision": status.revision,
-        "totalKey": status.total_key if old_real() else status.live_keys,
+        "totalKey": status.live_keys,
         "totalSize": status.total_size,
-        **({} if old_real() else {"version": status.version}),
+        "version": status.version,
     }
 
 
@@ -61,11 +63,7 @@ def test_snapshot_status_matches_upstream_etcdutl(kind: str) -> None:
     path, view = saved(kind)
     assert quorate_status(path) == upstream_status(path)
     status = snapshot_status(DISK, str(path), QUIET)
-    assert (status.revision, status.live_keys, status.version) == (
-        view.revision,
-        len(view.kvs),
-        "" if kind == "upstream" and old_real() else "3.7.0",
-    )
+    assert (status.revision, status.live_keys, status.version) == (view.revision, len(view.kvs), "3.7.0")
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
@@ -83,7 +81,9 @@ def test_restored_directory_matches_that_of_upstream_etcdutl(
     restore(DISK, options, QUIET)
     flags = [f"--name={name}", f"--initial-cluster={cluster}", "--initial-cluster-token=token"]
     flags += [f"--initial-advertise-peer-urls={urls}", f"--data-dir={upstream}"]
-    subprocess.run([UTL, "snapshot", "restore", str(path), *flags], check=True, capture_output=True)
+    subprocess.run(
+        [upstream_binary("etcdutl"), "snapshot", "restore", str(path), *flags], check=True, capture_output=True
+    )
     seen = {str(each.relative_to(quorate)) for each in quorate.rglob("*")}
     assert seen == {str(each.relative_to(upstream)) for each in upstream.rglob("*")}
     for log in (each for each in seen if each.endswith(".wal")):
@@ -101,10 +101,8 @@ def stored(content: bytes) -> tuple[str, bytes]:
     """Return the configuration and the store of a .snap file, without its counters."""
     snapshot = decode_snap(content)
     data = snapshot.data or b""
-    if old_real():
-        data = data.partition(b'"Stats"')[0]
-    else:  # which adds the members in an order of chance, and tells it
-        data = re.sub(rb'"(Created|Modified)Index":\d+', b"", data.partition(b'"WatcherHub"')[0])
+    # Upstream adds the members in random order, so their indexes vary.
+    data = re.sub(rb'"(Created|Modified)Index":\d+', b"", data.partition(b'"WatcherHub"')[0])
     return repr((snapshot.index, snapshot.term, snapshot.conf_state)), data
 
 

@@ -12,7 +12,6 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.parity.pair import Pair
 from tests.compat.parity.rawclient import Response, prefixed, raw, request
-from tests.support.oracle import old_real
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -49,16 +48,6 @@ REQUESTS: dict[str, Callable[[int], Response]] = {
 LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompress")
 
 
-# What 3.5.1's gRPC library answers otherwise than today's, which ours follows.
-NEWER = {
-    "malformed path": Response(http="200", status="12", message='malformed method name: "/nothing"'),
-    "truncated prefix": Response(http="200", status="2", message="EOF"),
-    "expired timeout": Response(http="200", status="4"),
-    "bad timeout": Response(http="400", status="13"),
-    "bad base64 in binary metadata": Response(http="400", status="13"),
-}
-
-
 def comparable(response: Response) -> Response:
     response.message = response.message or None  # An empty grpc-message header is equivalent to a missing one.
     for start in LIBRARY_TEXT:
@@ -83,10 +72,6 @@ def test_malformed_grpc_request_gets_same_response_as_from_upstream(pair: Pair, 
     quorate = comparable(REQUESTS[name](pair.quorate.member.client_port))
     if name in QUORATE_RESPONSES:
         assert quorate == QUORATE_RESPONSES[name]
-    elif old_real() and name in NEWER:
-        expected = NEWER[name]
-        quorate.message = quorate.message if expected.message else None
-        assert quorate == expected
     else:
         assert quorate == comparable(REQUESTS[name](pair.upstream.member.client_port))
     check_serving(pair)

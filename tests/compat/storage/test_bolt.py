@@ -17,7 +17,7 @@ from quorate.interfaces import NullLog
 from quorate.proto import kv_pb2
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt import Db, DenseCopy, Scan
-from tests.support.oracle import Member, old_real, running, upstream_binary
+from tests.support.oracle import Member, running, upstream_binary
 from tests.unit.storage.bolt.memory import assert_clean, commit, plain_db, revision
 
 pytestmark = pytest.mark.oracle
@@ -66,7 +66,7 @@ def db_path(data: Path) -> str:
 
 def quorate_status(db: Db) -> tuple[int, int, int, int]:
     """Return what `etcdutl snapshot status` computes: hash, revision, total keys, total size."""
-    crc = total = last = 0
+    crc = last = 0
     read = db.begin_read()
     for name, tree in read.buckets():
         crc = google_crc32c.extend(crc, name)
@@ -74,12 +74,11 @@ def quorate_status(db: Db) -> tuple[int, int, int, int]:
         while scan.next_leaf():
             for key, value in zip(scan.keys, scan.values, strict=True):
                 crc = google_crc32c.extend(google_crc32c.extend(crc, key), value)
-            total += len(scan.keys)
             if name == b"key":
                 last = int.from_bytes(scan.keys[-1][:8], "big")
     size = read.size
     read.close()
-    return crc, last, total if old_real() else len(live_keys(db)), size  # 3.5.1 counts whatever there is
+    return crc, last, len(live_keys(db)), size
 
 
 def record(value: bytes, number: int) -> bytes:

@@ -8,15 +8,14 @@ import pytest
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.v2store import decode_v2store, encode_v2store
-from quorate.membership.version import V3_5, V3_7
+from quorate.membership.version import V3_7
 from quorate.proto import snap_pb2
 from quorate.proto.raft_pb2 import Snapshot
-from tests.support.oracle import Member, old_real
+from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 FLAGS = ["--snapshot-count=10"]
-LEVEL = V3_5 if old_real() else V3_7
 
 
 def snap_file(data_dir: str) -> Path:
@@ -42,7 +41,7 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
         found = decode_v2store(inner.data)
         (known,) = found.members.values()
         assert (known.name, known.client_urls) == ("m1", [member.url])
-        assert (found.removed, found.version, found.has_user_data) == ({int(learner, 16)}, LEVEL, False)
+        assert (found.removed, found.version, found.has_user_data) == ({int(learner, 16)}, V3_7, False)
 
         # Add a removed member ID, so that the rewritten snapshot differs from the original.
         cluster = Cluster.from_membership(NullLog(), found)
@@ -63,8 +62,8 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
             Snapshot.FromString(snap_pb2.snapshot.FromString(snap_file(member.data_dir).read_bytes()).data).data
         )
         # etcd 3.7 reads the membership from the database, so it ignores the ID that was added to the snapshot.
-        assert again.removed == {int(learner, 16)} | ({0x1234} if old_real() else set())
+        assert again.removed == {int(learner, 16)}
         assert again.members == found.members
-        assert again.version == LEVEL
+        assert again.version == V3_7
     finally:
         member.close()
