@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
-pytest.register_assert_rewrite("tests.compat.etcdctl.twins")
+pytest.register_assert_rewrite("tests.compat.etcdctl.comparison")
 
-from tests.compat.etcdctl.twins import Twins  # noqa: E402
+from tests.compat.etcdctl.comparison import ClientComparison, ServerComparison  # noqa: E402
 
 
 @pytest.fixture(scope="module")
-def twins() -> Iterator[Twins]:
-    both = Twins()
-    try:
-        yield both.start()
-    finally:
-        both.close()
+def clients() -> Iterator[ClientComparison]:
+    with closing(ClientComparison()) as comparison:
+        yield comparison.start()
+
+
+@pytest.fixture(scope="module")
+def servers() -> Iterator[ServerComparison]:
+    with closing(ServerComparison.with_flags()) as comparison:
+        yield comparison.start()

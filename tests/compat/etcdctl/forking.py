@@ -7,6 +7,8 @@ line with the exit status. Each run is a separate process with its own arguments
 
 from __future__ import annotations
 
+import atexit
+import functools
 import json
 import os
 import signal
@@ -98,6 +100,13 @@ class ForkServer:
         self._process.kill()
         self._process.wait()
         self._folder.cleanup()
+
+
+@functools.cache
+def fork_server() -> ForkServer:
+    server = ForkServer()
+    atexit.register(server.close)
+    return server
 
 
 def serve(path: str) -> NoReturn:

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
-from tests.compat.etcdctl.twins import HELP_FOOTER, Twins
+from tests.compat.etcdctl.comparison import HELP_FOOTER, ClientComparison
 from tests.support.oracle import environment, free_port, upstream_release
 from tests.support.waiting import until
 
@@ -26,16 +26,18 @@ COMMANDS = (
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_help_matches_upstream(twins: Twins, command: str) -> None:
+def test_help_matches_upstream(clients: ClientComparison, command: str) -> None:
     """Help equals 3.7's byte for byte, except for one last line in the overview."""
     args = [*command.split(), "--help"]
     upstream = subprocess.run(
         [upstream_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True
     ).stdout
-    quorate = twins.quorate.run(args, endpoint=False)
+    quorate = clients.quorate_on_upstream.run(args, endpoint=False)
     assert (quorate.code, quorate.stdout, quorate.stderr) == (0, upstream if command else upstream + HELP_FOOTER, "")
     if command:
-        asked = twins.quorate.run(["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False)
+        asked = clients.quorate_on_upstream.run(
+            ["help", "--endpoints=x", "--user", "u", *command.split()], endpoint=False
+        )
         assert (asked.code, asked.stdout) == (0, upstream)
 
 
@@ -44,8 +46,8 @@ def test_every_visible_command_is_in_a_help_group() -> None:
     assert sorted(listed) == sorted(command.name for command in ROOT.commands if not command.hidden)
 
 
-def test_options_command_matches_upstream(twins: Twins) -> None:
-    listed = twins.quorate.run(["options"], endpoint=False).stdout
+def test_options_command_matches_upstream(clients: ClientComparison) -> None:
+    listed = clients.quorate_on_upstream.run(["options"], endpoint=False).stdout
     assert listed.startswith("The following options can be passed to any command:\n\n      --auth-jwt-token string ")
     upstream = subprocess.run(
         [upstream_release("3.7", "etcdctl"), "options"], capture_output=True, text=True, check=True
@@ -53,98 +55,98 @@ def test_options_command_matches_upstream(twins: Twins) -> None:
     assert listed == upstream.stdout
 
 
-def test_usage_after_a_wrong_flag_is_on_stderr(twins: Twins) -> None:
-    found = twins.quorate.run(["compaction", "--nope"])
+def test_usage_after_a_wrong_flag_is_on_stderr(clients: ClientComparison) -> None:
+    found = clients.quorate_on_upstream.run(["compaction", "--nope"])
     assert (found.code, found.stdout) == (1, "")
     assert found.stderr.startswith(
         "Error: unknown flag: --nope\nUsage:\n  etcdctl compaction [options] <revision> [flags]\n"
     )
 
 
-def test_abbreviated_commands_and_flag_syntax_match_upstream(twins: Twins) -> None:
+def test_abbreviated_commands_and_flag_syntax_match_upstream(clients: ClientComparison) -> None:
     for words in (
         "foo", "gett k", "ge k", "me li", "snap foo", "lease", "lease foo", "lea gra 100", "get -endpoints=x",
         "get --nope k", "get -w", "get -wjson k", "get -w=json k", "get k --limit", "get k --limit=x",
         "get k --prefix=maybe", "get k --command-timeout=x", "-w json get k", "--write-out json get k",
         "--debug=false get k", "get --- k", "get k -- --prefix", "ver x -w json extra --nope", "l x",
     ):  # fmt: skip
-        upstream, quorate, _ = twins.all(*words.split())
+        upstream, quorate, _ = clients.outcomes(*words.split())
         errors = [line for line in upstream.stderr.splitlines() if line.startswith("Error")][:1]
         assert [line for line in quorate.stderr.splitlines() if line.startswith("Error")] == errors, words
         assert quorate.code == upstream.code, words
         if not errors and "USAGE" not in upstream.stdout:
-            assert twins.quorate.side.normal(quorate.stdout) == twins.upstream.side.normal(upstream.stdout)
+            assert clients.quorate_on_upstream.normalize(quorate.stdout) == clients.upstream.normalize(upstream.stdout)
 
 
-def test_suggestions_for_misspelled_commands_match_upstream(twins: Twins) -> None:
+def test_suggestions_for_misspelled_commands_match_upstream(clients: ClientComparison) -> None:
     for word in ("nope", "gett", "zzz", "pot", "dul", "tpo", "foo", "qq", "hepl", "ger"):
         upstream = subprocess.run(
             [upstream_release("3.7", "etcdctl"), word], capture_output=True, text=True, check=False
         )
-        assert twins.quorate.run([word], endpoint=False).stderr == upstream.stderr, word
+        assert clients.quorate_on_upstream.run([word], endpoint=False).stderr == upstream.stderr, word
 
 
-def test_environment_variables_are_handled_as_upstream_does(twins: Twins) -> None:
-    twins.run("put", "k", "v")
-    endpoints = {id(tool): {"ETCDCTL_ENDPOINTS": tool.member.endpoint} for tool in twins.tools}
-    for tool in twins.tools:
-        env = {**endpoints[id(tool)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
-        found = tool.run(("get", "k"), None, env, False)
+def test_environment_variables_are_handled_as_upstream_does(clients: ClientComparison) -> None:
+    clients.run("put", "k", "v")
+    endpoints = {id(setup): {"ETCDCTL_ENDPOINTS": setup.member.endpoint} for setup in clients.setups}
+    for setup in clients.setups:
+        env = {**endpoints[id(setup)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
+        found = setup.run(("get", "k"), None, env, False)
         assert json.loads(found.stdout)["count"] == 1
-        if tool is not twins.upstream:  # Upstream's etcdctl 3.7 warns that ETCDCTL_API is an unrecognized variable.
+        if setup is not clients.upstream:  # Upstream's etcdctl 3.7 warns that ETCDCTL_API is an unrecognized variable.
             assert found.stderr == ""
-        clash = tool.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{tool.member.endpoint}"})
+        clash = setup.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{setup.member.endpoint}"})
         assert clash.code == 1
         assert json.loads(clash.stderr)["environment-variable"] == "ETCDCTL_ENDPOINTS"
-        stray = tool.run(("get", "k"), None, {"ETCDCTL_FOO": "x"})
+        stray = setup.run(("get", "k"), None, {"ETCDCTL_FOO": "x"})
         assert stray.code == 0
         line = json.loads(stray.stderr)
-        shown = "ETCDCTL_FOO=x" if tool is twins.upstream else "ETCDCTL_FOO=[redacted]"
+        shown = "ETCDCTL_FOO=x" if setup is clients.upstream else "ETCDCTL_FOO=[redacted]"
         assert (line["msg"], line["environment-variable"]) == ("unrecognized environment variable", shown)
-        bad = tool.run(("get", "k"), None, {"ETCDCTL_COMMAND_TIMEOUT": "x"})
+        bad = setup.run(("get", "k"), None, {"ETCDCTL_COMMAND_TIMEOUT": "x"})
         assert bad.code == 0
-        assert tool.run(("version",), None, endpoints[id(tool)]).stderr == ""
+        assert setup.run(("version",), None, endpoints[id(setup)]).stderr == ""
 
 
-def test_unreachable_endpoint_errors_match_upstream(twins: Twins) -> None:
+def test_unreachable_endpoint_errors_match_upstream(clients: ClientComparison) -> None:
     dead = f"127.0.0.1:{free_port()}"
     limit = "--command-timeout=400ms"
     for args in (["get", "k"], ["put", "k", "v"], ["member", "list"], ["alarm", "list"]):
-        twins.run(*args, f"--endpoints={dead}", limit, endpoint=False, code=1)
-    twins.run("get", "k", "--endpoints=", endpoint=False, code=2)
-    twins.run("get", "k", "--endpoints=http://127.0.0.1", limit, endpoint=False, code=1)
-    for tool in twins.tools:
-        found = tool.run(("get", "k", f"--endpoints={dead},{tool.member.endpoint}"), None, None, False)
+        clients.run(*args, f"--endpoints={dead}", limit, endpoint=False, code=1)
+    clients.run("get", "k", "--endpoints=", endpoint=False, code=2)
+    clients.run("get", "k", "--endpoints=http://127.0.0.1", limit, endpoint=False, code=1)
+    for setup in clients.setups:
+        found = setup.run(("get", "k", f"--endpoints={dead},{setup.member.endpoint}"), None, None, False)
         assert found.code == 0
 
 
-def test_tls_flags_with_plaintext_server_match_upstream(twins: Twins) -> None:
+def test_tls_flags_with_plaintext_server_match_upstream(clients: ClientComparison) -> None:
     for args in (["--cert=c"], ["--key=k"], ["--cacert="], ["--cert=", "--key="], ["--cacert=none.pem"]):
-        twins.run("get", "k", *args)
-    twins.run("get", "k", "--insecure-transport=false", "--command-timeout=400ms")
-    twins.run("get", "k", "--endpoints=http://ENDPOINT", "--insecure-transport=false", endpoint=False, code=0)
+        clients.run("get", "k", *args)
+    clients.run("get", "k", "--insecure-transport=false", "--command-timeout=400ms")
+    clients.run("get", "k", "--endpoints=http://ENDPOINT", "--insecure-transport=false", endpoint=False, code=0)
 
 
-def test_version_and_completion_commands_print_expected_output(twins: Twins) -> None:
-    version = twins.quorate.run(("version",))
+def test_version_and_completion_commands_print_expected_output(clients: ClientComparison) -> None:
+    version = clients.quorate_on_upstream.run(("version",))
     assert version.stdout == f"etcdctl version: 3.7.4\nAPI version: 3.7\nQuorate Version: {VERSION}\n"
-    script = twins.quorate.run(("completion", "bash"), None, None, False).stdout
+    script = clients.quorate_on_upstream.run(("completion", "bash"), None, None, False).stdout
     shell = f'{script}\nCOMP_LINE="etcdctl lease gr"; COMP_POINT=16; _etcdctl; echo "${{COMPREPLY[@]}}"'
     done = subprocess.run(["bash", "-c", shell], capture_output=True, text=True, check=True)
     assert done.stdout == "grant\n"
     for shell_name in ("zsh", "fish", "powershell"):
-        assert "keep-alive" in twins.quorate.run(("completion", shell_name), None, None, False).stdout
+        assert "keep-alive" in clients.quorate_on_upstream.run(("completion", shell_name), None, None, False).stdout
     for bad in (["completion"], ["completion", "csh"]):
-        assert twins.quorate.run(bad, None, None, False).code == 1
+        assert clients.quorate_on_upstream.run(bad, None, None, False).code == 1
 
 
-def test_get_imports_only_client_modules(twins: Twins) -> None:
+def test_get_imports_only_client_modules(clients: ClientComparison) -> None:
     """Imports dominate the run time of `get`, so it must not import an event loop, TLS, grpcio or server code."""
     heavy = (
         "import sys; import quorate.cli.etcdctl.main as m; assert m.run(sys.argv[1:]) == 0;"
         "print(sorted({n.partition('.')[0] for n in sys.modules} | {n for n in sys.modules if 'quorate' in n}))"
     )
-    words = twins.quorate.words(("get", "k"))
+    words = clients.quorate_on_upstream.words(("get", "k"))
     done = subprocess.run(
         [sys.executable, "-c", heavy, *words], env=environment(), check=True, capture_output=True, text=True
     )
@@ -158,15 +160,15 @@ def test_get_imports_only_client_modules(twins: Twins) -> None:
     assert not loaded & {"quorate.sched.scheduler", "quorate.cli.quorate", "quorate.cli.framework.guide"}
 
 
-def test_downgrade_commands_match_upstream(twins: Twins) -> None:
+def test_downgrade_commands_match_upstream(clients: ClientComparison) -> None:
     """The response to a second `enable` depends on the cluster version, so the test waits until that is 3.6."""
 
     def are_at(version: str) -> bool:
-        return all(f'"etcdcluster":"{version}.0"'.encode() in tool.member.get("/version") for tool in twins.tools)
+        return all(f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version") for setup in clients.setups)
 
     for words in ("validate 3.6", "enable 3.6"):
-        twins.run("downgrade", *words.split())
+        clients.run("downgrade", *words.split())
     until(lambda: are_at("3.6"))
     for words in ("enable 3.6", "cancel", "cancel"):
-        twins.run("downgrade", *words.split())
+        clients.run("downgrade", *words.split())
     until(lambda: are_at("3.7"))

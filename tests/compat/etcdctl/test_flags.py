@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.etcdctl.twins import Job, Twins
+from tests.compat.etcdctl.comparison import ClientComparison, Job
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsMember
 from tests.support.fakes.dns_server import DnsServer
@@ -33,17 +33,19 @@ class TlsServers:
             "badcert": untrusted.cert, "badkey": untrusted.key,
         }  # fmt: skip
         flags = [*server.flags(), "--client-cert-auth", f"--trusted-ca-file={authority.cert}"]
-        self.twins = Twins(make=lambda kind, more: TlsMember(kind, authority, flags=[*flags, *more], client=client))
+        self.clients = ClientComparison(
+            make=lambda kind, more: TlsMember(kind, authority, flags=[*flags, *more], client=client)
+        )
 
 
 @pytest.fixture(scope="module")
 def tls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsServers]:
     servers = TlsServers(tmp_path_factory.mktemp("tls"))
     try:
-        servers.twins.start()
+        servers.clients.start()
         yield servers
     finally:
-        servers.twins.close()
+        servers.clients.close()
 
 
 TLS = {
@@ -74,7 +76,7 @@ def test_tls_flag_combinations_match_upstream(tls: TlsServers, name: str) -> Non
         # On a busy machine the timeout may expire before the handshake fails, so retry with longer timeouts.
         for limit in (SHORT_TIMEOUT, "--command-timeout=5s", "--command-timeout=30s"):
             words = [f"--endpoints={scheme}ENDPOINT", limit if code == 1 else "--dial-timeout=5s", *text.split()]
-            found = tls.twins.run(*words, "put", "k", "v", endpoint=False, code=code)
+            found = tls.clients.run(*words, "put", "k", "v", endpoint=False, code=code)
             reasons = [re.findall(r'desc = \\"transport: ([^"]*)\\"', each.stderr) for each in found]
             if not any("timed out" in each[-1] for each in reasons if each):
                 break
@@ -86,14 +88,14 @@ def test_tls_flag_combinations_match_upstream(tls: TlsServers, name: str) -> Non
         for word in text.split():
             flag, _, value = word[2:].partition("=")
             env["ETCDCTL_" + flag.upper().replace("-", "_")] = value or "true"
-        tls.twins.run("get", "k", "--endpoints=https://ENDPOINT", endpoint=False, code=0, env=env)
-        tls.twins.run("get", "k", "--endpoints=http://ENDPOINT", *words[1:], SHORT_TIMEOUT, endpoint=False, code=1)
+        tls.clients.run("get", "k", "--endpoints=https://ENDPOINT", endpoint=False, code=0, env=env)
+        tls.clients.run("get", "k", "--endpoints=http://ENDPOINT", *words[1:], SHORT_TIMEOUT, endpoint=False, code=1)
 
 
 def test_ca_file_without_certificates_is_rejected(tls: TlsServers) -> None:
     """The messages differ: upstream reports a parse error, and Quorate reports that there is no certificate."""
-    for tool in tls.twins.tools:
-        done = tool.run([f"--cacert={tls.files['key']}", "get", "k"])
+    for setup in tls.clients.setups:
+        done = setup.run([f"--cacert={tls.files['key']}", "get", "k"])
         assert (done.code, done.stderr[:7]) == (128, "Error: ")
 
 
@@ -101,17 +103,17 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
     """Deployment scripts run `etcdctl --ca-file --cert-file --key-file --endpoints https://... cluster-health`."""
     files = {name: tls.files[name] for name in ("ca", "cert", "key")}
     flags = [word for name, path in files.items() for word in (f"--{name}-file", str(path))]
-    for tool in tls.twins.tools[1:]:
-        words = [*flags, "--endpoints", f"https://{tool.member.endpoint}"]
-        health = tool.run([*words, "cluster-health"], env={"ETCDCTL_API": "2"}, endpoint=False)
+    for setup in tls.clients.setups[1:]:
+        words = [*flags, "--endpoints", f"https://{setup.member.endpoint}"]
+        health = setup.run([*words, "cluster-health"], env={"ETCDCTL_API": "2"}, endpoint=False)
         pattern = (
-            rf"member \w+ is healthy: got healthy result from https://{tool.member.endpoint}\ncluster is healthy\n"
+            rf"member \w+ is healthy: got healthy result from https://{setup.member.endpoint}\ncluster is healthy\n"
         )
         assert re.fullmatch(pattern, health.stdout), health
-        listed = tool.run([*words, "member", "list"], env={"ETCDCTL_API": "2"}, endpoint=False)
-        assert listed.stdout.endswith(f"clientURLs=https://{tool.member.endpoint} isLeader=true\n")
+        listed = setup.run([*words, "member", "list"], env={"ETCDCTL_API": "2"}, endpoint=False)
+        assert listed.stdout.endswith(f"clientURLs=https://{setup.member.endpoint} isLeader=true\n")
         wrong = [*words[:1], str(tls.files["other"]), *words[2:], "cluster-health"]
-        refused = tool.run(wrong, env={"ETCDCTL_API": "2"}, endpoint=False)
+        refused = setup.run(wrong, env={"ETCDCTL_API": "2"}, endpoint=False)
         assert (refused.code, refused.stdout) == (4, "cluster may be unhealthy: failed to list members\n")
         assert (
             "error #0: tls: failed to verify certificate: x509: certificate signed by unknown authority\n"
@@ -119,11 +121,11 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
         )
 
 
-def test_endpoints_are_discovered_from_srv_records(twins: Twins) -> None:
+def test_endpoints_are_discovered_from_srv_records(clients: ClientComparison) -> None:
     """Upstream's etcdctl cannot use the fake DNS server, so only a failed lookup is compared with it."""
-    twins.run("put", "k", "v", code=0)
-    for tool in twins.tools[1:]:
-        port = tool.member.client_port
+    clients.run("put", "k", "v", code=0)
+    for setup in clients.setups[1:]:
+        port = setup.member.client_port
         records = {
             ("_etcd-client._tcp.a.test", "SRV"): [f"0 0 {port} localhost."],
             ("_etcd-client-east._tcp.a.test", "SRV"): [f"0 0 {port} localhost."],
@@ -134,41 +136,41 @@ def test_endpoints_are_discovered_from_srv_records(twins: Twins) -> None:
         try:
             for words in (["--discovery-srv=a.test"], ["-d", "a.test"], ["-d=a.test", "--discovery-srv-name=east"]):
                 words = [word.replace("-d=", "--discovery-srv=") for word in words]
-                found = tool.run(["get", "k", *words], env=env, endpoint=False)
+                found = setup.run(["get", "k", *words], env=env, endpoint=False)
                 assert found.stdout == "k\nv\n", found
-            found = tool.run(["get", "k"], env={**env, "ETCDCTL_DISCOVERY_SRV": "a.test"}, endpoint=False)
+            found = setup.run(["get", "k"], env={**env, "ETCDCTL_DISCOVERY_SRV": "a.test"}, endpoint=False)
             assert found.stdout == "k\nv\n"
             plain = ["get", "k", "--discovery-srv=a.test", "--insecure-discovery=false", SHORT_TIMEOUT]
-            refused = tool.run([*plain, "--endpoints=127.0.0.1:1"], env=env, endpoint=False)
+            refused = setup.run([*plain, "--endpoints=127.0.0.1:1"], env=env, endpoint=False)
             assert refused.code == 1
             ignored = f'ignoring discovered insecure endpoint "http://localhost.:{port}"'
             assert refused.stderr.splitlines()[0] == ignored
-            missing = tool.run(["get", "k", "-d", "b.test"], env=env, endpoint=False)
+            missing = setup.run(["get", "k", "-d", "b.test"], env=env, endpoint=False)
             assert missing.code == 1
             assert missing.stderr.startswith("Error: dns lookup errors: lookup _etcd-client-ssl._tcp.b.test on ")
-            old = tool.run(
+            old = setup.run(
                 ["--discovery-srv", "a.test", "--insecure-discovery", "member", "list"],
                 env={**env, "ETCDCTL_API": "2"}, endpoint=False,
             )  # fmt: skip
             assert old.stdout.endswith("isLeader=true\n"), old
         finally:
             server.close()
-    twins.run("get", "k", "--discovery-srv=nowhere.invalid", endpoint=False, code=1)
+    clients.run("get", "k", "--discovery-srv=nowhere.invalid", endpoint=False, code=1)
 
 
 @pytest.mark.slow  # grpc-go sends keepalive pings at most every 10 s
-def test_watch_fails_over_from_unresponsive_server(twins: Twins) -> None:
+def test_watch_fails_over_from_unresponsive_server(clients: ClientComparison) -> None:
     """A watch on a server that hangs goes to the next endpoint when a ping is not answered in time."""
-    other = twins.own
-    tool = twins.quorate
+    other = clients.quorate
+    setup = clients.quorate_on_upstream
     flags = ["--keepalive-time=1s", "--keepalive-timeout=1s"]
     words = ["watch", "silent", *flags]
-    endpoints = f"--endpoints={tool.member.endpoint},{other.member.endpoint}"
-    job = Job(tool, [endpoints, *words], False, None, endpoint=False)
-    twins.jobs.append(job)
-    until(tool.member.watchers)
-    assert tool.member.process is not None
-    tool.member.process.send_signal(signal.SIGSTOP)
+    endpoints = f"--endpoints={setup.member.endpoint},{other.member.endpoint}"
+    job = Job(setup, [endpoints, *words], False, None, endpoint=False)
+    clients.jobs.append(job)
+    until(setup.member.watchers)
+    assert setup.member.process is not None
+    setup.member.process.send_signal(signal.SIGSTOP)
     try:
         end_s = time.monotonic() + 40
         while not job.lines:
@@ -177,16 +179,16 @@ def test_watch_fails_over_from_unresponsive_server(twins: Twins) -> None:
             time.sleep(0.5)
         assert job.lines[0] == "PUT\n"
     finally:
-        tool.member.process.send_signal(signal.SIGCONT)
+        setup.member.process.send_signal(signal.SIGCONT)
         job.end(signal.SIGINT)
 
 
-def test_debug_prints_effective_flag_values(twins: Twins) -> None:
+def test_debug_prints_effective_flag_values(clients: ClientComparison) -> None:
     env = {"ETCDCTL_DIAL_TIMEOUT": "90s", "ETCDCTL_HEX": "true"}
-    found = twins.all("get", "k", "--debug", "--user=u", "--password=p", env=env)
+    found = clients.outcomes("get", "k", "--debug", "--user=u", "--password=p", env=env)
     shown = [
-        [tool.side.normal(line) for line in each.stderr.splitlines() if line.startswith("ETCDCTL_")]
-        for tool, each in zip(twins.tools, found, strict=True)
+        [setup.normalize(line) for line in each.stderr.splitlines() if line.startswith("ETCDCTL_")]
+        for setup, each in zip(clients.setups, found, strict=True)
     ]
     assert len(shown[0]) > 15
     shown[0][shown[0].index("ETCDCTL_PASSWORD=p")] = "ETCDCTL_PASSWORD=[redacted]"
@@ -194,9 +196,9 @@ def test_debug_prints_effective_flag_values(twins: Twins) -> None:
         assert lines == shown[0]
 
 
-def test_environment_variable_that_conflicts_with_flag_is_fatal(twins: Twins) -> None:
+def test_environment_variable_that_conflicts_with_flag_is_fatal(clients: ClientComparison) -> None:
     for name, flag in (("ETCDCTL_HEX", "--hex"), ("ETCDCTL_WRITE_OUT", "-w=json"), ("ETCDCTL_USER", "--user=u:p")):
-        found = twins.all("get", "k", flag, env={name: ""})
+        found = clients.outcomes("get", "k", flag, env={name: ""})
         logged = [json.loads(each.stderr.splitlines()[0]) for each in found]
         for line in logged:
             line.pop("ts")

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.compat.etcdctl.twins import Twins
+from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import quorate_path
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -16,7 +16,7 @@ MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_put_get_and_del_match_upstream_in_every_output_format(twins: Twins, mode: str) -> None:
+def test_put_get_and_del_match_upstream_in_every_output_format(clients: ClientComparison, mode: str) -> None:
     out = f"--write-out={mode}"
     raw = mode == "protobuf"  # Member and cluster IDs cannot be masked in binary output.
     for args in (
@@ -34,15 +34,15 @@ def test_put_get_and_del_match_upstream_in_every_output_format(twins: Twins, mod
         ["del", "k"],
     ):
         if raw:
-            upstream, *quorate = twins.all(*args, out)
+            upstream, *quorate = clients.outcomes(*args, out)
             assert [(each.code, bool(each.stdout)) for each in quorate] == 2 * [(upstream.code, bool(upstream.stdout))]
         else:
-            twins.run(*args, out)
+            clients.run(*args, out)
 
 
-def test_put_arguments_and_size_limits_match_upstream(twins: Twins) -> None:
-    twins.run("put", "k", stdin="from stdin\n", code=0)
-    twins.run("get", "k")
+def test_put_arguments_and_size_limits_match_upstream(clients: ClientComparison) -> None:
+    clients.run("put", "k", stdin="from stdin\n", code=0)
+    clients.run("get", "k")
     for args in (
         ["put"],
         ["put", "k", "v", "extra"],
@@ -56,21 +56,21 @@ def test_put_arguments_and_size_limits_match_upstream(twins: Twins) -> None:
         ["put", "", "v"],
         ["put", "k"],
     ):
-        twins.run(*args, stdin="")
-    twins.run("put", "big", stdin="v" * 1_600_000)
-    twins.run("put", "big", stdin="v" * 2_200_000)
+        clients.run(*args, stdin="")
+    clients.run("put", "big", stdin="v" * 1_600_000)
+    clients.run("put", "big", stdin="v" * 2_200_000)
 
 
-def fill(twins: Twins) -> None:
-    twins.run("del", "", "--prefix")
+def fill(clients: ClientComparison) -> None:
+    clients.run("del", "", "--prefix")
     for number, key in enumerate(("a", "a1", "a2", "b", "b/1", "c\xff")):
-        twins.run("put", key, f"value {number}")
+        clients.run("put", key, f"value {number}")
 
 
-def test_get_flags_match_upstream(twins: Twins) -> None:
-    fill(twins)
-    revision = twins.revision()
-    twins.run("put", "a", "later")
+def test_get_flags_match_upstream(clients: ClientComparison) -> None:
+    fill(clients)
+    revision = clients.revision()
+    clients.run("put", "a", "later")
     for args in (
         ["a", "b"],
         ["a", "c", "ignored"],
@@ -99,30 +99,32 @@ def test_get_flags_match_upstream(twins: Twins) -> None:
         [],
     ):
         for mode in ("simple", "json", "fields"):
-            twins.run("get", *args, "-w", mode)
+            clients.run("get", *args, "-w", mode)
 
 
-def test_get_filters_by_create_and_mod_revision(twins: Twins) -> None:
-    fill(twins)
-    upstream, *_ = twins.run("get", "a", "-w", "fields")
+def test_get_filters_by_create_and_mod_revision(clients: ClientComparison) -> None:
+    fill(clients)
+    upstream, *_ = clients.run("get", "a", "-w", "fields")
     created = upstream.stdout.split('"CreateRevision" : ')[1].split()[0]
-    found = twins.quorate.run(("get", "", "--prefix", f"--max-create-rev={created}", "--keys-only"))
+    found = clients.quorate_on_upstream.run(("get", "", "--prefix", f"--max-create-rev={created}", "--keys-only"))
     assert "a" in found.stdout.split()
     assert "b/1" not in found.stdout.split()
-    twins.run("put", "a", "changed")
-    changed = twins.quorate.run(("get", "", "--prefix", f"--min-mod-rev={twins.revision()}", "--keys-only"))
+    clients.run("put", "a", "changed")
+    changed = clients.quorate_on_upstream.run(
+        ("get", "", "--prefix", f"--min-mod-rev={clients.revision()}", "--keys-only")
+    )
     assert changed.stdout.split() == ["a"]
-    bad = twins.quorate.run(("get", "a", "--min-mod-rev=9", "--max-mod-rev=1"))
+    bad = clients.quorate_on_upstream.run(("get", "a", "--min-mod-rev=9", "--max-mod-rev=1"))
     assert (bad.code, bad.stderr) == (4, "Error: getMinModRev(=9) > getMaxModRev(=1)\n")
 
 
-def test_del_flags_match_upstream(twins: Twins) -> None:
-    fill(twins)
+def test_del_flags_match_upstream(clients: ClientComparison) -> None:
+    fill(clients)
     for args in (["a", "a2"], ["b", "--prefix", "--prev-kv"], [], ["a", "b", "c"], ["a", "b", "--prefix"]):
-        twins.run("del", *args)
-        fill(twins)
+        clients.run("del", *args)
+        fill(clients)
     for args in (["a", "--prefix", "--from-key"], [""], ["", "--from-key"], ["", "--prefix"]):
-        twins.run("del", *args)
+        clients.run("del", *args)
 
 
 TXNS = (
@@ -149,36 +151,36 @@ TXNS = (
 
 
 @pytest.mark.parametrize("text", TXNS)
-def test_txn_input_is_parsed_as_upstream_does(twins: Twins, text: str) -> None:
-    twins.run("put", "a", "value 0")
-    twins.run("txn", stdin=text)
-    twins.run("txn", "-w", "json", stdin=text)
+def test_txn_input_is_parsed_as_upstream_does(clients: ClientComparison, text: str) -> None:
+    clients.run("put", "a", "value 0")
+    clients.run("txn", stdin=text)
+    clients.run("txn", "-w", "json", stdin=text)
 
 
-def test_txn_flags_match_upstream(twins: Twins) -> None:
+def test_txn_flags_match_upstream(clients: ClientComparison) -> None:
     text = "\nput a 1\nget a\ndel a\n\n\n"
-    twins.run("txn", "-i", stdin=text)
-    twins.run("txn", "-w", "fields", stdin=text)
-    twins.run("txn", "-w", "table", stdin=text)
-    twins.run("txn", "x")
+    clients.run("txn", "-i", stdin=text)
+    clients.run("txn", "-w", "fields", stdin=text)
+    clients.run("txn", "-w", "table", stdin=text)
+    clients.run("txn", "x")
 
 
-def test_compaction_matches_upstream(twins: Twins) -> None:
-    twins.run("put", "k", "v")
-    revision = twins.revision()
-    twins.run("compaction", str(revision - 1), code=0)
-    twins.run("compaction", str(revision - 1), code=1)
-    twins.run("compaction", "99999", code=1)
-    twins.run("compaction", str(revision), "--physical", "-w", "json", code=0)
-    twins.run("compaction", "abc", code=1)
-    twins.run("compaction", code=128)
-    twins.run("get", "k", "--rev=1")
+def test_compaction_matches_upstream(clients: ClientComparison) -> None:
+    clients.run("put", "k", "v")
+    revision = clients.revision()
+    clients.run("compaction", str(revision - 1), code=0)
+    clients.run("compaction", str(revision - 1), code=1)
+    clients.run("compaction", "99999", code=1)
+    clients.run("compaction", str(revision), "--physical", "-w", "json", code=0)
+    clients.run("compaction", "abc", code=1)
+    clients.run("compaction", code=128)
+    clients.run("get", "k", "--rev=1")
 
 
-def test_get_of_large_value_matches_upstream(twins: Twins) -> None:
-    twins.run("put", "large", stdin="v" * 100_000)
-    twins.run("get", "large", code=0)
-    twins.run("get", "large", "--print-value-only", "--hex", code=0)
+def test_get_of_large_value_matches_upstream(clients: ClientComparison) -> None:
+    clients.run("put", "large", stdin="v" * 100_000)
+    clients.run("get", "large", code=0)
+    clients.run("get", "large", "--print-value-only", "--hex", code=0)
 
 
 LIST_SLOW_IMPORTS = """
@@ -191,10 +193,10 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 
 
 @pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"]])
-def test_put_get_and_del_import_no_slow_modules(twins: Twins, args: list[str]) -> None:
+def test_put_get_and_del_import_no_slow_modules(clients: ClientComparison, args: list[str]) -> None:
     """Scripts run these commands hundreds of times, and imports take longer than the request."""
     env = {**os.environ, "PYTHONPATH": quorate_path()}
-    for tool in twins.tools:
-        command = [sys.executable, "-c", LIST_SLOW_IMPORTS, f"--endpoints={tool.member.endpoint}", *args]
+    for setup in clients.setups:
+        command = [sys.executable, "-c", LIST_SLOW_IMPORTS, f"--endpoints={setup.member.endpoint}", *args]
         done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)
         assert done.stdout.splitlines()[-1] == ""

@@ -11,44 +11,44 @@ from quorate.cli.etcdctl.commands import GLOBAL_FLAGS, ROOT
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import Flag
 from tests.compat.etcdctl import matrix
+from tests.compat.etcdctl.comparison import ClientComparison
 from tests.compat.etcdctl.matrix import ELSEWHERE, GLOBALS, HOLES, RUNS, Run
-from tests.compat.etcdctl.twins import Twins
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 HERE = Path(__file__).parent
 
 
 @pytest.fixture(scope="module")
-def prepared(twins: Twins) -> Twins:
+def prepared(clients: ClientComparison) -> ClientComparison:
     for line in matrix.SETUP_COMMANDS:
-        twins.run(*line.split(), code=0)
-    return twins
+        clients.run(*line.split(), code=0)
+    return clients
 
 
 @pytest.fixture
-def filled(prepared: Twins) -> Twins:
+def filled(prepared: ClientComparison) -> ClientComparison:
     prepared.run("txn", stdin=matrix.KEYS, code=0)
     return prepared
 
 
-def compare(twins: Twins, before: list[str], run: Run) -> None:
+def compare(clients: ClientComparison, before: list[str], run: Run) -> None:
     words = [*before, *run.words.split()]
     endpoint = "--endpoints" not in run.words
     if run.only_code:
-        found = twins.all(*words, stdin=run.stdin, env=dict(run.env), endpoint=endpoint)
+        found = clients.outcomes(*words, stdin=run.stdin, env=dict(run.env), endpoint=endpoint)
         assert [each.code for each in found] == 3 * [found[0].code], words
     else:
-        twins.run(*words, stdin=run.stdin, env=dict(run.env), endpoint=endpoint, sort=run.sort)
+        clients.run(*words, stdin=run.stdin, env=dict(run.env), endpoint=endpoint, sort=run.sort)
 
 
 @pytest.mark.parametrize("command", list(RUNS))
-def test_command_matches_upstream(filled: Twins, command: str) -> None:
+def test_command_matches_upstream(filled: ClientComparison, command: str) -> None:
     for run in RUNS[command]:
         compare(filled, command.split(), run)
 
 
 @pytest.mark.parametrize("flag", list(GLOBALS))
-def test_global_flag_matches_upstream(filled: Twins, flag: str) -> None:
+def test_global_flag_matches_upstream(filled: ClientComparison, flag: str) -> None:
     for run in GLOBALS[flag]:
         compare(filled, [], run)
 

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.etcdctl.twins import Twins
+from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import Member, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @pytest.fixture(scope="module")
-def offline() -> Iterator[Twins]:
+def offline() -> Iterator[ClientComparison]:
     """A comparison without running servers. Each working directory holds a snapshot and a data directory."""
-    comparison = Twins(version="3.5")
+    comparison = ClientComparison(version="3.5")
     try:
         member = comparison.upstream.member.start()
         words = [upstream_release("3.5", "etcdctl"), f"--endpoints={member.endpoint}"]
@@ -26,44 +26,44 @@ def offline() -> Iterator[Twins]:
             subprocess.run([*words, "put", f"k{number}", "v" * 1000], check=True, capture_output=True)
         subprocess.run([*words, "snapshot", "save", f"{member.owned}/snap.db"], check=True, capture_output=True)
         member.stop()
-        for tool in comparison.tools[1:]:
-            shutil.copytree(member.data_dir, tool.member.data_dir)
-            shutil.copy(f"{member.owned}/snap.db", f"{tool.member.owned}/snap.db")
+        for setup in comparison.setups[1:]:
+            shutil.copytree(member.data_dir, setup.member.data_dir)
+            shutil.copy(f"{member.owned}/snap.db", f"{setup.member.owned}/snap.db")
         yield comparison
     finally:
         comparison.close()
 
 
-def compare_with_notice(twins: Twins, *args: str) -> None:
+def compare_with_notice(clients: ClientComparison, *args: str) -> None:
     """Compare a command, including the deprecation notice at the start of stderr."""
-    found = twins.run(*args, endpoint=False)
+    found = clients.run(*args, endpoint=False)
     first = [outcome.stderr.partition("\n\n")[0].partition("\nUsage:")[0] for outcome in found]
     assert first[1:] == 2 * first[:1]
 
 
 @pytest.mark.parametrize("mode", ["simple", "json", "fields", "table", "protobuf", "nonsense"])
-def test_snapshot_status_matches_etcdctl_3_5(offline: Twins, mode: str) -> None:
+def test_snapshot_status_matches_etcdctl_3_5(offline: ClientComparison, mode: str) -> None:
     compare_with_notice(offline, "snapshot", "status", "snap.db", "-w", mode)
     compare_with_notice(offline, f"--write-out={mode}", "--endpoints=unused:1", "snap", "stat", "snap.db")
 
 
-def test_snapshot_status_errors_match_etcdctl_3_5(offline: Twins) -> None:
+def test_snapshot_status_errors_match_etcdctl_3_5(offline: ClientComparison) -> None:
     for args in (["nope.db"], [], ["a", "b"], ["snap.db", "--nope"]):
         compare_with_notice(offline, "snapshot", "status", *args)
 
 
-def compare_restore(twins: Twins, folder: str, *args: str, code: int = 0) -> None:
+def compare_restore(clients: ClientComparison, folder: str, *args: str, code: int = 0) -> None:
     """Restore in every setup, and compare stdout, errors and the names of the created files."""
-    twins.run(*args, endpoint=False, code=code)
+    clients.run(*args, endpoint=False, code=code)
     trees = []
-    for tool in twins.tools:
-        root = Path(tool.member.owned) / folder
+    for setup in clients.setups:
+        root = Path(setup.member.owned) / folder
         trees.append(sorted(str(path.relative_to(root)) for path in root.rglob("*")))
     assert trees[1:] == 2 * trees[:1]
     assert bool(trees[0]) == (code == 0)
 
 
-def test_snapshot_restore_matches_etcdctl_3_5(offline: Twins) -> None:
+def test_snapshot_restore_matches_etcdctl_3_5(offline: ClientComparison) -> None:
     compare_restore(offline, "default.etcd", "--endpoints", "10.2.0.9:2379", "snapshot", "restore", "snap.db")
     compare_restore(offline, "before", "--data-dir", "before", "snapshot", "restore", "snap.db")
     urls = "--initial-cluster=m=http://127.0.0.1:7380,n=http://127.0.0.1:7381"
@@ -80,11 +80,11 @@ def test_snapshot_restore_matches_etcdctl_3_5(offline: Twins) -> None:
         compare_with_notice(offline, "snapshot", "restore", *args)
 
 
-def test_member_restored_with_bump_revision_continues_from_bumped_revision(offline: Twins) -> None:
+def test_member_restored_with_bump_revision_continues_from_bumped_revision(offline: ClientComparison) -> None:
     """etcdctl 3.5.1 has no --bump-revision, so this runs only Quorate's etcdctl."""
-    tool = offline.own
-    member = Member("quorate", data_dir=f"{tool.member.owned}/raised", name="r")
-    done = tool.run(
+    setup = offline.quorate
+    member = Member("quorate", data_dir=f"{setup.member.owned}/raised", name="r")
+    done = setup.run(
         ["snapshot", "restore", "snap.db", "--data-dir=raised", "--name=r", f"--initial-cluster=r={member.peer_url}",
          f"--initial-advertise-peer-urls={member.peer_url}", "--bump-revision=1000", "--mark-compacted"],
         endpoint=False,
@@ -92,23 +92,23 @@ def test_member_restored_with_bump_revision_continues_from_bumped_revision(offli
     assert done.code == 0, done
     member.start()
     try:
-        put = tool.run([f"--endpoints={member.endpoint}", "put", "k", "v", "-w", "json"], endpoint=False)
+        put = setup.run([f"--endpoints={member.endpoint}", "put", "k", "v", "-w", "json"], endpoint=False)
         assert int(put.stdout.split('"revision":')[1].split(",")[0]) > 1000
     finally:
         member.close()
 
 
-def test_defrag_of_data_directory_matches_etcdctl_3_5(offline: Twins) -> None:
+def test_defrag_of_data_directory_matches_etcdctl_3_5(offline: ClientComparison) -> None:
     # etcdctl 3.5.1 also defragments the endpoints after the directory, so pass an unreachable endpoint.
     unreachable = ["--endpoints=127.0.0.1:1", "--command-timeout=100ms"]
-    upstream, *quorate = offline.all("defrag", "--data-dir", "data", *unreachable, endpoint=False)
+    upstream, *quorate = offline.outcomes("defrag", "--data-dir", "data", *unreachable, endpoint=False)
     assert [each.stderr.partition("\n\n")[0] for each in quorate] == 2 * [upstream.stderr.partition("\n\n")[0]]
     assert [(each.stdout, each.code) for each in quorate] == 2 * [(upstream.stdout, 0)]
-    for tool in offline.tools:
-        again = tool.run(["snapshot", "status", "data/member/snap/db"], endpoint=False)
+    for setup in offline.setups:
+        again = setup.run(["snapshot", "status", "data/member/snap/db"], endpoint=False)
         assert again.code == 0
     # Upstream panics if the directory does not exist, so only Quorate's error is checked.
-    found = offline.own.run(["defrag", "--data-dir=none"], endpoint=False)
+    found = offline.quorate.run(["defrag", "--data-dir=none"], endpoint=False)
     assert found.code == 1
     assert found.stderr.endswith(
         "Error: Failed to defragment etcd data[none] (stat none/member/snap/db: no such file or directory)\n"

@@ -15,8 +15,7 @@ from quorate.client import BlockingClient
 from quorate.client.methods import LEASE_GRANT, PUT
 from quorate.client.policy import client_limits, clock_s
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.etcdctl.forking import ForkServer
-from tests.compat.etcdctl.twins import Job, Tool
+from tests.compat.etcdctl.comparison import Job, Setup
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 
@@ -51,13 +50,12 @@ def invalidate_tokens(member: Member) -> None:
 
 def test_waiting_lock_survives_server_restart() -> None:
     """Both the watch stream and the keepalive stream of `etcdctl lock` must reconnect."""
-    forks = ForkServer()
     jobs = []
     try:
         with running("upstream") as member, BlockingClient(member.endpoint) as client:
-            tool = Tool(member, forks)
+            setup = Setup("quorate", member)
             for position in (1, 2):
-                jobs.append(Job(tool, ("lock", "l", "--ttl=60"), False, None))
+                jobs.append(Job(setup, ("lock", "l", "--ttl=60"), False, None))
                 until(lambda position=position: client.range("l/", prefix=True).count >= position)
             holder, waiting = jobs
             holder.wait_lines(2)
@@ -71,7 +69,6 @@ def test_waiting_lock_survives_server_restart() -> None:
         for job in jobs:
             job.process.kill()
             job.process.wait()
-        forks.close()
 
 
 def test_watches_share_one_new_connection_after_server_restart() -> None:

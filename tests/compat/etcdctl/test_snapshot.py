@@ -13,7 +13,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.testing import EmbeddedMember
-from tests.compat.etcdctl.twins import environment
+from tests.support.oracle import environment
 
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 

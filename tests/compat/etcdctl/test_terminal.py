@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.etcdctl.twins import Twins
+from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import Member, environment, free_port, upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -61,8 +61,8 @@ class Terminal:
         return code
 
 
-def run_on_terminal(twins: Twins, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
-    member = twins.quorate.member
+def run_on_terminal(clients: ClientComparison, *words: str, env: dict[str, str] | None = None) -> tuple[str, int]:
+    member = clients.quorate_on_upstream.member
     terminal = Terminal([*ETCDCTL, f"--endpoints={member.endpoint}", *words], member.owned, env)
     text = terminal.read()
     code = terminal.process.wait(10)
@@ -70,45 +70,46 @@ def run_on_terminal(twins: Twins, *words: str, env: dict[str, str] | None = None
     return text, code
 
 
-def test_output_on_terminal_equals_output_in_pipe(twins: Twins) -> None:
+def test_output_on_terminal_equals_output_in_pipe(clients: ClientComparison) -> None:
     """Scripts run etcdctl on terminals, too: `kubectl exec -it`, `expect`."""
-    twins.quorate.run(["put", "k", "v"])
+    clients.quorate_on_upstream.run(["put", "k", "v"])
     for words in (["member", "list"], ["get", "k"], ["user", "list"], ["lease", "list"], ["alarm", "list"]):
-        piped = twins.quorate.run(words)
-        assert run_on_terminal(twins, *words) == (piped.stdout, 0)
-    health, _ = run_on_terminal(twins, "endpoint", "health")
+        piped = clients.quorate_on_upstream.run(words)
+        assert run_on_terminal(clients, *words) == (piped.stdout, 0)
+    health, _ = run_on_terminal(clients, "endpoint", "health")
     assert re.fullmatch(r"127.0.0.1:\d+ is healthy: successfully committed proposal: took = [\d.]+m?s\n", health)
 
 
-def test_errors_include_hint_only_on_terminal(twins: Twins) -> None:
-    text, code = run_on_terminal(twins, "lease", "revoke", "1234")
+def test_errors_include_hint_only_on_terminal(clients: ClientComparison) -> None:
+    text, code = run_on_terminal(clients, "lease", "revoke", "1234")
     assert code == 1
     warning, error, advice = text.splitlines()
     assert json.loads(warning)["msg"] == "retrying of unary invoker failed"
     assert error == "Error: failed to revoke lease (etcdserver: requested lease not found)"
     assert advice == "  Try: list the active leases with `etcdctl lease list`"
     assert (
-        "  Try: use `etcdctl endpoint health --cluster`, or set" in run_on_terminal(twins, "cluster-health", env=V3)[0]
+        "  Try: use `etcdctl endpoint health --cluster`, or set"
+        in run_on_terminal(clients, "cluster-health", env=V3)[0]
     )
-    assert "set ETCDCTL_API=2 for the v2 flags" in run_on_terminal(twins, "--ca-file=x", "member", "list", env=V3)[0]
+    assert "set ETCDCTL_API=2 for the v2 flags" in run_on_terminal(clients, "--ca-file=x", "member", "list", env=V3)[0]
     dead = [*ETCDCTL, f"--endpoints=127.0.0.1:{free_port()}", "--command-timeout=200ms", "get", "k"]
-    terminal = Terminal(dead, twins.quorate.member.owned)
+    terminal = Terminal(dead, clients.quorate_on_upstream.member.owned)
     assert "  Try: check that the member is running" in terminal.read()
     terminal.close()
-    piped = twins.quorate.run(["lease", "revoke", "1234"])
+    piped = clients.quorate_on_upstream.run(["lease", "revoke", "1234"])
     assert "Try" not in piped.stderr
 
 
-def test_snapshot_commands_show_progress_bar_only_on_terminal(twins: Twins) -> None:
-    twins.quorate.run(["put", "big", "v" * 100_000])
-    text, code = run_on_terminal(twins, "snapshot", "save", "seen.db", env={"NO_COLOR": "1"})
+def test_snapshot_commands_show_progress_bar_only_on_terminal(clients: ClientComparison) -> None:
+    clients.quorate_on_upstream.run(["put", "big", "v" * 100_000])
+    text, code = run_on_terminal(clients, "snapshot", "save", "seen.db", env={"NO_COLOR": "1"})
     assert code == 0
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
     assert "\nSnapshot saved at seen.db\n" in text
-    text, code = run_on_terminal(twins, "snapshot", "restore", "seen.db", "--data-dir=seen")
+    text, code = run_on_terminal(clients, "snapshot", "restore", "seen.db", "--data-dir=seen")
     assert code == 0, text
     assert re.search(r"\d+ kB / \d+ kB \[=+\] +100\.00% 0s\n", text), text
-    piped = twins.quorate.run(["snapshot", "save", "piped.db"])
+    piped = clients.quorate_on_upstream.run(["snapshot", "save", "piped.db"])
     assert "100.00%" not in piped.stdout + piped.stderr
 
 
@@ -145,12 +146,17 @@ def test_watch_on_terminal_reports_lost_connection_and_resumes() -> None:
         ("etcdutl snap", "etcdutl snapshot "),
     ],
 )
-def test_bash_completes_commands_and_flags(twins: Twins, tmp_path: Path, typed: str, completed: str) -> None:
+def test_bash_completes_commands_and_flags(
+    clients: ClientComparison, tmp_path: Path, typed: str, completed: str
+) -> None:
     for name in ("etcdctl", "etcdutl"):
         words = [sys.executable, "-m", f"quorate.cli.{name}.main", "completion", "bash"]
         done = subprocess.run(words, env=environment(), check=True, capture_output=True, text=True)
         (tmp_path / name).write_text(done.stdout)
-    assert twins.quorate.run(["completion", "bash"], endpoint=False).stdout == (tmp_path / "etcdctl").read_text()
+    assert (
+        clients.quorate_on_upstream.run(["completion", "bash"], endpoint=False).stdout
+        == (tmp_path / "etcdctl").read_text()
+    )
     shell = Terminal(["bash", "--norc", "--noprofile", "-i"], str(tmp_path), {"PS1": "ready> ", "HOME": str(tmp_path)})
     try:
         shell.read("ready> ")
@@ -163,9 +169,9 @@ def test_bash_completes_commands_and_flags(twins: Twins, tmp_path: Path, typed: 
 
 
 @pytest.mark.parametrize("name", ["zsh", "fish"])
-def test_zsh_and_fish_completion_scripts_are_valid(twins: Twins, tmp_path: Path, name: str) -> None:
+def test_zsh_and_fish_completion_scripts_are_valid(clients: ClientComparison, tmp_path: Path, name: str) -> None:
     """The syntax is checked only if the shell is installed."""
-    script = twins.quorate.run(["completion", name], endpoint=False).stdout
+    script = clients.quorate_on_upstream.run(["completion", name], endpoint=False).stdout
     assert {"keep-alive", "print-value-only", "grant"} <= set(re.findall(r"[\w-]+[\w]", script.replace("--", " ")))
     found = shutil.which(name)
     if found is not None:

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.cli.etcdctl.main import has_v2_flags
-from tests.compat.etcdctl.twins import Tool, Twins
-from tests.compat.parity.pair import Outcome
+from tests.compat.etcdctl.comparison import ClientComparison, Setup
+from tests.compat.etcdctl.output import Outcome
 from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 
@@ -22,26 +22,28 @@ V2 = {"ETCDCTL_API": "2"}
 
 
 @pytest.fixture(scope="module")
-def v2_clients() -> Iterator[Twins]:
-    comparison = Twins(["--enable-v2"], version="3.5")
+def v2_clients() -> Iterator[ClientComparison]:
+    comparison = ClientComparison(["--enable-v2"], version="3.5")
     try:
         yield comparison.start()
     finally:
         comparison.close()
 
 
-def normalized(tool: Tool, outcome: Outcome) -> Outcome:
+def normalized(setup: Setup, outcome: Outcome) -> Outcome:
     """Return the outcome with IDs, versions and the endpoint masked, and with the members sorted by name."""
-    out = tool.side.normal(outcome.stdout).replace("VERSION", "3.5.1").replace("3.7.4", "3.5.1")
+    out = setup.normalize(outcome.stdout).replace("VERSION", "3.5.1").replace("3.7.4", "3.5.1")
     out = re.sub(r'"(m2=[^,"]*),(m1=[^,"]*)"', r'"\2,\1"', out)
-    return Outcome(out, tool.side.normal(outcome.stderr), outcome.code)
+    return Outcome(out, setup.normalize(outcome.stderr), outcome.code)
 
 
-def compare(v2_clients: Twins, *args: str, code: int | None = None, env: dict[str, str] | None = None) -> list[Outcome]:
+def compare(
+    v2_clients: ClientComparison, *args: str, code: int | None = None, env: dict[str, str] | None = None
+) -> list[Outcome]:
     """Run a v2 command in every setup, and compare stdout, stderr and exit code."""
     given = [] if env else ["--endpoints=http://ENDPOINT"]
-    found = v2_clients.all(*given, *args, env={**V2, **(env or {})}, endpoint=False)
-    views = [normalized(tool, outcome) for tool, outcome in zip(v2_clients.tools, found, strict=True)]
+    found = v2_clients.outcomes(*given, *args, env={**V2, **(env or {})}, endpoint=False)
+    views = [normalized(setup, outcome) for setup, outcome in zip(v2_clients.setups, found, strict=True)]
     assert views[1] == views[0], (args, "upstream server")
     assert views[2] == views[0], (args, "Quorate server")
     if code is not None:
@@ -49,7 +51,7 @@ def compare(v2_clients: Twins, *args: str, code: int | None = None, env: dict[st
     return found
 
 
-def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: Twins) -> None:
+def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: ClientComparison) -> None:
     compare(v2_clients, "cluster-health", code=0)
     compare(v2_clients, "cluster-health", "ignored", code=0)
     compare(v2_clients, "member", "list", code=0)
@@ -64,14 +66,14 @@ def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: Twins) -> 
 
 def test_member_add_update_and_remove_match_etcdctl_3_5() -> None:
     """The successful `member add` comes last, because the new member never starts and the cluster loses quorum."""
-    v2_clients = Twins(["--enable-v2"], version="3.5")
+    v2_clients = ClientComparison(["--enable-v2"], version="3.5")
     try:
         compare_member_changes(v2_clients.start())
     finally:
         v2_clients.close()
 
 
-def compare_member_changes(v2_clients: Twins) -> None:
+def compare_member_changes(v2_clients: ClientComparison) -> None:
     (first,) = {len(re.findall(r"^(\w+): name=m1", each.stdout)) for each in compare(v2_clients, "member", "list")}
     assert first == 1
     v2_clients.save("m1", r"^(\w+): name=m1", compare(v2_clients, "member", "list"))
@@ -100,45 +102,45 @@ def compare_member_changes(v2_clients: Twins) -> None:
     v2_clients.save("m2", r"with ID (\w+) to", compare(v2_clients, "member", "add", "m2", peer, code=0))
 
 
-def test_v2_commands_add_monitor_and_remove_quorate_member(v2_clients: Twins) -> None:
+def test_v2_commands_add_monitor_and_remove_quorate_member() -> None:
     second = Member("quorate", name="m3")
     plain = Member("quorate", name="m1", flags=["--strict-reconfig-check=false"])
     plain.start()
-    tool = Tool(plain, v2_clients.forks)
+    setup = Setup("quorate", plain)
     try:
-        added = tool.run(
+        added = setup.run(
             ["--endpoints=http://ENDPOINT", "member", "add", "m3", second.peer_url], env=V2, endpoint=False
         )
         assert added.code == 0, added
         found = dict(re.findall(r'^ETCD_(\w+)="(.*)"$', added.stdout, re.MULTILINE))
         assert found["NAME"] == "m3"
         number = re.findall(r"with ID (\w+)", added.stdout)[0]
-        listed = tool.run(["--endpoints=http://ENDPOINT", "member", "list"], env=V2, endpoint=False)
+        listed = setup.run(["--endpoints=http://ENDPOINT", "member", "list"], env=V2, endpoint=False)
         assert f"{number}[unstarted]: peerURLs={second.peer_url}\n" in listed.stdout
         second.initial_cluster = found["INITIAL_CLUSTER"]
         second.initial_cluster_state = found["INITIAL_CLUSTER_STATE"]
         second.start()
-        health = tool.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
+        health = setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
         assert (health.code, health.stdout.count("is healthy: got healthy result from http://")) == (0, 2)
         assert health.stdout.endswith("\ncluster is healthy\n")
         second.stop()
-        health = tool.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
+        health = setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
         gone = f'failed to check the health of member {number} on {second.url}: Get "{second.url}/health": '
         assert f"{gone}dial tcp {second.endpoint}: connect: connection refused\n" in health.stdout
         assert f"member {number} is unreachable: [{second.url}] are all unreachable\n" in health.stdout
         assert health.code == 5
         second.start()
         until(
-            lambda: tool.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False).code == 0
+            lambda: setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False).code == 0
         )  # Removing a member needs quorum, so both members must be healthy.
-        removed = tool.run(["--endpoints=http://ENDPOINT", "member", "remove", number], env=V2, endpoint=False)
+        removed = setup.run(["--endpoints=http://ENDPOINT", "member", "remove", number], env=V2, endpoint=False)
         assert (removed.stdout, removed.code) == (f"Removed member {number} from cluster\n", 0), removed
     finally:
         second.close()
         plain.close()
 
 
-def test_unreachable_endpoint_errors_match_etcdctl_3_5(v2_clients: Twins) -> None:
+def test_unreachable_endpoint_errors_match_etcdctl_3_5(v2_clients: ClientComparison) -> None:
     dead = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]
     for args, code in (
         ("cluster-health", 4),
@@ -149,22 +151,22 @@ def test_unreachable_endpoint_errors_match_etcdctl_3_5(v2_clients: Twins) -> Non
         found = compare(v2_clients, f"--endpoints={dead[0]}", *args.split(), env={"ETCDCTL_FORM": "1"}, code=code)
         assert "connection refused" in found[1].stderr
     # Upstream's etcdctl tries the endpoints in random order, so the ports are masked.
-    upstream, *quorate = v2_clients.all(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
+    upstream, *quorate = v2_clients.outcomes(f"--endpoints={','.join(dead)}", "cluster-health", env=V2, endpoint=False)
     wanted = re.sub(r":\d+: connect", ":PORT: connect", upstream.stderr)
     assert [re.sub(r":\d+: connect", ":PORT: connect", each.stderr) for each in quorate] == [wanted, wanted]
-    found = v2_clients.all(f"--endpoints={dead[0]},http://ENDPOINT", "cluster-health", env=V2, endpoint=False)
+    found = v2_clients.outcomes(f"--endpoints={dead[0]},http://ENDPOINT", "cluster-health", env=V2, endpoint=False)
     assert len({each.code for each in found[:2]}) == 1
 
 
-def test_help_and_usage_errors_match_etcdctl_3_5(v2_clients: Twins) -> None:
+def test_help_and_usage_errors_match_etcdctl_3_5(v2_clients: ClientComparison) -> None:
     for words in (
         "--version", "-v", "", "-h", "help", "help cluster-health", "member", "member -h", "member list -h",
         "member add --help", "cluster-health -h", "foo", "member foo", "--nope member list", "member list --nope",
         "cluster-health --ca-file x", "-u", "member --nope list", "--timeout=x member list",
         "--ca-file x cluster-health", "--ca-file x member list", "--cert-file x cluster-health",
     ):  # fmt: skip
-        found = v2_clients.all(*words.split(), env=V2, endpoint=False)
-        views = [normalized(tool, outcome) for tool, outcome in zip(v2_clients.tools, found, strict=True)]
+        found = v2_clients.outcomes(*words.split(), env=V2, endpoint=False)
+        views = [normalized(setup, outcome) for setup, outcome in zip(v2_clients.setups, found, strict=True)]
         assert views[1] == views[0], words
         assert views[2] == views[0], words
 
@@ -182,15 +184,17 @@ def test_help_and_usage_errors_match_etcdctl_3_5(v2_clients: Twins) -> None:
         ("user list", "ETCDCTL_API=3 etcdctl user list"),
     ],
 )
-def test_v2_store_commands_fail_and_suggest_v3_replacement(v2_clients: Twins, words: str, instead: str) -> None:
-    found = v2_clients.own.run(["--endpoints=http://ENDPOINT", *words.split()], env=V2, endpoint=False)
+def test_v2_store_commands_fail_and_suggest_v3_replacement(
+    v2_clients: ClientComparison, words: str, instead: str
+) -> None:
+    found = v2_clients.quorate.run(["--endpoints=http://ENDPOINT", *words.split()], env=V2, endpoint=False)
     assert (found.stdout, found.stderr) == ("", f"Error:  the v2 store is not served; use instead: {instead}\n")
     assert found.code == 4
 
 
-def test_etcdctl_api_values_other_than_2_match_etcdctl_3_5(v2_clients: Twins) -> None:
+def test_etcdctl_api_values_other_than_2_match_etcdctl_3_5(v2_clients: ClientComparison) -> None:
     for version, code in (("4", 1), ("x", 1), ("", 0), ("3", 0)):
-        found = v2_clients.all("version", env={"ETCDCTL_API": version}, endpoint=False)
+        found = v2_clients.outcomes("version", env={"ETCDCTL_API": version}, endpoint=False)
         assert [(each.code, each.stderr) for each in found[1:]] == 2 * [(found[0].code, found[0].stderr)]
         assert found[0].code == code
 

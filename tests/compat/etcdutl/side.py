@@ -11,8 +11,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.compat.etcdctl.output import as_printed_by_3_5
 from tests.compat.offline.history import saved
-from tests.compat.parity.pair import level
 from tests.support.oracle import REFERENCE, ROOT, upstream_binary, upstream_release
 
 TIMEOUT = (
@@ -107,7 +107,7 @@ class Pair:
         expected = run([upstream_release(version, "etcdutl")], self.folders["upstream"], *args)
         found, errors = actual.stdout.decode(), actual.errors
         if version == "3.5":
-            found, errors = level(found).replace(TIMEOUT, ""), errors.replace(TIMEOUT, "")
+            found, errors = as_printed_by_3_5(found).replace(TIMEOUT, ""), errors.replace(TIMEOUT, "")
         assert (found, errors, actual.code) == (expected.stdout.decode(), expected.errors, expected.code), args
         if log:
             assert actual.log == expected.log, args

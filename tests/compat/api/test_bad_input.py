@@ -5,13 +5,13 @@ from __future__ import annotations
 import gzip
 import random
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.parity.pair import Pair
-from tests.compat.parity.rawclient import Response, prefixed, raw, request
+from tests.compat.api.rawclient import Response, prefixed, raw, request
+from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -48,6 +48,18 @@ REQUESTS: dict[str, Callable[[int], Response]] = {
 LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompress")
 
 
+@pytest.fixture(scope="module")
+def server() -> Iterator[Member]:
+    with running("quorate") as member:
+        yield member
+
+
+@pytest.fixture(scope="module")
+def upstream() -> Iterator[Member]:
+    with running("upstream") as member:
+        yield member
+
+
 def comparable(response: Response) -> Response:
     response.message = response.message or None  # An empty grpc-message header is equivalent to a missing one.
     for start in LIBRARY_TEXT:
@@ -68,13 +80,15 @@ QUORATE_RESPONSES = {
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_malformed_grpc_request_gets_same_response_as_from_upstream(pair: Pair, name: str) -> None:
-    quorate = comparable(REQUESTS[name](pair.quorate.member.client_port))
+def test_malformed_grpc_request_gets_same_response_as_from_upstream(
+    server: Member, upstream: Member, name: str
+) -> None:
+    quorate = comparable(REQUESTS[name](server.client_port))
     if name in QUORATE_RESPONSES:
         assert quorate == QUORATE_RESPONSES[name]
     else:
-        assert quorate == comparable(REQUESTS[name](pair.upstream.member.client_port))
-    check_serving(pair)
+        assert quorate == comparable(REQUESTS[name](upstream.client_port))
+    check_serving(server)
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes, length: int | None = None) -> bytes:
@@ -100,19 +114,19 @@ BROKEN = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_protocol_violation_closes_connection(pair: Pair, name: str) -> None:
-    raw(pair.quorate.member.client_port, BROKEN[name], finish=False)
-    check_serving(pair)
+def test_protocol_violation_closes_connection(server: Member, name: str) -> None:
+    raw(server.client_port, BROKEN[name], finish=False)
+    check_serving(server)
 
 
 @pytest.mark.parametrize("cut", [1, 5, 23, 24, 30, 40])
-def test_server_survives_client_that_disconnects_mid_request(pair: Pair, cut: int) -> None:
+def test_server_survives_client_that_disconnects_mid_request(server: Member, cut: int) -> None:
     whole = PREFACE + SETTINGS + frame(1, 4, 1, b"\x83\x86" + b"\x00\x05:path\x05/a/b/")
-    raw(pair.quorate.member.client_port, whole[:cut], finish=True)
-    check_serving(pair)
+    raw(server.client_port, whole[:cut], finish=True)
+    check_serving(server)
 
 
-def test_random_bytes_never_stop_the_server(pair: Pair) -> None:
+def test_random_bytes_never_stop_the_server(server: Member) -> None:
     rng = random.Random(7)
     for _ in range(150):
         start = rng.choice([b"", PREFACE, PREFACE + SETTINGS, b"GET / HTTP/1.1\r\n"])
@@ -120,10 +134,10 @@ def test_random_bytes_never_stop_the_server(pair: Pair) -> None:
             frame(rng.randrange(12), rng.randrange(256), rng.choice([0, 1, 1, 3, 2]), rng.randbytes(rng.randrange(40)))
             for _ in range(rng.randrange(6))
         )
-        raw(pair.quorate.member.client_port, start + (body if rng.random() < 0.7 else rng.randbytes(60)), finish=True)
-    check_serving(pair)
+        raw(server.client_port, start + (body if rng.random() < 0.7 else rng.randbytes(60)), finish=True)
+    check_serving(server)
 
 
-def check_serving(pair: Pair) -> None:
-    response = request(pair.quorate.member.client_port, GOOD)
+def check_serving(server: Member) -> None:
+    response = request(server.client_port, GOOD)
     assert (response.http, response.status) == ("200", "0")
