@@ -94,25 +94,26 @@ class Stream:
         """Close the sending side of the stream."""
         self._requests.put(None)
 
-    def take(self, quiet_s: float = QUIET_S) -> list[Any]:
-        """Return the responses that arrive until the stream has been idle for `quiet_s`."""
-        responses = []
+    def take(self, count: int = 1, quiet_s: float = QUIET_S) -> list[Any]:
+        """Wait for `count` responses, then collect more until the stream has been idle for `quiet_s`."""
+        responses = [self._responses.get(timeout=30) for _ in range(count)]
         while True:
             try:
                 responses.append(self._responses.get(timeout=quiet_s))
             except queue.Empty:
                 return responses
 
-    def exchange(self, request: Any) -> list[Any]:
-        """Send one message and return the responses."""
+    def exchange(self, request: Any, count: int = 1) -> list[Any]:
+        """Send one message and return the responses, of which there must be at least `count`."""
         self.send(request)
-        return self.take()
+        # An unexpected late response is still detected, by the next call on this stream.
+        return self.take(count, 0.02 if count else QUIET_S)
 
-    def exchange_and_close(self, request: Any) -> list[Any]:
+    def exchange_and_close(self, request: Any, count: int = 1) -> list[Any]:
         """Send one message, half-close the stream, and return the responses."""
         self.send(request)
         self.half_close()
-        return self.take()
+        return self.take(count)
 
     def cancel(self) -> None:
         """Reset the stream."""

@@ -11,7 +11,8 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.api.rawclient import Response, prefixed, raw, request
-from tests.support.oracle import Member, running
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -50,13 +51,13 @@ LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompres
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Member]:
-    with running("quorate") as member:
+    with running_single("quorate") as member:
         yield member
 
 
 @pytest.fixture(scope="module")
 def upstream() -> Iterator[Member]:
-    with running("upstream") as member:
+    with running_single("upstream") as member:
         yield member
 
 

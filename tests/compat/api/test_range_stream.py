@@ -13,6 +13,7 @@ import pytest
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.api.client import Client, masked
+from tests.compat.members import running_single
 from tests.support.oracle import Member, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -25,7 +26,7 @@ REQUEST_BYTES = 20_000  # --max-request-bytes also determines the size of RangeS
 @contextmanager
 def clients(*flags: str) -> Iterator[list[tuple[Member, Client]]]:
     """Run upstream etcd and Quorate, each with a client."""
-    with running("3.7", flags=list(flags)) as upstream, running("quorate", flags=list(flags)) as quorate:
+    with running_single("3.7", flags=list(flags)) as upstream, running_single("quorate", flags=list(flags)) as quorate:
         pairs = [(member, Client(member.endpoint)) for member in (upstream, quorate)]
         yield pairs
         for _, client in pairs:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -247,15 +247,15 @@ def watches(client: Client) -> Lines:
     put()
     stream = client.open_stream(WATCH, pb.WatchResponse)
 
-    def exchange(name, request):
-        lines.append((f"watch: {name}", stream.exchange(request)))
+    def exchange(name, request, count=1):
+        lines.append((f"watch: {name}", stream.exchange(request, count)))
 
-    def record_events(name, act):
+    def record_events(name, act, count=1):
         act()
-        lines.append((f"watch: {name}", sorted(stream.take(), key=lambda result: int(result["watch_id"]))))
+        lines.append((f"watch: {name}", sorted(stream.take(count), key=lambda result: int(result["watch_id"]))))
 
-    exchange("progress without watchers", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-    exchange("nothing", pb.WatchRequest())
+    exchange("progress without watchers", pb.WatchRequest(progress_request=pb.WatchProgressRequest()), count=0)
+    exchange("nothing", pb.WatchRequest(), count=0)
     exchange("create", create(prev_kv=True))
     exchange("create with an id", create(watch_id=1, filters=[0]))
     exchange("create the next", create(filters=[1, 9], range_end=b"x"))
@@ -272,11 +272,11 @@ def watches(client: Client) -> Lines:
         "delete", lambda: client.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"w"), pb.DeleteRangeResponse)
     )
     twice = pb.TxnRequest(success=[put_op(b"w1"), put_op(b"w2"), delete_op(b"w1")])
-    record_events("txn", lambda: client.call(KV + "Txn", twice, pb.TxnResponse))
-    exchange("progress with one in the future", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    record_events("txn", lambda: client.call(KV + "Txn", twice, pb.TxnResponse), count=0)
+    exchange("progress with one in the future", pb.WatchRequest(progress_request=pb.WatchProgressRequest()), count=0)
     exchange("cancel", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
-    exchange("cancel again", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)))
-    exchange("progress", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("cancel again", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=62)), count=0)
+    exchange("progress", pb.WatchRequest(progress_request=pb.WatchProgressRequest()), count=0)
     exchange("create again", create(watch_id=62))
     stream.half_close()
     record_events("put after half-close", put)
@@ -285,9 +285,9 @@ def watches(client: Client) -> Lines:
     revision = client.call(KV + "Range", pb.RangeRequest(key=b"w"), pb.RangeResponse).header.revision
     client.call(KV + "Compact", pb.CompactionRequest(revision=revision), pb.CompactionResponse)
     stream = client.open_stream(WATCH, pb.WatchResponse)
-    exchange("create at the compacted", create(start_revision=revision - 1))
-    exchange("create at the compaction", create(start_revision=revision))
-    exchange("progress beside a compacted one", pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    exchange("create at the compacted", create(start_revision=revision - 1), count=2)
+    exchange("create at the compaction", create(start_revision=revision), count=2)
+    exchange("progress beside a compacted one", pb.WatchRequest(progress_request=pb.WatchProgressRequest()), count=0)
     exchange("cancel the compacted", pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)))
     exchange("malformed", b"\xff")
     stream.cancel()
@@ -434,7 +434,7 @@ def maintenance(client: Client) -> Lines:
     stream = client.open_stream(MAINTENANCE + "Snapshot", pb.SnapshotResponse)
     stream.send(pb.SnapshotRequest())
     stream.half_close()
-    parts = stream.take(1)
+    parts = stream.take(3, quiet_s=1)
     lines.append(("snapshot's end", parts[-1]))
     *blobs, last = parts[:-1]
     lines.append(("snapshot's form", (
@@ -536,7 +536,7 @@ def elections(client: Client) -> Lines:
         client.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600), pb.LeaseGrantResponse)
     lines.append(("leader of none", call("Leader", e.LeaderRequest(name=b"e"), e.LeaderResponse)))
     observer = client.open_stream(ELECTION + "Observe", e.LeaderResponse)
-    lines.append(("observe nobody", observer.exchange_and_close(e.LeaderRequest(name=b"e"))))
+    lines.append(("observe nobody", observer.exchange_and_close(e.LeaderRequest(name=b"e"), count=0)))
     won = client.call(ELECTION + "Campaign", e.CampaignRequest(name=b"e", lease=601, value=b"a"), e.CampaignResponse)
     lines.append(
         ("campaign", (won.leader.name, won.leader.key, won.leader.lease, won.leader.rev == won.header.revision))
@@ -562,7 +562,7 @@ def elections(client: Client) -> Lines:
     lines.append(("campaign times out", gone.exception() is None))
     wait_until_deleted(client, b"e/25a")
     waiting = method.future(e.CampaignRequest(name=b"e", lease=602, value=b"d"), timeout=60)
-    lines.append(("observe nothing", observer.take()))
+    lines.append(("observe nothing", observer.take(0)))
     lines.append(("resign", call("Resign", e.ResignRequest(leader=won.leader), e.ResignResponse)))
     lines.append(("campaign after waiting", waiting.result().leader.key))
     lines.append(("observe the successor", observer.take()))
@@ -622,20 +622,22 @@ def run_scenarios(kind: str) -> dict[str, Lines]:
             client.close()
 
 
-@pytest.fixture(scope="module", params=["3.5", "3.7"])
-def transcripts(request):
-    """The responses of upstream (3.5.1 or 3.7.4) and of Quorate, and the expected differences."""
-    with ThreadPoolExecutor(2) as pool:
-        upstream, quorate = pool.submit(run_scenarios, request.param), pool.submit(run_scenarios, "quorate")
-        return upstream.result(), quorate.result(), DIFFERENCES if request.param == "3.5" else DIFFERENCES_3_7
+@pytest.fixture(scope="module")
+def transcripts() -> dict[str, Future[dict[str, Lines]]]:
+    """The responses of each kind of server. The scenarios mostly wait, so all servers run at once."""
+    with ThreadPoolExecutor(3) as pool:
+        return {kind: pool.submit(run_scenarios, kind) for kind in ("3.5", "3.7", "quorate")}
 
 
+@pytest.mark.parametrize(
+    ("version", "differences"), [("3.5", DIFFERENCES), ("3.7", DIFFERENCES_3_7)], ids=["3.5", "3.7"]
+)
 @pytest.mark.parametrize("scenario", [scenario.__name__ for scenario in SCENARIOS])
-def test_rpc_responses_match_upstream_except_for_listed_differences(transcripts, scenario):
-    upstream, quorate = (conversation[scenario] for conversation in transcripts[:2])
+def test_rpc_responses_match_upstream_except_for_listed_differences(transcripts, scenario, version, differences):
+    upstream, quorate = (transcripts[kind].result()[scenario] for kind in (version, "quorate"))
     assert [name for name, _ in upstream] == [name for name, _ in quorate]
     wrong = {}
     for (name, expected), (_, actual) in zip(upstream, quorate, strict=True):
-        if (expected == actual) == (f"{scenario}: {name}" in transcripts[2]):
+        if (expected == actual) == (f"{scenario}: {name}" in differences):
             wrong[name] = {"etcd": expected, "quorate": actual}
     assert wrong == {}

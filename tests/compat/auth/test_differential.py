@@ -30,7 +30,8 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
-from tests.support.oracle import Member, running
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 from tests.support.rpc import unary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -368,7 +369,7 @@ class RandomWalk:
 @pytest.fixture(scope="module")
 def pair() -> Iterator[Pair]:
     flags = ["--bcrypt-cost=4"]
-    with running("upstream", flags=flags) as upstream, running("quorate", flags=flags) as quorate:
+    with running_single("upstream", flags=flags) as upstream, running_single("quorate", flags=flags) as quorate:
         found = Pair(upstream, quorate)
         yield found
         for channel in found.channels:

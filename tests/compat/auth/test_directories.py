@@ -12,6 +12,7 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
+from tests.compat.members import SingleMember
 from tests.support import rpc
 from tests.support.oracle import Member
 
@@ -22,7 +23,7 @@ DENIED = "etcdserver: permission denied"
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    found = Member("quorate", str(tmp_path / "data"))
+    found = SingleMember("quorate", str(tmp_path / "data"))
     yield found
     found.close()
 

@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from tests.support.oracle import Member, running
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -93,9 +94,9 @@ def plain(text: str, member: Member) -> str:
 
 def test_auth_setup_script_prints_the_same_for_both_servers() -> None:
     flags = ["--bcrypt-cost=4"]
-    with running("upstream", flags=flags) as upstream:
+    with running_single("upstream", flags=flags) as upstream:
         expected = play(upstream)
-    with running("quorate", flags=flags) as quorate:
+    with running_single("quorate", flags=flags) as quorate:
         found = play(quorate)
     for one, other in zip(expected, found, strict=True):
         assert other == one

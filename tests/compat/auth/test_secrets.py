@@ -26,7 +26,8 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from tests.support.oracle import Member, running
+from tests.compat.members import SingleMember, running_single
+from tests.support.oracle import Member
 
 pytestmark = pytest.mark.process
 
@@ -127,7 +128,7 @@ def test_nothing_secret_is_logged(tmp_path, tokens):
     flags = ["--log-level=debug", "--bcrypt-cost=4", *SLOW]
     if tokens == "jwt":
         flags.append(f"--auth-token=jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl=10m")
-    with running("quorate", flags=flags) as member:
+    with running_single("quorate", flags=flags) as member:
         secrets = send_secrets(member)
         # Restart, because replaying the WAL must not log secrets either.
         member.stop()
@@ -162,7 +163,7 @@ def test_data_directory_permissions_match_upstream(mask):
     for kind in ("upstream", "quorate"):
         old = os.umask(mask)
         try:
-            member = Member(kind, flags=["--snapshot-count=5"])
+            member = SingleMember(kind, flags=["--snapshot-count=5"])
             member.start()
         finally:
             os.umask(old)

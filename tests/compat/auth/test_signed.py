@@ -9,7 +9,7 @@ import pytest
 from quorate.auth.jwt import JwtTokens
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.test_directories import Client, set_up
-from tests.support.oracle import Member, running
+from tests.compat.members import SingleMember, running_single
 from tests.unit.auth.test_tokens import Loop, keys_of
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -33,7 +33,7 @@ def test_jwt_tokens_are_interchangeable_with_upstream(tmp_path: Path, method: st
     flags = ["--bcrypt-cost=4", option(tmp_path, method)]
     issued = {}
     for kind in ("upstream", "quorate"):
-        with running(kind, flags=flags) as member, Client(member) as client:
+        with running_single(kind, flags=flags) as member, Client(member) as client:
             set_up(client)
             client.log_in("alice", "alice")
             issued[kind] = client.token
@@ -61,7 +61,7 @@ def test_jwt_tokens_are_interchangeable_with_upstream(tmp_path: Path, method: st
 def test_invalid_auth_token_option_fails_startup(text: str) -> None:
     reasons = []
     for kind in ("upstream", "quorate"):
-        member = Member(kind, flags=[f"--auth-token={text}"])
+        member = SingleMember(kind, flags=[f"--auth-token={text}"])
         try:
             member.start(wait=False)
             assert member.process is not None

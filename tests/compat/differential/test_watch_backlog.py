@@ -21,7 +21,8 @@ from tests.compat.differential.watch_clients import (
     put,
     unrelated_puts,
 )
-from tests.support.oracle import Member, running
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -36,7 +37,7 @@ def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, R
     """Run a scenario with a member and a connection for writes. Return the results of upstream and Quorate."""
 
     def run(kind: str) -> Result:
-        with running(kind) as member, Connection(member.endpoint) as writer:
+        with running_single(kind) as member, Connection(member.endpoint) as writer:
             return scenario(member, writer)
 
     try:

@@ -29,7 +29,7 @@ from tests.compat.differential.watch_clients import (
     put,
     unrelated_puts,
 )
-from tests.support.oracle import running
+from tests.compat.members import running_single
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -175,7 +175,7 @@ class Watcher:
 def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan]) -> dict[Plan, Received]:
     flags = ["--watch-progress-notify-interval=100ms"]
     writes_done = threading.Event()
-    with running(kind, flags=flags) as member, ThreadPoolExecutor(len(plans)) as pool, ExitStack() as stack:
+    with running_single(kind, flags=flags) as member, ThreadPoolExecutor(len(plans)) as pool, ExitStack() as stack:
         stack.callback(writes_done.set)
         writer = stack.enter_context(Connection(member.endpoint))
         results = {}

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
+from tests.compat.members import running_single
 from tests.support.oracle import (
     Member,
     environment,
     quorate_command,
-    running,
     upstream_binary,
     upstream_release,
 )
@@ -55,7 +55,7 @@ def send_requests(member: Member) -> None:
 def test_debug_request_log_matches_upstream() -> None:
     logged = {}
     for kind in ("upstream", "quorate"):
-        with running(kind, flags=["--log-level=debug"]) as member:
+        with running_single(kind, flags=["--log-level=debug"]) as member:
             send_requests(member)
             logged[kind] = [line for line in lines_of(member, "request stats") if "KV" in line["response type"]]
             assert "secret" not in "".join(json.dumps(line) for line in logged[kind])
@@ -68,7 +68,7 @@ def test_debug_request_log_matches_upstream() -> None:
 
 
 def test_slow_request_is_logged_without_values() -> None:
-    with running("quorate", flags=["--warning-unary-request-duration=1ns"]) as member:
+    with running_single("quorate", flags=["--warning-unary-request-duration=1ns"]) as member:
         send_requests(member)
         logged = lines_of(member, "request stats")
         assert {line["level"] for line in logged} == {"warn"}
@@ -78,7 +78,7 @@ def test_slow_request_is_logged_without_values() -> None:
 
 def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> None:
     with (
-        running("quorate", flags=["--warning-unary-request-duration=1ns"]) as member,
+        running_single("quorate", flags=["--warning-unary-request-duration=1ns"]) as member,
         Client(member.endpoint) as client,
     ):
         for number in range(4):
@@ -112,7 +112,7 @@ def test_slow_apply_warning_formats_requests_as_upstream_does() -> None:
     }
     logged = []
     for kind in ("upstream", "quorate"):
-        with running(kind, flags=["--warning-apply-duration=1ns"]) as member:
+        with running_single(kind, flags=["--warning-apply-duration=1ns"]) as member:
             with Client(member.endpoint) as client:
                 for method, request in requests.items():
                     client.call(method, request)
@@ -127,7 +127,7 @@ def test_slow_apply_warning_formats_requests_as_upstream_does() -> None:
 def test_failed_apply_is_logged_as_upstream_does() -> None:
     logged = {}
     for kind in ("upstream", "quorate"):
-        with running(kind) as member:
+        with running_single(kind) as member:
             send_requests(member)
             logged[kind] = lines_of(member, "failed to apply request")
     for line in logged["upstream"] + logged["quorate"]:

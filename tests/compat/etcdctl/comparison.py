@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import signal
 import subprocess
 import tempfile
@@ -24,8 +25,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import IO, Self
 
-from tests.compat.etcdctl.forking import Run, fork_server
+from quorate.client import BlockingClient
 from tests.compat.etcdctl.output import Normalizer, Outcome, as_printed_by_3_5, normalize_log_line, without_widths
+from tests.compat.forking import Run, start_forked
+from tests.compat.members import SingleMember
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, REFERENCE, Member, environment, upstream_release
 from tests.support.waiting import until
 
@@ -62,7 +65,7 @@ class Setup:
     ) -> Run | subprocess.Popen[bytes]:
         env, cwd = environment({name: self.expand(value) for name, value in (env or {}).items()}), self.member.owned
         if self.client == "quorate":
-            return fork_server().start(words, env, cwd, stdin, stdout, stderr)
+            return start_forked("etcdctl", words, env, cwd, stdin, stdout, stderr)
         return subprocess.Popen([self.path, *words], stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd)
 
     def run(
@@ -87,6 +90,13 @@ class Command:
         self._process = setup.spawn(words, env, given, out, err)
 
     def wait(self, limit_s: float = LIMIT_S) -> Outcome:
+        if isinstance(self._process, subprocess.Popen):
+            # Popen.wait polls if it has a timeout, which can double the duration of a short command.
+            exited, poller = os.pidfd_open(self._process.pid), select.poll()
+            poller.register(exited, select.POLLIN)
+            poller.poll(limit_s * 1000)
+            os.close(exited)
+            limit_s = 1
         try:
             code = self._process.wait(timeout=limit_s)
         except subprocess.TimeoutExpired:
@@ -212,6 +222,12 @@ class Comparison(ABC):
         for setup, view, outcome in zip(self.setups, seen, found, strict=True):
             assert view == seen[0], (args, str(setup), outcome.stderr)
 
+    def prepare(self, write: Callable[[BlockingClient], object]) -> None:
+        """Write test data to every server, without starting etcdctl."""
+        for setup in self.setups:
+            with BlockingClient(setup.member.endpoint, timeout_s=LIMIT_S) as client:
+                write(client)
+
     def revision(self) -> int:
         """Return the current revision, which is equal on all servers."""
         upstream, *_ = self.run("get", "none", "-w", "json", code=0)
@@ -252,7 +268,7 @@ class ClientComparison(Comparison):
         version: str = REFERENCE,
     ) -> None:
         """`make` creates a server from its kind and flags. Use `version="3.5"` for commands that 3.7 has removed."""
-        make = make or (lambda kind, flags: Member(kind, flags=flags))
+        make = make or (lambda kind, flags: SingleMember(kind, flags=flags))
         kind, flags = "upstream" if version == REFERENCE else version, ["--bcrypt-cost=4"]
         self.upstream = Setup(version, make(kind, [*flags, *upstream_flags]))
         self.quorate_on_upstream = Setup("quorate", make(kind, [*flags, *upstream_flags]))
@@ -289,7 +305,7 @@ class ServerComparison(Comparison):
 
     @classmethod
     def with_flags(cls, *flags: str) -> Self:
-        return cls(*(Member(kind, flags=[*flags]) for kind in ("upstream", "quorate")))
+        return cls(*(SingleMember(kind, flags=[*flags]) for kind in ("upstream", "quorate")))
 
     def view(self, setup: Setup, outcome: Outcome) -> Outcome:
         """Ignore column widths and the client's log, because the client is the same in both setups."""

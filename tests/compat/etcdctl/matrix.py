@@ -9,6 +9,7 @@ checks that the tests in `ELSEWHERE` exist, and fails if upstream's help has an 
 
 from __future__ import annotations
 
+import functools
 import re
 import subprocess
 from collections.abc import Callable
@@ -23,8 +24,8 @@ SETUP_COMMANDS = (
 )  # fmt: skip
 """Commands that run once before the comparisons. They compact at revision 2 and leave revision 6 readable."""
 
-KEYS = "\nput k/1 v1\nput k/2 v2\nput k/3 v3\n\n\n"
-"""The transaction that resets the keys before each command's runs."""
+KEYS = {"k/1": "v1", "k/2": "v2", "k/3": "v3"}
+"""The keys that one transaction writes before each command's runs."""
 
 
 @dataclass(frozen=True)
@@ -193,6 +194,7 @@ ELSEWHERE: dict[str, str] = {
 HOLES: dict[str, str] = {}
 
 
+@functools.cache
 def upstream_help(*path: str) -> str:
     done = subprocess.run(
         [upstream_binary("etcdctl"), *path, "--help"], capture_output=True, text=True, check=True, env={}
@@ -220,6 +222,7 @@ def flags_in(text: str) -> list[str]:
     return re.findall(r"^ +(?:-\w, )?--([\w-]+)", text, re.MULTILINE)
 
 
+@functools.cache
 def global_flags() -> list[str]:
     """Return the global flags of upstream's etcdctl."""
     command = [upstream_binary("etcdctl"), "options"]

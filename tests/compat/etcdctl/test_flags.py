@@ -27,7 +27,7 @@ class TlsServers:
     def __init__(self, folder: Path) -> None:
         authority = Authority(folder)
         server, client = authority.issue("server"), authority.issue("client")
-        untrusted = Authority(folder / "other", "other").issue("stranger")
+        untrusted = Authority(folder / "other", "other").issue("untrusted")
         self.files = {
             "ca": authority.cert, "cert": client.cert, "key": client.key, "other": folder / "other/other.pem",
             "badcert": untrusted.cert, "badkey": untrusted.key,

@@ -12,8 +12,9 @@ import pytest
 from quorate.cli.etcdctl.main import run
 from quorate.cli.framework.command import Command
 from quorate.client import BlockingClient
+from tests.compat.members import running_single
 from tests.e2e.client.moments import Moments
-from tests.support.oracle import running
+from tests.support.oracle import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -40,7 +41,7 @@ def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]
         is_queued = client.range("moment/", prefix=True).count > 0
         signal.raise_signal(signal.SIGINT)
 
-    with running("upstream") as member, BlockingClient(member.endpoint) as client:
+    with running_single("upstream") as member, BlockingClient(member.endpoint) as client:
         # The first run imports all modules, so that later runs are not interrupted during an import.
         assert run([f"--endpoints={member.endpoint}", "lock", "moment", "true"]) == 0
         for at in count(step=29):
@@ -72,5 +73,5 @@ def test_interrupt_during_command_import_reports_context_canceled(
         return load(command, package)
 
     monkeypatch.setattr(Command, "load", interrupted)
-    assert run(words) == 1
+    assert run([f"--endpoints=127.0.0.1:{free_port()}", *words]) == 1
     assert capfd.readouterr().err == "Error: context canceled\n"

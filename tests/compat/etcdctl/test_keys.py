@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from quorate.client import BlockingClient
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.support.oracle import quorate_path
 
@@ -61,14 +62,14 @@ def test_put_arguments_and_size_limits_match_upstream(clients: ClientComparison)
     clients.run("put", "big", stdin="v" * 2_200_000)
 
 
-def fill(clients: ClientComparison) -> None:
-    clients.run("del", "", "--prefix")
+def fill(client: BlockingClient) -> None:
+    client.delete("", prefix=True)
     for number, key in enumerate(("a", "a1", "a2", "b", "b/1", "c\xff")):
-        clients.run("put", key, f"value {number}")
+        client.put(key, f"value {number}")
 
 
 def test_get_flags_match_upstream(clients: ClientComparison) -> None:
-    fill(clients)
+    clients.prepare(fill)
     revision = clients.revision()
     clients.run("put", "a", "later")
     for args in (
@@ -103,7 +104,7 @@ def test_get_flags_match_upstream(clients: ClientComparison) -> None:
 
 
 def test_get_filters_by_create_and_mod_revision(clients: ClientComparison) -> None:
-    fill(clients)
+    clients.prepare(fill)
     upstream, *_ = clients.run("get", "a", "-w", "fields")
     created = upstream.stdout.split('"CreateRevision" : ')[1].split()[0]
     found = clients.quorate_on_upstream.run(("get", "", "--prefix", f"--max-create-rev={created}", "--keys-only"))
@@ -119,10 +120,10 @@ def test_get_filters_by_create_and_mod_revision(clients: ClientComparison) -> No
 
 
 def test_del_flags_match_upstream(clients: ClientComparison) -> None:
-    fill(clients)
+    clients.prepare(fill)
     for args in (["a", "a2"], ["b", "--prefix", "--prev-kv"], [], ["a", "b", "c"], ["a", "b", "--prefix"]):
         clients.run("del", *args)
-        fill(clients)
+        clients.prepare(fill)
     for args in (["a", "--prefix", "--from-key"], [""], ["", "--from-key"], ["", "--prefix"]):
         clients.run("del", *args)
 
@@ -152,7 +153,7 @@ TXNS = (
 
 @pytest.mark.parametrize("text", TXNS)
 def test_txn_input_is_parsed_as_upstream_does(clients: ClientComparison, text: str) -> None:
-    clients.run("put", "a", "value 0")
+    clients.prepare(lambda client: client.put("a", "value 0"))
     clients.run("txn", stdin=text)
     clients.run("txn", "-w", "json", stdin=text)
 

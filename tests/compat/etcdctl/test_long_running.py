@@ -15,7 +15,7 @@ from tests.compat.etcdctl.comparison import (
     wait_for_queue_length,
     wait_watchers,
 )
-from tests.support.oracle import Member
+from tests.compat.members import SingleMember, restart_with_open_streams
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -116,8 +116,7 @@ def test_watch_survives_server_restart(clients: ClientComparison) -> None:
     wait_watchers([clients.quorate_on_upstream], 1)
     clients.run("put", "r1", "v", code=0)
     job.wait_lines(3)
-    clients.quorate_on_upstream.member.stop()
-    clients.quorate_on_upstream.member.start()
+    restart_with_open_streams(clients.quorate_on_upstream.member)
     clients.run("put", "r2", "v", code=0)
     job.wait_lines(6)
     assert job.lines[3:] == ["PUT\n", "r2\n", "v\n"]
@@ -191,7 +190,7 @@ def test_elect_passes_leadership_to_next_candidate_and_notifies_observer(clients
 
 
 def test_keep_alive_renews_lease_until_it_is_revoked(clients: ClientComparison) -> None:
-    clients.save("lease", r"lease (\w+) granted", clients.run("lease", "grant", "6"))
+    clients.save("lease", r"lease (\w+) granted", clients.run("lease", "grant", "3"))
     jobs = clients.background("lease", "keep-alive", "{lease}")
     for job in jobs:
         job.wait_lines(3)
@@ -222,7 +221,7 @@ def test_make_mirror_authenticates_to_destination(clients: ClientComparison) -> 
     """Covers a wrong password, a password in --dest-user, and one in --dest-password."""
     clients.run("user", "add", "root:pw", code=0)
     clients.run("put", "u/1", "v1", code=0)
-    destinations = [Member("upstream", flags=["--bcrypt-cost=4"]) for _ in clients.setups]
+    destinations = [SingleMember("upstream", flags=["--bcrypt-cost=4"]) for _ in clients.setups]
     try:
         for member in destinations:
             member.start(wait=False)

@@ -10,6 +10,7 @@ import pytest
 from quorate.cli.etcdctl.commands import GLOBAL_FLAGS, ROOT
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import Flag
+from quorate.client import ops
 from tests.compat.etcdctl import matrix
 from tests.compat.etcdctl.comparison import ClientComparison
 from tests.compat.etcdctl.matrix import ELSEWHERE, GLOBALS, HOLES, RUNS, Run
@@ -27,7 +28,7 @@ def prepared(clients: ClientComparison) -> ClientComparison:
 
 @pytest.fixture
 def filled(prepared: ClientComparison) -> ClientComparison:
-    prepared.run("txn", stdin=matrix.KEYS, code=0)
+    prepared.prepare(lambda client: client.txn([], [ops.put(*item) for item in matrix.KEYS.items()], []))
     return prepared
 
 

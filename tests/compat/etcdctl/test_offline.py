@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.comparison import ClientComparison
-from tests.support.oracle import Member, upstream_release
+from tests.compat.members import SingleMember, copy_sparse
+from tests.support.oracle import upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -27,7 +28,7 @@ def offline() -> Iterator[ClientComparison]:
         subprocess.run([*words, "snapshot", "save", f"{member.owned}/snap.db"], check=True, capture_output=True)
         member.stop()
         for setup in comparison.setups[1:]:
-            shutil.copytree(member.data_dir, setup.member.data_dir)
+            copy_sparse(member.data_dir, setup.member.data_dir)
             shutil.copy(f"{member.owned}/snap.db", f"{setup.member.owned}/snap.db")
         yield comparison
     finally:
@@ -83,7 +84,7 @@ def test_snapshot_restore_matches_etcdctl_3_5(offline: ClientComparison) -> None
 def test_member_restored_with_bump_revision_continues_from_bumped_revision(offline: ClientComparison) -> None:
     """etcdctl 3.5.1 has no --bump-revision, so this runs only Quorate's etcdctl."""
     setup = offline.quorate
-    member = Member("quorate", data_dir=f"{setup.member.owned}/raised", name="r")
+    member = SingleMember("quorate", data_dir=f"{setup.member.owned}/raised", name="r")
     done = setup.run(
         ["snapshot", "restore", "snap.db", "--data-dir=raised", "--name=r", f"--initial-cluster=r={member.peer_url}",
          f"--initial-advertise-peer-urls={member.peer_url}", "--bump-revision=1000", "--mark-compacted"],

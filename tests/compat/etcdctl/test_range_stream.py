@@ -2,31 +2,30 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Iterator
 
 import pytest
 
-from tests.support.oracle import ROOT, Member, running, upstream_release
+from quorate.client import BlockingClient
+from tests.compat.etcdctl.comparison import Setup
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[Member]:
-    with running("3.7") as member:
+    with running_single("3.7") as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         for number in range(25):
-            run(member, [upstream_release("3.7", "etcdctl")], "put", f"k{number:02}", f"v{number}")
+            client.put(f"k{number:02}", f"v{number}")
         yield member
 
 
-def run(member: Member, command: list[str], *words: str) -> tuple[int, str, list[str]]:
+def run(member: Member, client: str, *words: str) -> tuple[int, str, list[str]]:
     """Return status, output, and errors without log lines."""
-    env = {"PYTHONPATH": str(ROOT / "src")}
-    words = (*command, f"--endpoints={member.endpoint}", *words)
-    done = subprocess.run(words, capture_output=True, text=True, timeout=30, check=False, env=env)
-    return done.returncode, done.stdout, [line for line in done.stderr.splitlines() if not line.startswith("{")]
+    done = Setup(client, member).run(words)
+    return done.code, done.stdout, [line for line in done.stderr.splitlines() if not line.startswith("{")]
 
 
 @pytest.mark.parametrize(
@@ -44,6 +43,6 @@ def run(member: Member, command: list[str], *words: str) -> tuple[int, str, list
     ids=" ".join,
 )
 def test_get_stream_matches_upstream(member: Member, words: list[str]) -> None:
-    upstream = run(member, [upstream_release("3.7", "etcdctl")], "get", "--stream", *words)
-    quorate = run(member, [sys.executable, "-m", "quorate.cli.etcdctl.main"], "get", "--stream", *words)
+    upstream = run(member, "3.7", "get", "--stream", *words)
+    quorate = run(member, "quorate", "get", "--stream", *words)
     assert quorate == upstream

@@ -16,7 +16,8 @@ from quorate.client.methods import LEASE_GRANT, PUT
 from quorate.client.policy import client_limits, clock_s
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.etcdctl.comparison import Job, Setup
-from tests.support.oracle import Member, running
+from tests.compat.members import restart_with_open_streams, running_single
+from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -25,7 +26,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 @contextmanager
 def member_with_auth(kind: str) -> Iterator[Member]:
     """Run a member with authentication enabled and a root user."""
-    with running(kind, flags=["--bcrypt-cost=4"]) as member:
+    with running_single(kind, flags=["--bcrypt-cost=4"]) as member:
         with BlockingClient(member.endpoint) as client:
             client.user_add("root", "toor")
             client.user_grant_role("root", "root")
@@ -52,15 +53,14 @@ def test_waiting_lock_survives_server_restart() -> None:
     """Both the watch stream and the keepalive stream of `etcdctl lock` must reconnect."""
     jobs = []
     try:
-        with running("upstream") as member, BlockingClient(member.endpoint) as client:
+        with running_single("upstream") as member, BlockingClient(member.endpoint) as client:
             setup = Setup("quorate", member)
             for position in (1, 2):
                 jobs.append(Job(setup, ("lock", "l", "--ttl=60"), False, None))
                 until(lambda position=position: client.range("l/", prefix=True).count >= position)
             holder, waiting = jobs
             holder.wait_lines(2)
-            member.stop()
-            member.start()
+            restart_with_open_streams(member)
             holder.process.send_signal(2)
             assert holder.process.wait(30) == 0
             waiting.wait_lines(2, 30)
@@ -81,8 +81,7 @@ def test_watches_share_one_new_connection_after_server_restart() -> None:
         watches = [Watch(session, pb.WatchCreateRequest(key=key, start_revision=1)) for key in (b"a", b"b")]
         for watch in watches:
             assert watch.take(time.monotonic() + 0.2) is None
-        member.stop()
-        member.start()
+        restart_with_open_streams(member)
         for key, watch in zip((b"a", b"b"), watches, strict=True):
             client.put(key, "")
             response = watch.take(time.monotonic() + 30)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import pty
@@ -134,6 +135,12 @@ def test_watch_on_terminal_reports_lost_connection_and_resumes() -> None:
         member.close()
 
 
+@functools.cache
+def bash_completion(program: str) -> str:
+    words = [sys.executable, "-m", f"quorate.cli.{program}.main", "completion", "bash"]
+    return subprocess.run(words, env=environment(), check=True, capture_output=True, text=True).stdout
+
+
 @pytest.mark.parametrize(
     ("typed", "completed"),
     [
@@ -150,9 +157,7 @@ def test_bash_completes_commands_and_flags(
     clients: ClientComparison, tmp_path: Path, typed: str, completed: str
 ) -> None:
     for name in ("etcdctl", "etcdutl"):
-        words = [sys.executable, "-m", f"quorate.cli.{name}.main", "completion", "bash"]
-        done = subprocess.run(words, env=environment(), check=True, capture_output=True, text=True)
-        (tmp_path / name).write_text(done.stdout)
+        (tmp_path / name).write_text(bash_completion(name))
     assert (
         clients.quorate_on_upstream.run(["completion", "bash"], endpoint=False).stdout
         == (tmp_path / "etcdctl").read_text()

@@ -66,7 +66,7 @@ def test_cluster_health_and_member_list_match_etcdctl_3_5(v2_clients: ClientComp
 
 def test_member_add_update_and_remove_match_etcdctl_3_5() -> None:
     """The successful `member add` comes last, because the new member never starts and the cluster loses quorum."""
-    v2_clients = ClientComparison(["--enable-v2"], version="3.5")
+    v2_clients = ClientComparison(["--enable-v2"], lambda kind, flags: Member(kind, flags=flags), version="3.5")
     try:
         compare_member_changes(v2_clients.start())
     finally:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
+import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.compat.etcdctl.output import as_printed_by_3_5
+from tests.compat.forking import start_forked
+from tests.compat.members import copy_sparse
 from tests.compat.offline.history import saved
 from tests.support.oracle import REFERENCE, ROOT, upstream_binary, upstream_release
 
@@ -43,15 +45,19 @@ def run(command: list[str], folder: Path, *args: str) -> Outcome:
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(ROOT / "src")},
     )
+    return _outcome(done.returncode, done.stdout, done.stderr)
+
+
+def _outcome(code: int, stdout: bytes, stderr: bytes) -> Outcome:
     errors, log = [], []
-    for line in done.stderr.decode("utf-8", "surrogateescape").splitlines():
+    for line in stderr.decode("utf-8", "surrogateescape").splitlines():
         parts = line.split("\t")
         if re.match(r"\d{4}-\d\d-\d\dT", line) and len(parts) >= 4:
             if parts[2] != "bbolt":  # Skip the log lines of upstream's bbolt library.
                 log.append((parts[1], parts[3], _fields(parts[4] if parts[-1][:1] == "{" else "{}")))
         else:
             errors.append(line)
-    return Outcome(done.stdout, done.returncode, "\n".join(errors), log)
+    return Outcome(stdout, code, "\n".join(errors), log)
 
 
 def _fields(text: str) -> str:
@@ -63,7 +69,15 @@ def _fields(text: str) -> str:
 
 
 def quorate(folder: Path, *args: str) -> Outcome:
-    return run(OURS, folder, *args)
+    with open(os.devnull) as stdin, tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
+        process = start_forked("etcdutl", list(args), dict(os.environ), str(folder), stdin, stdout, stderr)
+        try:
+            code = process.wait()
+        finally:
+            process.kill()
+        stdout.seek(0)
+        stderr.seek(0)
+        return _outcome(code, stdout.read(), stderr.read())
 
 
 def upstream(folder: Path, *args: str) -> Outcome:
@@ -92,7 +106,7 @@ class Pair:
         """Create a data directory by restoring the snapshot with upstream's etcdutl."""
         self.snapshot()
         assert upstream(self.folders["upstream"], "snapshot", "restore", "snap.db", f"--data-dir={name}").code == 0
-        shutil.copytree(self.folders["upstream"] / name, self.folders["quorate"] / name)
+        copy_sparse(self.folders["upstream"] / name, self.folders["quorate"] / name)
 
     def run(self, *args: str) -> tuple[Outcome, Outcome]:
         """Run both tools; return Quorate's outcome and upstream's."""

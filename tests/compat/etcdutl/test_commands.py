@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -13,8 +12,9 @@ import pytest
 from quorate.version import VERSION
 from tests.compat.etcdutl.side import Pair, quorate, run, upstream
 from tests.compat.interchange.visible import Client
+from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import records
-from tests.support.oracle import Member, upstream_release
+from tests.support.oracle import upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -195,7 +195,7 @@ def test_defrag_matches_upstream(pair: Pair) -> None:
 def data_dir_3_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The data directory of a stopped etcd 3.5 member, with WAL entries after its newest snapshot."""
     target = tmp_path_factory.mktemp("used") / "data"
-    member = Member("3.5", str(target), flags=["--snapshot-count=25"])
+    member = SingleMember("3.5", str(target), flags=["--snapshot-count=25"])
     member.health_path = "/health?exclude=NOSPACE"
     try:
         member.start()
@@ -217,7 +217,7 @@ BACKUPS = {
 @pytest.mark.parametrize("flags", BACKUPS.values(), ids=list(BACKUPS))
 def test_backup_matches_etcdutl_3_5(pair: Pair, data_dir_3_5: Path, flags: list[str]) -> None:
     for folder in pair.folders.values():
-        shutil.copytree(data_dir_3_5, folder / "data")
+        copy_sparse(data_dir_3_5, folder / "data")
         if "--wal-dir=log" in flags:
             (folder / "data/member/wal").rename(folder / "log")
     pair.compare("backup", "--data-dir=data", "--backup-dir=b", *flags, code=0, version="3.5")
@@ -260,7 +260,7 @@ def test_check_v2store_detects_keys_written_through_v2_api(tmp_path: Path, data_
     """Neither etcdutl 3.5.1 nor 3.7 has this command, so only Quorate's runs, on data that etcd 3.5 wrote."""
     fine = quorate(tmp_path, "check", "v2store", f"--data-dir={data_dir_3_5}")
     assert (fine.code, fine.stdout) == (0, b"No custom content found in both v2store and WAL records.\n")
-    member = Member("3.5", flags=["--enable-v2", "--snapshot-count=10"])
+    member = SingleMember("3.5", flags=["--enable-v2", "--snapshot-count=10"])
     found = []
     try:
         for number in range(2):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import shutil
 import signal
 import subprocess
 import threading
@@ -17,9 +16,10 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.etcdutl.side import OURS, Outcome, quorate, run
 from tests.compat.interchange.visible import Client, View
+from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import ROOT, Member, upstream_release
+from tests.support.oracle import ROOT, Member, free_port, upstream_release
 from tests.support.rpc import parts
 from tests.support.waiting import until
 
@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
     """A member, not started."""
-    found = Member("quorate", str(tmp_path / "data"))
+    found = SingleMember("quorate", str(tmp_path / "data"))
     yield found
     found.close()
 
@@ -38,8 +38,8 @@ def restore(path: Path, member: Member, *more: str, initial_cluster: str = "", b
     peer = member.peer_url
     flags = [f"--data-dir={member.data_dir}", f"--name={member.name}", f"--initial-advertise-peer-urls={peer}"]
     flags.append(f"--initial-cluster={initial_cluster or f'{member.name}={peer}'}")
-    tool = OURS if by == "quorate" else [upstream_release(by, "etcdutl")]
-    done = run(tool, Path(member.owned), "snapshot", "restore", str(path), *flags, *more)
+    args = (Path(member.owned), "snapshot", "restore", str(path), *flags, *more)
+    done = quorate(*args) if by == "quorate" else run([upstream_release(by, "etcdutl")], *args)
     assert done.code == 0, done
 
 
@@ -149,8 +149,8 @@ def test_cluster_is_recovered_after_permanent_loss_of_two_of_three_members(tmp_p
         survivor.stop()
 
         # Recovery from the survivor's data directory loses no writes.
-        alone = Member("quorate", str(tmp_path / "copy"), flags=["--force-new-cluster"], name=survivor.name)
-        shutil.copytree(survivor.data_dir, alone.data_dir)
+        alone = SingleMember("quorate", str(tmp_path / "copy"), flags=["--force-new-cluster"], name=survivor.name)
+        copy_sparse(survivor.data_dir, alone.data_dir)
         try:
             alone.start()
             assert alone.etcdctl("get", "after the snapshot").stdout == "after the snapshot\nx\n"
@@ -203,11 +203,11 @@ def test_member_starts_from_volume_snapshot_taken_under_load(member: Member, tmp
             before, target = acknowledged, tmp_path / f"copy{number}"
             assert member.process is not None
             os.kill(member.process.pid, signal.SIGSTOP)
-            shutil.copytree(member.data_dir, target)
+            copy_sparse(member.data_dir, target)
             os.kill(member.process.pid, signal.SIGCONT)
-            copy = Member("quorate" if number % 2 else "3.7", str(target), name=member.name)
+            copy = SingleMember("quorate" if number % 2 else "3.7", str(target), name=member.name)
             copy.initial_cluster, copy.peer_port = f"{member.name}={member.peer_url}", member.peer_port
-            copy.peer_listen_port = Member("quorate").peer_port
+            copy.peer_listen_port = free_port()
             try:
                 copy.start()
                 with Client(copy) as client:
@@ -235,13 +235,13 @@ def test_copied_directory_with_wal_older_than_database_loses_no_writes(
         client.write_history(0)
         client.alarm(2, client.range_all().header.member_id)
     target = tmp_path / "copy"
-    shutil.copytree(Path(member.data_dir, "member/wal"), target / "member/wal")
+    copy_sparse(Path(member.data_dir, "member/wal"), target / "member/wal")
     with Client(member) as client:
         client.write_history(1)
         client.alarm(2, client.range_all().header.member_id)
         before = client.view()
     member.stop()
-    shutil.copytree(Path(member.data_dir, "member/snap"), target / "member/snap")
+    copy_sparse(Path(member.data_dir, "member/snap"), target / "member/snap")
     assert b"acknowledged entries are lost" in quorate(tmp_path, "verify", f"--data-dir={target}").stdout
     member.kind, member.data_dir = "quorate", str(target)
     member.start()
@@ -307,7 +307,7 @@ def test_member_starts_from_legacy_etcdutl_backup(
     tool, target = (quorate if by == "quorate" else upstream_3_5), tmp_path / "backup"
     done = tool(tmp_path, "backup", f"--data-dir={member.data_dir}", f"--backup-dir={target}", *more)
     assert done.code == 0, done
-    copy = Member(starts, str(target), flags=["--force-new-cluster"], name="default")
+    copy = SingleMember(starts, str(target), flags=["--force-new-cluster"], name="default")
     try:
         copy.start()
         with Client(copy) as client:

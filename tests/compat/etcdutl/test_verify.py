@@ -13,8 +13,8 @@ import pytest
 from quorate.storage.bolt.page import PAGE_HEADER_SIZE, Meta, parse_meta
 from tests.compat.etcdutl.side import Pair, quorate
 from tests.compat.interchange.visible import Client
+from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
-from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 DB, EXIT_OK, EXIT_CANNOT_CHECK, EXIT_CORRUPT = "member/snap/db", 0, 1, 2
@@ -24,7 +24,7 @@ DB, EXIT_OK, EXIT_CANNOT_CHECK, EXIT_CORRUPT = "member/snap/db", 0, 1, 2
 def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The directory of a member that was killed, with snapshots."""
     target = tmp_path_factory.mktemp("template") / "data"
-    member = Member(request.param, str(target), flags=["--snapshot-count=25"])
+    member = SingleMember(request.param, str(target), flags=["--snapshot-count=25"])
     member.health_path = "/health?exclude=NOSPACE"
     try:
         member.start()
@@ -41,7 +41,7 @@ def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 @pytest.fixture
 def folder(template: Path, tmp_path: Path) -> Path:
-    shutil.copytree(template, tmp_path / "d")
+    copy_sparse(template, tmp_path / "d")
     return tmp_path
 
 

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.compat.gateway.client import KINDS, GatewayClient
-from tests.support.oracle import running
+from tests.compat.members import running_single
 
 
 @pytest.fixture(params=KINDS)
 def gateway(request: pytest.FixtureRequest) -> Iterator[GatewayClient]:
     """Run a server for one test."""
-    with running(request.param) as member:
+    with running_single(request.param) as member:
         yield GatewayClient(member)

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
 from quorate.gateway.routes import PATHS
-from tests.compat.gateway.client import GatewayClient, expect
+from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import GROUPS, Body
+from tests.support.oracle import running
 
 pytestmark = pytest.mark.process
+
+
+@pytest.fixture(params=KINDS)
+def gateway(request: pytest.FixtureRequest) -> Iterator[GatewayClient]:
+    """A server with the default election timeout, which determines the recorded minimum lease TTL."""
+    with running(request.param) as member:
+        yield GatewayClient(member)
 
 
 def given(gateway: GatewayClient, what: Any) -> Any:

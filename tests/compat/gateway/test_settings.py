@@ -6,7 +6,8 @@ import pytest
 
 from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
-from tests.support.oracle import Member, free_port, running
+from tests.compat.members import SingleMember, running_single
+from tests.support.oracle import free_port
 
 pytestmark = pytest.mark.process
 
@@ -16,7 +17,7 @@ GET_A = of(key=b64("a"))
 
 def compare_with_flags(kind: str, flags: list[str], test: str, requests: dict[str, Request]) -> None:
     """Start a server with these flags, send the requests, and compare with the recorded responses."""
-    with running(kind, flags=flags) as member:
+    with running_single(kind, flags=flags) as member:
         gateway = GatewayClient(member)
         responses = {
             name: gateway.comparable(gateway.ask(method, path, body.encode(), headers))
@@ -53,7 +54,7 @@ def test_host_whitelist_and_cors_apply_to_gateway(kind: str) -> None:
 @pytest.mark.parametrize("kind", KINDS)
 def test_gateway_is_served_on_listen_client_http_urls(kind: str) -> None:
     port = free_port()
-    member = Member(kind, flags=[f"--listen-client-http-urls=http://127.0.0.1:{port}"])
+    member = SingleMember(kind, flags=[f"--listen-client-http-urls=http://127.0.0.1:{port}"])
     try:
         grpc_port, member.client_port = member.client_port, port
         member.flags.append(f"--listen-client-urls=http://127.0.0.1:{grpc_port}")
@@ -65,7 +66,7 @@ def test_gateway_is_served_on_listen_client_http_urls(kind: str) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_gateway_calls_are_counted_in_grpc_metrics(kind: str) -> None:
-    with running(kind, flags=["--metrics=extensive"]) as member:
+    with running_single(kind, flags=["--metrics=extensive"]) as member:
         gateway = GatewayClient(member)
         for body in (put("a", "b"), of(value="YQ=="), "bad"):
             gateway.ask("POST", "/v3/kv/put", body.encode(), {})

@@ -12,7 +12,7 @@ import websocket
 
 from quorate.client import BlockingClient
 from tests.compat.gateway.recorded import b64
-from tests.support.oracle import running
+from tests.compat.members import running_single
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -22,7 +22,7 @@ KINDS = ["quorate", pytest.param("upstream", marks=pytest.mark.oracle)]
 
 @pytest.fixture(scope="module", params=KINDS)
 def member(request):
-    with running(request.param) as member:
+    with running_single(request.param) as member:
         yield member
 
 
@@ -113,7 +113,7 @@ def test_another_protocol_version_is_refused(member):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
-    with running(kind, flags=["--bcrypt-cost=4"]) as member:
+    with running_single(kind, flags=["--bcrypt-cost=4"]) as member:
         post(member, "/v3/auth/user/add", name="root", password="r")
         post(member, "/v3/auth/role/add", name="root")
         post(member, "/v3/auth/user/grant", user="root", role="root")
@@ -128,7 +128,7 @@ def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
 
 def test_the_host_and_origin_checks_apply():
     """Upstream etcd checks only the host."""
-    with running("quorate", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
+    with running_single("quorate", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
         for options in ({}, {"suppress_origin": True}, {"origin": "http://good.example:81"}):
             with connect(member, **options) as socket:
                 assert ask(socket, create_request={"key": b64("k")})["result"]["created"]
@@ -139,7 +139,7 @@ def test_the_host_and_origin_checks_apply():
 
 
 def test_single_request_method_starts_at_first_websocket_message():
-    with running("quorate") as member, BlockingClient(member.endpoint) as client:
+    with running_single("quorate") as member, BlockingClient(member.endpoint) as client:
         client.put("k", b"v" * 100_000)
         with connect(member, "/v3/kv/range") as socket:
             socket.send(json.dumps({"key": b64("k"), "range_end": b64("l")}))
@@ -152,7 +152,7 @@ def test_single_request_method_starts_at_first_websocket_message():
 
 
 def test_an_invalid_frame_closes_the_connection():
-    with running("quorate") as member, connect(member) as socket:
+    with running_single("quorate") as member, connect(member) as socket:
         socket.sock.sendall(b"\x81\x02{}")  # a client must mask its frames
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
@@ -160,7 +160,7 @@ def test_an_invalid_frame_closes_the_connection():
 
 def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
     """A slow client's ping would otherwise reset the connection before it has read the response."""
-    with running("quorate") as member, connect(member, "/v3/kv/range") as socket:
+    with running_single("quorate") as member, connect(member, "/v3/kv/range") as socket:
         assert "header" in ask(socket, key=b64("k"))
         assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE
         socket.ping("late")
@@ -174,7 +174,7 @@ def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
 
 @pytest.mark.parametrize("path", ["/v3/watch", "/v3/kv/range"])
 def test_stopping_member_sends_going_away_close_frame(path):
-    with running("quorate") as member, connect(member, path) as socket:
+    with running_single("quorate") as member, connect(member, path) as socket:
         member.process.terminate()
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_CLOSE, (1001).to_bytes(2, "big"))

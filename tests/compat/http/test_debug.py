@@ -15,7 +15,8 @@ from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import NullLog
 from quorate.proto.auth_pb2 import UserAddOptions
 from quorate.proto.rpc_pb2 import AuthUserAddRequest
-from tests.support.oracle import Member, running
+from tests.compat.members import running_single
+from tests.support.oracle import Member
 from tests.unit.api.fakes import FakeServer
 
 pytestmark = pytest.mark.process
@@ -33,7 +34,7 @@ def get(url: str, method: str = "GET", body: bytes | None = None) -> tuple[int, 
 
 @pytest.fixture(scope="module")
 def profiled() -> Iterator[Member]:
-    with running("quorate", flags=["--enable-pprof"]) as member:
+    with running_single("quorate", flags=["--enable-pprof"]) as member:
         yield member
 
 
@@ -47,7 +48,7 @@ def shape(value: Any) -> Any:
 @pytest.mark.oracle
 def test_debug_vars_have_same_structure_as_upstream(profiled: Member) -> None:
     found = {}
-    with running("upstream") as upstream:
+    with running_single("upstream") as upstream:
         for member in (upstream, profiled):
             assert get(f"{member.url}/debug/vars", "POST")[0] == 405
             status, kind, body = get(f"{member.url}/debug/vars")
@@ -69,7 +70,7 @@ def test_debug_vars_have_same_structure_as_upstream(profiled: Member) -> None:
 @pytest.mark.oracle
 def test_debug_endpoints_return_404_without_enable_pprof() -> None:
     for kind in ("upstream", "quorate"):
-        with running(kind) as member:
+        with running_single(kind) as member:
             for path in ("/debug/pprof/", "/debug/pprof/goroutine", "/config/local/log"):
                 assert get(f"{member.url}{path}")[0] == 404, (kind, path)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.interchange.visible import Client
+from tests.compat.members import SingleMember
 from tests.e2e.cluster.harness import cluster
 from tests.support.oracle import ROOT, Member, upstream_release
 from tests.support.waiting import until
@@ -22,7 +23,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
     """An etcd 3.4 member that is not started. Tests change its kind and data directory, but keep its ports."""
-    found = Member("3.4", str(tmp_path / "data"))
+    found = SingleMember("3.4", str(tmp_path / "data"))
     yield found
     found.close()
 

@@ -6,7 +6,6 @@ Quorate also opens those of 3.5 and 3.6. Rolling back to 3.6 needs a downgrade (
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
@@ -16,6 +15,7 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.interchange.visible import NOSPACE, Client
+from tests.compat.members import SingleMember, copy_sparse
 from tests.e2e.cluster.harness import peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
@@ -28,7 +28,7 @@ FLAGS = {"from the WAL alone": [], "with snapshots": ["--snapshot-count=25"]}
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
     """A member that is not started. Tests change its kind and data directory, but keep its ports."""
-    found = Member("quorate", str(tmp_path / "data"))
+    found = SingleMember("quorate", str(tmp_path / "data"))
     found.health_path = "/health?exclude=NOSPACE"
     yield found
     found.close()
@@ -140,7 +140,7 @@ def test_restored_snapshot_starts_in_quorate_and_upstream(member: Member, tmp_pa
     for number, successor in enumerate(("3.7", "quorate", "3.7")):
         # The first two servers start on copies of the restored directory. The third starts on Quorate's copy.
         if number < 2:
-            shutil.copytree(restored, tmp_path / successor)
+            copy_sparse(restored, tmp_path / successor)
         member.kind, member.data_dir = successor, str(tmp_path / ("quorate" if number == 2 else successor))
         member.start()
         with Client(member) as client:

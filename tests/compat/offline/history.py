@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import mmap
 import tempfile
 from pathlib import Path
 
@@ -11,14 +12,16 @@ from quorate.proto.wal_pb2 import Record
 from quorate.raft.codec import decode_conf_change
 from quorate.storage.wal_record import ENTRY, FRAME_BYTES, SNAPSHOT, decode_wal_snapshot
 from tests.compat.interchange.visible import Client, View
-from tests.support.oracle import Member
+from tests.compat.members import SingleMember
 
 _kept: list[tempfile.TemporaryDirectory[str]] = []
 
 
 def records(log: Path) -> list[tuple[int, str]]:
     """Return the decoded WAL records of a restored member. Raw bytes differ in which zero fields are omitted."""
-    data, at, found = log.read_bytes(), 0, []
+    with log.open("rb") as file:
+        data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)  # Most of the 64 MB file is unused.
+    at, found = 0, []
     while word := int.from_bytes(data[at : at + FRAME_BYTES], "little"):
         size, padding = word & (1 << 56) - 1, word >> 56 & 7
         record = Record.FromString(data[at + FRAME_BYTES : at + FRAME_BYTES + size])
@@ -39,7 +42,7 @@ def saved(kind: str) -> tuple[Path, View]:
     folder = tempfile.TemporaryDirectory(prefix="quorate-snapshot-")
     _kept.append(folder)
     path = Path(folder.name, "saved.db")
-    member = Member(kind, flags=["--snapshot-count=25"])
+    member = SingleMember(kind, flags=["--snapshot-count=25"])
     member.health_path = "/health?exclude=NOSPACE"
     try:
         member.start()

@@ -17,7 +17,8 @@ from quorate.interfaces import NullLog
 from quorate.proto import kv_pb2
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt import Db, DenseCopy, Scan
-from tests.support.oracle import Member, running, upstream_binary
+from tests.compat.members import copy_sparse, running_single
+from tests.support.oracle import Member, upstream_binary
 from tests.unit.storage.bolt.memory import assert_clean, commit, plain_db, revision
 
 pytestmark = pytest.mark.oracle
@@ -43,7 +44,7 @@ def upstream_data(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[
     data = tmp_path_factory.mktemp("upstream") / "data"
     keys: dict[bytes, bytes] = {}
     rng = random.Random(1)
-    with running("upstream", str(data)) as member:
+    with running_single("upstream", str(data)) as member:
         for number in range(250):
             key = b"/k/%03d" % rng.randrange(100)
             if number % 6 == 5:
@@ -145,7 +146,7 @@ def test_upstream_status_and_defrag_accept_database_after_quorate_commits(
     upstream_data: tuple[Path, dict[bytes, bytes]], tmp_path: Path
 ) -> None:
     data = tmp_path / "data"
-    shutil.copytree(upstream_data[0], data)
+    copy_sparse(upstream_data[0], data)
     rng = random.Random(2)
     disk = OsDisk()
     number = 1000
@@ -236,7 +237,7 @@ def test_upstream_member_runs_on_database_rewritten_by_quorate(
 ) -> None:
     """Quorate defragments and modifies the file, then upstream serves and modifies it, then Quorate reads it."""
     data = tmp_path / "data"
-    shutil.copytree(upstream_data[0], data)
+    copy_sparse(upstream_data[0], data)
     disk = OsDisk()
     db = Db.open(disk, db_path(data), NullLog())
     read = db.begin_read()
@@ -255,7 +256,7 @@ def test_upstream_member_runs_on_database_rewritten_by_quorate(
         alarm.put(b"k", bytes(5000))
         commit(db, tx)
     db.close()
-    with running("upstream", str(data)) as member:
+    with running_single("upstream", str(data)) as member:
         found = call(member, "kv/range", key=b"/k/", range_end=b"/k0")
         pairs = found["kvs"]
         assert isinstance(pairs, list)
@@ -276,7 +277,7 @@ def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_s
 
     def overwrite_and_compact(kind: str, data: Path, seed: int) -> tuple[dict[bytes, bytes], int]:
         rng = random.Random(seed)
-        with running(kind, str(data), ["--unsafe-no-fsync"]) as member:
+        with running_single(kind, str(data), ["--unsafe-no-fsync"]) as member:
             for _ in range(3):
                 for key in rng.sample(range(300), 150):
                     value = rng.randbytes(rng.randrange(1024, 6000))

@@ -1,12 +1,12 @@
 """Upstream etcd and Quorate can use each other's data directories."""
 
-import shutil
 import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from quorate.client import BlockingClient
 from quorate.interfaces import NullLog
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
@@ -21,7 +21,9 @@ from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, META, TERM, d
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import END, RecordReader, WalContents, valid_snapshots
 from quorate.storage.wal_record import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Framer, WalSnapshot
+from tests.compat.members import SingleMember, copy_sparse
 from tests.support.oracle import Member
+from tests.support.waiting import until
 from tests.unit.storage.loop import FakeLoop
 
 pytestmark = pytest.mark.oracle
@@ -34,11 +36,13 @@ KEYS = 130
 @pytest.fixture(scope="module")
 def member() -> Iterator[Member]:
     """An upstream member that took a Raft snapshot, wrote more entries, and was killed."""
-    member = Member("upstream", flags=["--snapshot-count=60"])
+    member = SingleMember("upstream", flags=["--snapshot-count=60"])
     try:
         member.start()
-        for i in range(KEYS):
-            assert member.etcdctl("put", f"key{i:04}", f"value {i}").returncode == 0
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            for i in range(KEYS):
+                client.put(f"key{i:04}", f"value {i}")
+        until(lambda: member.log_tail(1 << 20).count("saved snapshot") >= 2)
         member.kill()
         yield member
     finally:
@@ -47,12 +51,12 @@ def member() -> Iterator[Member]:
 
 @pytest.fixture
 def copy(member: Member, tmp_path: Path) -> Path:
-    return Path(shutil.copytree(f"{member.data_dir}/member", tmp_path / "data" / "member"))
+    return copy_sparse(f"{member.data_dir}/member", tmp_path / "data" / "member")
 
 
 def serve(member: Member, data: Path) -> list[str]:
     """Start upstream etcd on a data directory and return all values, in key order."""
-    other = Member("upstream", data_dir=str(data))
+    other = SingleMember("upstream", data_dir=str(data))
     other.peer_port = member.peer_port
     try:
         other.start()
@@ -196,7 +200,7 @@ def test_torn_wal_tail_is_repaired_as_upstream_does(member: Member, copy: Path, 
     wal.close()
     with path.open("r+b") as file:
         file.truncate(end - back)
-    upstream = Path(shutil.copytree(copy, copy.parent.parent / "theirs" / "member"))
+    upstream = copy_sparse(copy, copy.parent.parent / "theirs" / "member")
     wal, contents = open_wal(copy, start_of(copy))
     wal.close()
     values = serve(member, upstream.parent)

@@ -5,13 +5,14 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
+from quorate.client import BlockingClient
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.v2store import decode_v2store, encode_v2store
 from quorate.membership.version import V3_7
 from quorate.proto import snap_pb2
 from quorate.proto.raft_pb2 import Snapshot
-from tests.support.oracle import Member
+from tests.compat.members import SingleMember
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -23,7 +24,7 @@ def snap_file(data_dir: str) -> Path:
 
 
 def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
-    member = Member("upstream", flags=FLAGS)
+    member = SingleMember("upstream", flags=FLAGS)
     try:
         member.start()
         added = member.etcdctl("member", "add", "later", "--learner", "--peer-urls=http://127.0.0.1:1")
@@ -31,8 +32,9 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
         learner = added.stdout.split()[1]
         removed = member.etcdctl("member", "remove", learner)
         assert removed.returncode == 0, removed.stderr
-        for number in range(15):
-            assert member.etcdctl("put", f"k{number}", "v").returncode == 0
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            for number in range(15):
+                client.put(f"k{number}", "v")
         member.stop()
 
         path = snap_file(member.data_dir)
@@ -55,8 +57,9 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
         listed = member.etcdctl("member", "list")
         assert f"{known.id:x}, started, m1" in listed.stdout
         assert member.etcdctl("get", "k3", "--print-value-only").stdout == "v\n"
-        for number in range(15):
-            assert member.etcdctl("put", f"k{number}", "w").returncode == 0
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            for number in range(15):
+                client.put(f"k{number}", "w")
         member.stop()
         again = decode_v2store(
             Snapshot.FromString(snap_pb2.snapshot.FromString(snap_file(member.data_dir).read_bytes()).data).data

@@ -14,7 +14,8 @@ from tests.compat.etcdctl.comparison import (
     ServerComparison,
     wait_for_queue_length,
 )
-from tests.support.oracle import Member, running, upstream_binary
+from tests.compat.members import running_single
+from tests.support.oracle import Member, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -35,7 +36,6 @@ def test_lease_commands_print_the_same_for_both_servers(servers: ServerCompariso
     servers.run("put", "leased", "v", "--lease={lease}")
     servers.run("put", "leased2", "v", "--lease={lease}")
     servers.run("get", "leased", "-w", "fields")
-    time.sleep(1)
     for mode in ("simple", "json"):
         outcomes = servers.outcomes("lease", "timetolive", "{lease}", "-w", mode)
         for outcome in outcomes:
@@ -54,7 +54,8 @@ def test_lease_commands_print_the_same_for_both_servers(servers: ServerCompariso
     servers.run("lease", "timetolive", "{lease}", "-w", "json")
     servers.run("lease", "keep-alive", "{lease}")
     servers.run("lease", "grant", "9000000001", code=1)
-    servers.run("lease", "grant", "0")
+    servers.save("shortest", r"lease (\w+) granted", servers.run("lease", "grant", "0"))
+    servers.outcomes("lease", "revoke", "{shortest}")  # Not compared, because the lease may already have expired.
     servers.run("lease", "grant", "abc")
     servers.run("lease", "revoke", "zzz")
     servers.run("lease", "list")
@@ -190,7 +191,7 @@ def test_make_mirror_copies_puts_and_deletes(servers: ServerComparison) -> None:
         servers.run("put", key, "before")
     for setup in servers.setups:
         kind = setup.member.kind
-        with running(kind) as target:
+        with running_single(kind) as target:
             mirror = subprocess.Popen(
                 [upstream_binary("etcdctl"), f"--endpoints={setup.member.endpoint}", "make-mirror", "--prefix=m/"]
                 + ["--dest-prefix=copy/", target.endpoint],
@@ -211,7 +212,7 @@ def test_make_mirror_copies_puts_and_deletes(servers: ServerComparison) -> None:
 def test_make_mirror_strips_prefix_and_rejects_invalid_arguments(servers: ServerComparison) -> None:
     servers.run("put", "mm/1", "before")
     for setup in servers.setups:
-        with running(setup.member.kind) as target:
+        with running_single(setup.member.kind) as target:
             words = [upstream_binary("etcdctl"), f"--endpoints={setup.member.endpoint}", "make-mirror", "--prefix=mm/"]
             mirror = subprocess.Popen([*words, "--no-dest-prefix", target.endpoint], stdout=subprocess.DEVNULL)
             try:

@@ -6,6 +6,7 @@ import itertools
 
 import pytest
 
+from quorate.client import BlockingClient
 from tests.compat.etcdctl.comparison import (
     ServerComparison,
     wait_watchers,
@@ -22,14 +23,14 @@ def no_watchers(servers: ServerComparison) -> None:
     wait_watchers(servers.setups, 0)
 
 
-def fill(servers: ServerComparison) -> None:
+def fill(client: BlockingClient) -> None:
     """Write a history with updates and a deletion."""
     for key in KEYS:
-        servers.run("put", key, f"value of {key}")
-    servers.run("put", "a1", "second")
-    servers.run("put", "a1", "third")
-    servers.run("put", "gone", "x")
-    servers.run("del", "gone")
+        client.put(key, f"value of {key}")
+    client.put("a1", "second")
+    client.put("a1", "third")
+    client.put("gone", "x")
+    client.delete("gone")
 
 
 def test_put_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
@@ -60,7 +61,7 @@ def test_request_size_limit_is_the_same_for_both_servers(servers: ServerComparis
 
 
 def test_get_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
-    fill(servers)
+    servers.prepare(fill)
     for args in (
         ["a"],
         ["none"],
@@ -95,7 +96,7 @@ def test_get_prints_the_same_for_both_servers(servers: ServerComparison) -> None
 
 
 def test_hashkv_is_the_same_for_both_servers(servers: ServerComparison) -> None:
-    fill(servers)
+    servers.prepare(fill)
     for mode in ("simple", "json", "fields", "table"):
         servers.run("endpoint", "hashkv", "-w", mode, code=0)
     for rev in ("1", "3", "999999", "-1", "x"):
@@ -104,7 +105,7 @@ def test_hashkv_is_the_same_for_both_servers(servers: ServerComparison) -> None:
 
 @pytest.mark.parametrize("order", ["ASCEND", "DESCEND", "WRONG"])
 def test_get_sorts_the_same_for_both_servers(servers: ServerComparison, order: str) -> None:
-    fill(servers)
+    servers.prepare(fill)
     for target in ("KEY", "VERSION", "CREATE", "MODIFY", "VALUE", "WRONG"):
         if order != "WRONG" and target == "VERSION":
             continue  # many keys share a version and the order of ties is unspecified
@@ -121,7 +122,7 @@ def test_get_with_invalid_arguments_prints_the_same_for_both_servers(servers: Se
 
 
 def test_del_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
-    fill(servers)
+    servers.prepare(fill)
     servers.run("del", "a", code=0)
     servers.run("del", "a", code=0)
     servers.run("del", "a", "b", "--prev-kv")
@@ -133,7 +134,7 @@ def test_del_prints_the_same_for_both_servers(servers: ServerComparison) -> None
 
 
 def test_txn_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
-    fill(servers)
+    servers.prepare(fill)
     for compares, success, failure in itertools.product(
         ('value("a") = "value of a"\nmod("a") > "0"\n', 'version("none") = "0"\n', 'create("a") = "1"\n', ""),
         ('put a "from txn"\nget a\n', "del b\nget b\n", ""),
@@ -149,7 +150,7 @@ def test_txn_prints_the_same_for_both_servers(servers: ServerComparison) -> None
 
 
 def test_compaction_prints_the_same_for_both_servers(servers: ServerComparison) -> None:
-    fill(servers)
+    servers.prepare(fill)
     outcome, _ = servers.run("get", "a", "-w", "json")
     revision = int(outcome.stdout.split('"revision":')[1].split(",")[0])
     servers.run("compaction", str(revision - 2), code=0)

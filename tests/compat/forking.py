@@ -1,0 +1,158 @@
+"""A fork server that starts Quorate's etcdctl or etcdutl as a process, without Python's startup time.
+
+Each run is a separate process with its own arguments, environment, signals and exit status. For each run, the client
+sends four file descriptors: a new connection, stdin, stdout and stderr. On the connection it then sends a JSON line
+{words, env, cwd}, and receives a line with the pid and later a line with the exit status.
+
+This module must not import pytest or tests.support, because a larger server takes longer to fork.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import gc
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import traceback
+from importlib import import_module
+from pathlib import Path
+from typing import IO, Any, NoReturn
+
+ROOT = Path(__file__).resolve().parents[2]
+PRELOADED = {
+    "etcdctl": (
+        "main", "auth", "connect", "endpoint", "kv", "lease", "lock", "maintenance", "member", "offline",
+        "printers.fields", "printers.gojson", "printers.simple", "printers.table", "session", "snapshot", "txn",
+        "watch", "v2.members", "hints",
+    ),
+    "etcdutl": ("main", "compressed", "directory", "printer", "snapshot", "verify"),
+}  # fmt: skip
+OFFLINE_MODULES = ("defrag", "hashkv", "migrate", "restore", "status", "verify")
+
+
+class Run:
+    """A process that the fork server started, with the part of the subprocess.Popen interface that tests use."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        self.pid = self._read_number(60)
+        self.returncode: int | None = None
+
+    def _read_number(self, timeout: float) -> int:
+        self._connection.settimeout(timeout)
+        # Unbuffered, so that reading the pid does not consume the exit status too.
+        with self._connection.makefile("rb", buffering=0) as replies:
+            line = replies.readline()
+        assert line, "the fork server has died"
+        return int(line)
+
+    def poll(self) -> int | None:
+        try:
+            return self.wait(0.001)
+        except subprocess.TimeoutExpired:
+            return None
+
+    def wait(self, timeout: float = 60) -> int:
+        if self.returncode is None:
+            try:
+                self.returncode = self._read_number(timeout)
+            except TimeoutError:
+                raise subprocess.TimeoutExpired(f"process {self.pid}", timeout) from None
+            self._connection.close()
+        return self.returncode
+
+    def send_signal(self, sig: int) -> None:
+        if self.poll() is None:
+            try:
+                os.kill(self.pid, sig)
+            except ProcessLookupError:  # The process has just exited.
+                pass
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+@functools.cache
+def _server(program: str) -> socket.socket:
+    """Start the fork server of a program. It exits when this process closes the returned socket."""
+    client, server = socket.socketpair()
+    env = {**os.environ, "PYTHONPATH": f"{ROOT / 'src'}{os.pathsep}{ROOT}"}
+    with server:
+        command = [sys.executable, "-m", "tests.compat.forking", program, str(server.fileno())]
+        process = subprocess.Popen(command, env=env, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[server.fileno()])
+    atexit.register(process.wait)
+    atexit.register(client.shutdown, socket.SHUT_RDWR)
+    return client
+
+
+def start_forked(program: str, words: list[str], env: dict[str, str], cwd: str, *streams: IO[Any] | int) -> Run:
+    """Start "etcdctl" or "etcdutl". `streams` are its stdin, stdout and stderr."""
+    connection, remote = socket.socketpair()
+    with remote:
+        handles = [each if isinstance(each, int) else each.fileno() for each in (remote, *streams)]
+        socket.send_fds(_server(program), [b"x"], handles)
+    connection.sendall(json.dumps({"words": words, "env": env, "cwd": cwd}).encode() + b"\n")
+    return Run(connection)
+
+
+def serve(program: str, client: socket.socket) -> None:
+    for name in PRELOADED[program]:
+        import_module(f"quorate.cli.{program}.{name}")
+    if program == "etcdutl":
+        for name in OFFLINE_MODULES:
+            import_module(f"quorate.ops.offline.{name}")
+    gc.freeze()  # A garbage collection in a child would otherwise copy the shared pages.
+    children: dict[int, tuple[int, int]] = {}  # The pid and the connection of each child, by pidfd.
+    while True:
+        for ready in select.select([client, *children], [], [])[0]:
+            if ready is client:
+                _, handles, _, _ = socket.recv_fds(client, 1, 4)
+                if not handles:
+                    return
+                connection, *finished = handles
+                if (pid := os.fork()) == 0:
+                    run_request(program, connection, finished)
+                children[os.pidfd_open(pid)] = pid, connection
+                reply = pid
+            else:
+                pid, connection = children.pop(ready)
+                reply, finished = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), [ready, connection]
+            try:
+                os.write(connection, b"%d\n" % reply)
+            except ConnectionError:  # A failed test has abandoned this run.
+                pass
+            for handle in finished:
+                os.close(handle)
+
+
+def run_request(program: str, connection: int, streams: list[int]) -> NoReturn:
+    """Run the requested command in this child process. The command's `main` exits the process."""
+    try:
+        with open(connection, "rb") as lines:
+            request = json.loads(lines.readline())
+        for target, handle in enumerate(streams):
+            os.dup2(handle, target)
+        os.closerange(3, 1024)
+        os.chdir(request["cwd"])
+        os.environ.clear()
+        os.environ.update(request["env"])
+        sys.argv = [program, *request["words"]]
+        import_module(f"quorate.cli.{program}.main").main()
+    except BaseException:
+        traceback.print_exc()
+        sys.stderr.flush()
+    finally:
+        os._exit(70)
+
+
+if __name__ == "__main__":
+    inherited = socket.socket(fileno=int(sys.argv[2]))
+    control = inherited.dup()  # select() needs a low descriptor number.
+    inherited.close()
+    serve(sys.argv[1], control)

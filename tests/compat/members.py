@@ -1,0 +1,43 @@
+"""Fast startup and copying of single-member clusters."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+from tests.support.oracle import Member
+
+
+class SingleMember(Member):
+    """The only voter of its cluster, with a short election timeout.
+
+    Upstream waits for up to one election timeout at every start. A single voter cannot lose an election, so a short
+    timeout is safe on a busy machine. It lowers the minimum lease TTL from 2 s to 1 s.
+    """
+
+    def start(self, wait: bool = True) -> Member:
+        self.env |= {"ETCD_HEARTBEAT_INTERVAL": "20", "ETCD_ELECTION_TIMEOUT": "100"}
+        return super().start(wait)
+
+
+@contextmanager
+def running_single(kind: str, data_dir: str | None = None, flags: list[str] | None = None) -> Iterator[Member]:
+    """Run a `SingleMember` for the length of a with block."""
+    with closing(SingleMember(kind, data_dir, flags)) as member:
+        yield member.start()
+
+
+def restart_with_open_streams(member: Member) -> None:
+    """Send SIGTERM and restart. Upstream waits over 5 s for open streams before it drops them, so kill it earlier."""
+    with suppress(subprocess.TimeoutExpired):
+        member.stop(timeout=0.5)
+    member.start()
+
+
+def copy_sparse(source: str | Path, target: str | Path) -> Path:
+    """Copy a directory without writing the zeros of its preallocated 64 MB WAL files. Returns the target."""
+    Path(target).parent.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["cp", "-aT", "--sparse=always", source, target], check=True)
+    return Path(target)
