@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from tests.support.oracle import Member
+from tests.support.oracle import REFERENCE, Member
+from tests.support.waiting import until
 
 
 class SingleMember(Member):
@@ -18,8 +19,19 @@ class SingleMember(Member):
     """
 
     def start(self, wait: bool = True) -> Member:
-        self.env |= {"ETCD_HEARTBEAT_INTERVAL": "20", "ETCD_ELECTION_TIMEOUT": "100"}
-        return super().start(wait)
+        new = not Path(self.data_dir).exists()
+        # If a new upstream member wins before its first backend commit (100 ms), it sets its storage version 4 s late.
+        heartbeat_ms = 100 if new else 20
+        self.env |= {"ETCD_HEARTBEAT_INTERVAL": str(heartbeat_ms), "ETCD_ELECTION_TIMEOUT": str(5 * heartbeat_ms)}
+        super().start(wait)
+        if wait and new and self.kind in ("quorate", "upstream", REFERENCE):
+            wait_for_storage_version(self)
+        return self
+
+
+def wait_for_storage_version(member: Member) -> None:
+    """Wait until a new member has set its storage version, which appears in its status and its snapshots."""
+    until(lambda: f'"storage":"{REFERENCE}.0"'.encode() in member.get("/version"), why="no storage version")
 
 
 @contextmanager

@@ -263,7 +263,9 @@ def watches(client: Client) -> Lines:
     exchange("create a taken id", create(watch_id=-7))
     exchange("create inverted", create(range_end=b"a", watch_id=50))
     exchange("create empty", create(range_end=b"w"))
-    exchange("create at a negative revision", create(start_revision=-1, watch_id=51))
+    exchange(
+        "create at a negative revision", create(start_revision=-1, watch_id=51), count=0
+    )  # etcd 3.5.1 responds twice.
     exchange("create everything", create(b"", range_end=b"\0", watch_id=60))
     exchange("create the empty key", create(b"", watch_id=61))
     exchange("create the future", create(start_revision=10**9, watch_id=62))
