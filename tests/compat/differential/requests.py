@@ -18,6 +18,7 @@ from the later versions that Quorate follows:
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
@@ -65,6 +66,7 @@ limits = st.sampled_from([0, 0, 0, 0, 1, 1, 2, 3, 100, -1, INT64_MAX, INT64_MIN]
 flags = st.sampled_from([False, False, False, True])
 
 
+@functools.cache
 def ranges() -> st.SearchStrategy[Build]:
     """Generate Range requests with every option."""
     return st.builds(
@@ -102,6 +104,7 @@ def ranges() -> st.SearchStrategy[Build]:
     )
 
 
+@functools.cache
 def puts() -> st.SearchStrategy[Build]:
     """Generate Put requests with every option."""
     return st.builds(
@@ -117,6 +120,7 @@ def puts() -> st.SearchStrategy[Build]:
     )
 
 
+@functools.cache
 def deletes() -> st.SearchStrategy[Build]:
     """Generate DeleteRange requests."""
     return st.builds(
@@ -127,6 +131,7 @@ def deletes() -> st.SearchStrategy[Build]:
     )
 
 
+@functools.cache
 def compares() -> st.SearchStrategy[Build]:
     """Generate Compare messages. In some, the value field does not match the compare target."""
 
@@ -166,6 +171,7 @@ def _op(kind: str, inner: Build) -> Build:
     return lambda s: pb.RequestOp(**{kind: inner(s)})
 
 
+@functools.cache
 def ops(depth: int) -> st.SearchStrategy[Build]:
     """Generate RequestOp messages, with transactions nested up to `depth` levels."""
     choices = [
@@ -180,6 +186,7 @@ def ops(depth: int) -> st.SearchStrategy[Build]:
     return st.one_of(*choices)
 
 
+@functools.cache
 def txns(depth: int = 3) -> st.SearchStrategy[Build]:
     """Generate Txn requests that are nested up to `depth` levels."""
 

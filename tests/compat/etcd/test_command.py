@@ -108,6 +108,7 @@ def test_invalid_environment_variables_fail_as_in_upstream(
     assert quorate == failure(run([upstream_binary("etcd")], words, tmp_path, env))
 
 
+@pytest.mark.long
 def test_flag_validation_added_in_3_6_has_upstream_messages(tmp_path: Path) -> None:
     cases = [
         (["word"], '"word" is not a valid flag'),

@@ -11,6 +11,8 @@ from quorate.cli.etcd.flags import FLAGS, PARSERS, definitions, parser_of
 from quorate.cli.framework.flags import GoFlagSet as FlagSet
 from quorate.cli.framework.flags import HelpRequestedError, UsageError
 
+DEFINITIONS = definitions()
+
 
 def parse(*words: str) -> FlagSet:
     flags = FlagSet(definitions())
@@ -106,7 +108,7 @@ def test_integers_are_parsed_in_every_base(value: int) -> None:
 
 @given(st.text(max_size=12))
 def test_arbitrary_flag_value_parses_or_raises_flag_value_error(text: str) -> None:
-    for definition in definitions():
+    for definition in DEFINITIONS:
         try:
             definition.kind.parse(text)
         except FlagValueError:

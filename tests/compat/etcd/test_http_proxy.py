@@ -199,6 +199,7 @@ def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
             assert any(each.target == f"{urls[0]}/members" for each in proxies[1].seen)
 
 
+@pytest.mark.long
 def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
     member, port = Member("quorate"), free_port()
     member.flags = ["--auto-tls", f"--listen-client-urls={member.url},https://127.0.0.1:{port}"]
@@ -220,6 +221,7 @@ def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
         assert set(proxy.seen) == {Seen("CONNECT", f"member.test:{port}", "")}
 
 
+@pytest.mark.long
 def test_grpc_proxy_uses_the_proxy_for_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
     endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
     command = [*quorate_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]

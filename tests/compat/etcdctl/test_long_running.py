@@ -49,7 +49,7 @@ def put_until_seen(clients: ClientComparison, jobs: list[Job], key: str, lines: 
     ],
 )
 def test_watch_output_matches_upstream(clients: ClientComparison, args: list[str], first: int, last: int) -> None:
-    """`first` and `last`: how many lines there are after the first and the last event."""
+    """`first` and `last` are the numbers of output lines after the first and after the last event."""
     clients.run("del", "w/", "--prefix")
     jobs = clients.background("watch", *args)
     put_until_seen(clients, jobs, "w/a", first)
