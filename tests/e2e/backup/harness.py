@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+import os
 import signal
 import subprocess
 import sys
@@ -9,7 +11,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import patch
 
+import pytest
+
+from quorate.cli.framework.process import STOP_SIGNALS
+from quorate.cli.quorate.commands import ROOT as COMMANDS
+from quorate.cli.quorate.main import Quorate
 from quorate.interfaces import NullLog
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, history_names, load_histories, load_history
@@ -23,14 +31,41 @@ from quorate.proto.auth_pb2 import Role, User
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
-from tests.support.oracle import Member, environment, run, upstream_binary
+from tests.support.oracle import ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
 QUORATE = (sys.executable, "-m", "quorate")
 
 
+def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:
+    """Return the environment variables that make a backup agent poll and upload five times as often."""
+    return {"PYTHONPATH": os.pathsep.join(filter(None, [str(Path(__file__).parent / "short_intervals"), python_path]))}
+
+
+def _run_in_process(words: list[str]) -> subprocess.CompletedProcess[str]:
+    stdin, stdout, stderr = (io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True) for _ in range(3))
+    handlers = {number: signal.getsignal(number) for number in STOP_SIGNALS}
+    try:
+        with (
+            patch.multiple(sys, stdin=stdin, stdout=stdout, stderr=stderr),
+            pytest.MonkeyPatch.context() as monkeypatch,
+        ):
+            for name in os.environ.keys() - environment().keys():
+                monkeypatch.delenv(name)
+            status = Quorate(COMMANDS).run(words)
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+    return subprocess.CompletedProcess(words, status, *[each.buffer.getvalue().decode() for each in (stdout, stderr)])
+
+
 def quorate(*words: object) -> subprocess.CompletedProcess[str]:
-    done = run(*QUORATE, *map(str, words), timeout=100)
+    """Run a backup, restore or undo command in this process, because starting Python costs more than the command.
+
+    `backup run` gets its own process with a timeout, because it exits only after an error.
+    """
+    texts = list(map(str, words))
+    done = run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else _run_in_process(texts)
     assert "Traceback" not in done.stderr, done.stderr
     return done
 
@@ -54,15 +89,16 @@ def keygen(path: Path) -> str:
 class AgentProcess:
     """`quorate backup run` with a directory as its archive."""
 
-    def __init__(self, archive: Path, endpoints: str, *flags: str) -> None:
+    def __init__(self, archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> None:
         self.archive = archive
+        self._env = environment({} if default_intervals else short_intervals())
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
         self._log = archive.parent / f"agent-{id(self)}.log"
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> AgentProcess:
         with self._log.open("ab") as log:
-            self.process = subprocess.Popen(self._command, stdout=log, stderr=log, env=environment())
+            self.process = subprocess.Popen(self._command, stdout=log, stderr=log, env=self._env)
         return self
 
     @property
@@ -100,9 +136,10 @@ class AgentProcess:
 
 
 @contextmanager
-def backing_up(archive: Path, endpoints: str, *flags: str) -> Iterator[AgentProcess]:
+def backing_up(archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> Iterator[AgentProcess]:
     """Run a backup agent. The block starts when the agent has archived the cluster's current state."""
-    agent, since_us = AgentProcess(archive, endpoints, *flags).start(), now_us()
+    agent = AgentProcess(archive, endpoints, *flags, default_intervals=default_intervals).start()
+    since_us = now_us()
     try:
         agent.wait(lambda history: history.head.snapshot and history.head.time_us > since_us)
         yield agent

@@ -9,10 +9,14 @@ import shutil
 import signal
 import sys
 from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from quorate.cli.quorate.backup import common
 from quorate.client import BlockingClient
 from quorate.ops.backup import codec
 from quorate.ops.backup.catalog import load_histories
@@ -61,6 +65,7 @@ def recorded(tmp_path_factory):
         client.put(KEY + b"/old", VALUE)
         with backing_up(folder / "archive", member.endpoint, *flags) as agent:
             step(agent, b"1")
+            agent.wait(lambda history: history.head.verified_us)
             client.user_add(USER, "secret")
             step(agent, b"2")
             deleted = client.delete(KEY).header.revision
@@ -168,6 +173,19 @@ def test_restore_selects_latest_state_a_time_or_the_state_before_a_delete(record
     assert (before.revision, before.keys[KEY].value) == (recorded.deleted - 1, VALUE + b"2")
     shown = succeeds("backup", "list", recorded.archive).splitlines()[-1].split()
     assert restored("--to", shown[-2]).revision <= restored("--to", shown[-1]).revision
+
+
+def test_restore_to_a_relative_time_prints_the_time_it_used_for_the_other_members(recorded, tmp_path, monkeypatch):
+    time_us, content = recorded.states[0]
+    used = show_time(time_us, "microseconds")
+    # The clock advances each time it is read, so evaluating --to again would give a later time.
+    clock = (datetime.fromisoformat(used) + timedelta(minutes=minutes) for minutes in count(10))
+    monkeypatch.setattr(common, "datetime", Mock(now=lambda: next(clock)))
+    flags = [f"--identity={recorded.identity}", f"--data-dir={tmp_path}/data", "--name=a"]
+    flags.append("--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2")
+    output = succeeds("restore", recorded.archive, "--to=10 minutes ago", *flags)
+    assert f"Restored revision {content.revision} " in output
+    assert f" --to={used} " in output
 
 
 @pytest.mark.parametrize(

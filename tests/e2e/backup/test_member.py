@@ -34,6 +34,7 @@ from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
+from tests.e2e.backup.harness import short_intervals
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.deploy.files import certs
 from tests.support.oracle import Member, free_port, quorate_path, run
@@ -122,6 +123,7 @@ def refusal(member: Member) -> str:
 @pytest.fixture
 def member() -> Iterator[Member]:
     with closing(Member("quorate")) as made:
+        made.env = short_intervals(quorate_path())
         yield made
 
 
@@ -233,6 +235,8 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
 
 def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member: Member, tmp_path: Path) -> None:
     """The server's certificate is not valid for clients or for the loopback address."""
+    # A verification fails if it overlaps the snapshot for a change of users. Short intervals make that likely.
+    member.env = {}
     certs(tmp_path, "m1")
     key, cert, archive = tmp_path / "key.pem", tmp_path / "cert.pem", tmp_path / "archive"
     made = run(
@@ -380,6 +384,7 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
     assert "failed to list s3://bucket/etcd" in refusal(member)
 
     with closing(Member("quorate", flags=backup)) as original:
+        original.env = short_intervals(quorate_path())
         wait_archived(original.start(), put(original, "a"))
         member.flags = [*backup, RESTORE, identity]
         assert "a running cluster is writing to the archive" in refusal(member)

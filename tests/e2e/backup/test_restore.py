@@ -204,7 +204,10 @@ def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
 
     with closing(Cluster([kind] * 3)) as cluster:
         endpoints = ",".join(member.endpoint for member in cluster.start().members)
-        with backing_up(tmp_path / "archive", endpoints) as agent, BlockingClient(endpoints, timeout_s=3) as client:
+        with (
+            backing_up(tmp_path / "archive", endpoints, default_intervals=True) as agent,
+            BlockingClient(endpoints, timeout_s=3) as client,
+        ):
             writer = threading.Thread(target=write, args=[client])
             writer.start()
             try:
@@ -308,7 +311,10 @@ def test_backup_of_older_etcd_with_authentication_restores_to_quorate(version, t
             client.user_grant_role("root", "root")
             client.auth_enable()
         with BlockingClient(member.endpoint, user="root", password="secret") as client:
-            with backing_up(path, member.endpoint, "--user=root:secret", "--verify-interval=1s") as agent:
+            # A verification fails if it overlaps the snapshot for a change of users. Short intervals make that likely.
+            with backing_up(
+                path, member.endpoint, "--user=root:secret", "--verify-interval=1s", default_intervals=True
+            ) as agent:
                 work = Workload(client, seed=3)
                 work.change_users(0)
                 agent.wait(lambda history: history.snapshots[-1].reason == "auth")

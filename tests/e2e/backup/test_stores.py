@@ -27,6 +27,7 @@ from quorate.ops.backup.catalog import history_names, load_histories, read_tip
 from quorate.ops.backup.errors import MissingError, StoreError
 from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3
+from tests.e2e.backup.harness import short_intervals, succeeds
 from tests.e2e.backup.s3 import KEY_ID, S3, SECRET, FaultyS3, cut_off, limited, lose_response, refuse
 from tests.support.oracle import Member, environment, free_port, run, running, upstream_binary
 from tests.support.waiting import until
@@ -82,18 +83,12 @@ def names(store: Store, folder: str) -> list[str]:
     return sorted(entry.name for entry in store.entries(folder))
 
 
-def quorate(*words: str) -> str:
-    done = run(*QUORATE, *words)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 @contextmanager
 def agent(member: Member, url: str, log_path: Path, *flags: str) -> Iterator[None]:
     """Run a backup agent, and check that it keeps running during the block and then exits cleanly."""
     with log_path.open("wb") as log:
         command = [*QUORATE, "backup", "run", url, f"--endpoints={member.endpoint}", *flags]
-        process = subprocess.Popen(command, stdout=log, stderr=log, env=environment())
+        process = subprocess.Popen(command, stdout=log, stderr=log, env=environment(short_intervals()))
     try:
         yield
         assert process.poll() is None, log_path.read_text()
@@ -246,7 +241,7 @@ def test_large_object_is_not_held_in_memory(minio: S3, tmp_path: Path) -> None:
 def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_path: Path) -> None:
     bucket, key = minio.new_bucket(), tmp_path / "key"
     url = minio.url(bucket, "my backups/etcd")
-    quorate("backup", "keygen", str(key))
+    succeeds("backup", "keygen", str(key))
     public = next(word for word in key.read_text().split() if word.startswith("age1"))
     flags = (f"--recipient={public}", "--snapshot-interval=1s")
     written: list[str] = []
@@ -264,7 +259,7 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
         agent(member, url, tmp_path / "2", *flags),
     ):
         until(both_have_two_snapshots, 60)
-    (listed,) = json.loads(quorate("backup", "list", url, "-w", "json"))["histories"]
+    (listed,) = json.loads(succeeds("backup", "list", url, "-w", "json"))["histories"]
     assert (listed["recipients"], listed["gaps"], listed["problems"]) == ([public], [], [])
     assert [window["last_revision"] for window in listed["windows"]] == [len(written) + 1]
     before = minio.keys(bucket)
@@ -272,11 +267,11 @@ def test_two_agents_back_up_encrypted_and_the_archive_restores(minio: S3, tmp_pa
     assert not any(
         b"confidential" in minio.client.get_object(Bucket=bucket, Key=name)["Body"].read() for name in before
     )
-    quorate("backup", "verify", url, f"--identity={key}")
-    quorate("backup", "prune", url, "--keep=all:0s")
+    succeeds("backup", "verify", url, f"--identity={key}")
+    succeeds("backup", "prune", url, "--keep=all:0s")
     assert sum("/snapshots/" in name for name in minio.keys(bucket)) == 1
-    quorate("backup", "verify", url, f"--identity={key}")
-    quorate("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
+    succeeds("backup", "verify", url, f"--identity={key}")
+    succeeds("restore", url, f"--identity={key}", f"--data-dir={tmp_path}/restored")
     assert keys_in(tmp_path / "restored", "quorate") == written
 
 
@@ -459,10 +454,10 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         released.set()
         wait_until_archived(url, revision)
     assert "SlowDown" in log.read_text()
-    (listed,) = json.loads(quorate("backup", "list", url, "-w", "json"))["histories"]
+    (listed,) = json.loads(succeeds("backup", "list", url, "-w", "json"))["histories"]
     assert ([window["last_revision"] for window in listed["windows"]], listed["gaps"]) == ([revision], [])
-    assert json.loads(quorate("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
-    quorate("backup", "verify", url)
+    assert json.loads(succeeds("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
+    succeeds("backup", "verify", url)
     # The second fault also shortens Content-Length, so its response looks complete.
     for fault in (cut_off(10), lambda _, forward: Response(forward().get_data()[:10])):
         moto.fault = limited(fault, 1000, lambda request: "/snapshots/" in request.path)
