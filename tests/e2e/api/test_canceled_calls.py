@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import grpc
 import pytest
 
 from quorate.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from tests.support.oracle import running
 from tests.support.rpc import unary
+from tests.support.waiting import until
 
-pytestmark = [pytest.mark.process]
+pytestmark = [pytest.mark.process, pytest.mark.long]
 
 
 def test_member_survives_timed_out_lock_campaign_and_observe_calls() -> None:
@@ -29,16 +32,20 @@ def test_member_survives_timed_out_lock_campaign_and_observe_calls() -> None:
         )
         lock(v3lock_pb2.LockRequest(name=b"l"), timeout=20)
         campaign(v3election_pb2.CampaignRequest(name=b"e"), timeout=20)
-        for _ in range(3):
-            for wait in (
-                lambda: lock(v3lock_pb2.LockRequest(name=b"l"), timeout=0.4),
-                lambda: campaign(v3election_pb2.CampaignRequest(name=b"e"), timeout=0.4),
-                lambda: list(observe(v3election_pb2.LeaderRequest(name=b"nobody"), timeout=0.4)),
-            ):
+        waits = [
+            lambda: lock(v3lock_pb2.LockRequest(name=b"l"), timeout=0.4),
+            lambda: campaign(v3election_pb2.CampaignRequest(name=b"e"), timeout=0.4),
+            lambda: list(observe(v3election_pb2.LeaderRequest(name=b"unused"), timeout=0.4)),
+        ]
+        with ThreadPoolExecutor(3) as pool:
+            for future in [pool.submit(wait) for wait in waits * 3]:
                 with pytest.raises(grpc.RpcError) as refused:
-                    wait()
+                    future.result()
                 assert refused.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
-        found = unary(channel, "KV/Range")(rpc_pb2.RangeRequest(key=b"l/", range_end=b"l0"), timeout=20)
-        assert len(found.kvs) == 1, "a canceled Lock call left its key behind"
+        request = rpc_pb2.RangeRequest(key=b"l/", range_end=b"l0")
+        until(
+            lambda: len(unary(channel, "KV/Range")(request, timeout=20).kvs) == 1,
+            why="a canceled Lock call left its key behind",
+        )
         assert member.process is not None
         assert member.process.poll() is None

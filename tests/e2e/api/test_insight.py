@@ -21,7 +21,7 @@ from quorate.proto.insight_pb2 import (
     TimesOfResponse,
 )
 from quorate.server.maintenance.revision_times import APART_NS, RevisionTimes
-from tests.support.oracle import running
+from tests.support.oracle import free_port, running
 from tests.unit.api.fakes import Bench
 
 INSIGHT = "/quorate.Insight/"
@@ -93,7 +93,7 @@ def test_revision_times_are_converted_to_the_clock_of_the_client(
         return method.decode(bench.call(method.path.decode(), request).messages[0])
 
     async def work() -> None:
-        async with Client() as client:
+        async with Client(f"127.0.0.1:{free_port()}") as client:
             monkeypatch.setattr(client.channel, "unary", unary)
             found = await client.revision_at(begun_ns / 1e9 + 6)
             assert (found.revision, found.noted_nanos) == (5, begun_ns + 5 * APART_NS)

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.cli.benchmark.main import run
 from quorate.client import BlockingClient
-from tests.compat.http.scrape import scrape, value
+from tests.e2e.cluster.harness import metric_sum
 from tests.support.oracle import ROOT, Member, free_port, running
 from tests.support.waiting import until
 
@@ -187,7 +187,7 @@ def test_benchmark_authenticates_with_the_user_flag(bench: Bench, client: Blocki
 
 def ranges(member: Member) -> int:
     """Return the number of Range calls that a member has served."""
-    return int(value(scrape(member.url), "grpc_server_handled_total", grpc_code="OK", grpc_method="Range"))
+    return int(metric_sum(member, "grpc_server_handled_total", grpc_code="OK", grpc_method="Range"))
 
 
 def test_benchmark_continues_after_member_restart() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 import urllib.error
 import urllib.request
@@ -12,16 +13,23 @@ from typing import Any
 
 import grpc
 
-from quorate.proto.rpc_pb2 import PutRequest
+from quorate.proto.rpc_pb2 import HashKVRequest, MemberListRequest, PutRequest, StatusRequest
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
 NOWHERE = "--advertise-client-urls=http://127.0.0.1:1"  # makes members advertise an unreachable client URL
+# Without this flag, membership changes are rejected until the members have been connected for 5 s.
+NO_RECONFIG_CHECK = "--strict-reconfig-check=false"
+QUICK_RECONNECT = [
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 200),
+    ("grpc.use_local_subchannel_pool", 1),
+]
 
 
 class CommandError(Exception):
-    """etcdctl exited with an error."""
+    """An etcdctl command or a gRPC call failed."""
 
 
 class Cluster:
@@ -76,11 +84,23 @@ class Cluster:
                     raise AssertionError(f"{args}: {error}\n{member.log_tail()}") from None
                 time.sleep(0.2)
 
+    def call(self, member: Member, method: str, request: Any, timeout: float = 30) -> Any:
+        """Make a gRPC call, which is much cheaper than running etcdctl. Retry while the member is unavailable."""
+        deadline = time.monotonic() + timeout
+        while True:
+            try:
+                with self.channel(member) as channel:
+                    return unary(channel, method)(request, timeout=timeout)
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNAVAILABLE or time.monotonic() > deadline:
+                    raise CommandError(f"{method} on {member.name}: {error.details()}") from None
+            time.sleep(0.05)
+
     def id_of(self, member: Member) -> str:
-        listed = self.ctl_json(self.running()[0], "member", "list")["members"]
+        listed = self.call(self.running()[0], "Cluster/MemberList", MemberListRequest(linearizable=True)).members
         for entry in listed:
-            if member.peer_url in entry["peerURLs"]:
-                return f"{entry['ID']:x}"
+            if member.peer_url in entry.peerURLs:
+                return f"{entry.ID:x}"
         raise AssertionError(f"{member.name} is not in {listed}")
 
     def running(self) -> list[Member]:
@@ -103,8 +123,14 @@ class Cluster:
         self.members.remove(member)
         self.leader()
 
+    def move_leader(self, member: Member) -> None:
+        """Make `member` the leader."""
+        if (leader := self.leader()) is not member:
+            self.ctl(leader, "move-leader", self.id_of(member))
+            assert self.leader() is member
+
     def channel(self, member: Member) -> grpc.Channel:
-        return grpc.insecure_channel(member.endpoint)
+        return grpc.insecure_channel(member.endpoint, QUICK_RECONNECT)
 
     def puts(self, member: Member, keys: list[str], value: str = "x") -> None:
         """Put keys over gRPC, with one Raft entry for each key."""
@@ -119,18 +145,21 @@ class Cluster:
         status: dict[str, Any] = self.ctl_json(member, "endpoint", "status")[0]["Status"]
         return status
 
+    def raft_status(self, member: Member) -> Any:
+        return self.call(member, "Maintenance/Status", StatusRequest())
+
     def leader(self, timeout: float = 15) -> Member:
         """Wait until all running members report the same leader, and return that member."""
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             try:
-                found = [self.status(member) for member in self.running()]
-            except (CommandError, TypeError, IndexError, KeyError):
+                found = [self.raft_status(member) for member in self.running()]
+            except CommandError:
                 found = []
-            leaders = {status.get("leader", 0) for status in found}
+            leaders = {status.leader for status in found}
             if len(leaders) == 1 and 0 not in leaders:
                 for member, status in zip(self.running(), found, strict=True):
-                    if status["header"]["member_id"] in leaders:
+                    if status.header.member_id in leaders:
                         return member
             time.sleep(0.1)
         raise AssertionError("no leader: " + "\n".join(member.log_tail(1500) for member in self.running()))
@@ -143,8 +172,8 @@ class Cluster:
         """Return the revision and HashKV of each running member. HashKV can be slow if the disk is busy."""
         found = {}
         for member in self.running():
-            got = self.ctl_json(member, "--command-timeout=30s", "endpoint", "hashkv")[0]["HashKV"]
-            found[member.name] = (got["header"]["revision"], got["hash"])
+            got = self.call(member, "Maintenance/HashKV", HashKVRequest())
+            found[member.name] = (got.header.revision, got.hash)
         return found
 
     def agree(self, timeout: float = 15) -> int:
@@ -155,6 +184,13 @@ class Cluster:
             return found.pop()[0] if len(found) == 1 else 0
 
         return until(revision, timeout, lambda: f"members differ: {self.hashes()}")
+
+
+def metric_sum(member: Member, name: str, **labels: str) -> float:
+    """Return the sum of a metric's series that have these labels. It parses no other metric, so polling is cheap."""
+    series = re.findall(rf"\n{name}(\{{.*\}})? (\S+)", member.get("/metrics").decode())
+    wanted = [f'{label}="{text}"' for label, text in labels.items()]
+    return sum(float(number) for found, number in series if all(each in found for each in wanted))
 
 
 def peer_get(member: Member, path: str, headers: dict[str, str] | None = None) -> tuple[int, dict[str, str], bytes]:

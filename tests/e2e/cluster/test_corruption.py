@@ -54,8 +54,7 @@ def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> Non
         assert corrupted.log_tail(100_000).count("found different hash values from remote peer") == 2
         corrupted.flags.remove(INITIAL_CHECK)
         leader = made.members[0]
-        if made.leader() is not leader:
-            made.ctl(made.leader(), "move-leader", made.id_of(leader))
+        made.move_leader(leader)
         corrupted.start(wait=False)  # the CORRUPT alarm may be raised before the member reports healthy
         corrupted_id = made.id_of(corrupted)
         until(lambda: "CORRUPT" in made.ctl(leader, "alarm", "list"))

@@ -5,7 +5,8 @@ from __future__ import annotations
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from contextlib import closing
 
 import grpc
 import pytest
@@ -30,6 +31,7 @@ from quorate.proto.rpc_pb2 import (
     TxnResponse,
 )
 from tests.e2e.cluster.harness import Cluster, CommandError, cluster
+from tests.e2e.cluster.load import PREFIX, Load
 from tests.e2e.cluster.partition import CuttableCluster
 from tests.support.oracle import Member
 from tests.support.waiting import until
@@ -38,103 +40,16 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 ELECTION_S = 1.0
 BUSY_MARGIN_S = 3.0  # extra failover time on a busy machine; tests/sim/test_failover.py checks the exact limit
-PREFIX = "load"
+LONG_ELECTION_S = 30
+FAULTS = ["kill", "stop", "cut"]
 PUT = ("KV/Put", PutRequest, PutResponse)
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def five_members() -> Iterator[CuttableCluster]:
-    made = CuttableCluster(["quorate"] * 5)
-    try:
+    with closing(CuttableCluster(["quorate"] * 5)) as made:
         made.start()
         yield made
-    finally:
-        made.close()
-
-
-def unary(channel: grpc.Channel, method: tuple[str, type, type]) -> Callable[..., object]:
-    name, request, response = method
-    call: Callable[..., object] = channel.unary_unary(
-        f"/etcdserverpb.{name}", request.SerializeToString, response.FromString
-    )
-    return call
-
-
-class Writer(threading.Thread):
-    """Puts one key after another through one member, and ignores failed puts."""
-
-    def __init__(self, member: Member) -> None:
-        super().__init__(daemon=True)
-        self.member = member
-        self.acknowledged: list[tuple[float, float, str]] = []  # (time sent, time acknowledged, key)
-        self.stopped = threading.Event()
-
-    def run(self) -> None:
-        options = [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_backoff_ms", 200)]
-        with grpc.insecure_channel(self.member.endpoint, options=options) as channel:
-            put = unary(channel, PUT)
-            number = 0
-            while not self.stopped.wait(0.02):
-                key = f"{PREFIX}/{self.member.name}/{number}"
-                sent_at = time.monotonic()
-                number += 1
-                try:
-                    put(PutRequest(key=key.encode(), value=b"x"), timeout=0.5)
-                except grpc.RpcError:
-                    continue
-                self.acknowledged.append((sent_at, time.monotonic(), key))
-
-
-class Load:
-    """One writer thread for each member."""
-
-    def __init__(self, made: Cluster) -> None:
-        self.made = made
-        self.writers = [Writer(member) for member in made.members]
-        for writer in self.writers:
-            writer.start()
-
-    def resumed(self, since: float, timeout: float = 15) -> float:
-        """Wait until a put sent after `since` is acknowledged, and return the time of the first acknowledgment."""
-        deadline = since + timeout
-        while True:
-            done = [at for writer in self.writers for sent_at, at, _ in writer.acknowledged if sent_at > since]
-            if done:
-                return min(done)
-            assert time.monotonic() < deadline, "no writes: " + self.made.members[0].log_tail()
-            time.sleep(0.02)
-
-    def stop(self) -> None:
-        for writer in self.writers:
-            writer.stopped.set()
-        for writer in self.writers:
-            writer.join(10)
-            assert not writer.is_alive()
-
-    def finish(self) -> None:
-        """Wait until every writer succeeds again, then check that every member has all acknowledged writes."""
-        now = time.monotonic()
-        until(lambda: all(writer.acknowledged[-1][0] > now for writer in self.writers))
-        self.stop()
-        self.made.agree()
-        acknowledged = {key for writer in self.writers for _, _, key in writer.acknowledged}
-        for member in self.made.members:
-            with grpc.insecure_channel(member.endpoint) as channel:
-                prefix = PREFIX.encode()
-                request = RangeRequest(key=prefix, range_end=prefix + b"\xff", keys_only=True, serializable=True)
-                found = unary(channel, ("KV/Range", RangeRequest, RangeResponse))(request, timeout=10)
-            assert isinstance(found, RangeResponse)
-            assert acknowledged <= {kv.key.decode() for kv in found.kvs}
-
-
-@pytest.fixture
-def load(five_members: CuttableCluster) -> Iterator[Load]:
-    made = Load(five_members)
-    try:
-        until(lambda: all(writer.acknowledged for writer in made.writers))
-        yield made
-    finally:
-        made.stop()
 
 
 def inject_fault(made: CuttableCluster, member: Member, fault: str) -> float:
@@ -159,26 +74,36 @@ def end_fault(made: CuttableCluster, member: Member, fault: str) -> None:
         made.network.heal()
 
 
-@pytest.mark.parametrize("fault", ["kill", "stop", "cut"])
-def test_writes_continue_after_follower_failure_and_after_leader_failure(
-    five_members: CuttableCluster, load: Load, fault: str
-) -> None:
-    leader = five_members.leader()
-    follower = next(member for member in five_members.members if member is not leader)
-    lost_at = inject_fault(five_members, follower, fault)
-    assert load.resumed(lost_at) - lost_at < ELECTION_S
-    end_fault(five_members, follower, fault)
-    until(lambda: load.writers[five_members.members.index(follower)].acknowledged[-1][0] > lost_at)
-    old = five_members.status(leader)
-    lost_at = inject_fault(five_members, leader, fault)
-    assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + BUSY_MARGIN_S
-    successor = five_members.status(follower)
-    assert successor["leader"] not in (0, old["leader"])
-    assert successor["raftTerm"] > old["raftTerm"]
-    if fault == "cut":
-        assert_serves_only_serializable_reads(five_members, leader)
-    end_fault(five_members, leader, fault)
-    load.finish()
+def test_writes_continue_without_an_election_when_a_follower_fails() -> None:
+    """The election timeout is so long that a busy machine neither causes an election nor delays a write that long."""
+    with closing(CuttableCluster(["quorate"] * 5, [f"--election-timeout={LONG_ELECTION_S * 1000}"])) as made:
+        follower, leader, *_ = made.members
+        follower.flags = []  # with the default timeout, this member starts the first election soon
+        made.start().move_leader(leader)
+        term = made.raft_status(leader).raftTerm
+        for fault in FAULTS:
+            with Load(made) as load:
+                lost_at = inject_fault(made, follower, fault)
+                assert load.resumed(lost_at) - lost_at < LONG_ELECTION_S, fault
+                end_fault(made, follower, fault)
+            assert made.raft_status(leader).raftTerm == term, fault
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_writes_resume_under_a_new_leader_when_the_leader_fails(five_members: CuttableCluster, fault: str) -> None:
+    with Load(five_members) as load:
+        leader = five_members.leader()
+        follower = next(member for member in five_members.members if member is not leader)
+        old = five_members.raft_status(leader)
+        lost_at = inject_fault(five_members, leader, fault)
+        try:
+            assert load.resumed(lost_at) - lost_at < 2 * ELECTION_S + BUSY_MARGIN_S
+            until(lambda: five_members.raft_status(follower).leader not in (0, old.leader))
+            assert five_members.raft_status(follower).raftTerm > old.raftTerm
+            if fault == "cut":
+                assert_serves_only_serializable_reads(five_members, leader)
+        finally:
+            end_fault(five_members, leader, fault)
 
 
 def assert_serves_only_serializable_reads(made: Cluster, member: Member) -> None:
@@ -249,7 +174,7 @@ def test_responses_without_quorum_match_upstream(five_members: CuttableCluster) 
             made.agree()
             survivors.append(kill_majority(made))
         # Wait until both survivors have noticed that there is no leader.
-        until(lambda: all("leader" not in five_members.status(member) for member in survivors))
+        until(lambda: all(not five_members.raft_status(member).leader for member in survivors))
 
         def collect(kind: str, member: Member, metadata: list[tuple[str, str]]) -> None:
             found[kind + str(metadata)] = request_errors(member, metadata)
@@ -278,11 +203,9 @@ def test_responses_without_quorum_match_upstream(five_members: CuttableCluster) 
     five_members.agree()
 
 
-def test_no_acknowledged_write_is_lost_when_all_members_are_killed_under_load(
-    five_members: CuttableCluster, load: Load
-) -> None:
-    for member in five_members.members:
-        member.kill()
-    for member in five_members.members:
-        member.start(wait=False)
-    load.finish()
+def test_no_acknowledged_write_is_lost_when_all_members_are_killed_under_load(five_members: CuttableCluster) -> None:
+    with Load(five_members):
+        for member in five_members.members:
+            member.kill()
+        for member in five_members.members:
+            member.start(wait=False)

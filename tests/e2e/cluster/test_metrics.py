@@ -19,7 +19,7 @@ import yaml
 from quorate.ops.backup.status import METRICS
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.e2e.cluster.harness import Cluster, cluster, metric_sum
 from tests.support.oracle import ROOT, Member
 from tests.support.waiting import until
 
@@ -173,7 +173,7 @@ def wait_for_increase(member: Member, before: dict[str, Family], name: str, by: 
     """Wait until a metric has increased by at least `by` since the scrape `before`."""
 
     def increased() -> bool:
-        return value(scrape(member.url), name, **labels) >= value(before, name, **labels) + by
+        return metric_sum(member, name, **labels) >= value(before, name, **labels) + by
 
     until(increased, why=f"{name} of {member.kind} {member.name} has not grown by {by}")
 
@@ -188,7 +188,7 @@ def check_late_heartbeats(made: Cluster, leader: Member) -> None:
         time.sleep(0.5)
         leader.process.send_signal(signal.SIGCONT)
         name = "etcd_server_heartbeat_send_failures_total"
-        return value(scrape(leader.url), name) > value(before, name)
+        return metric_sum(leader, name) > value(before, name)
 
     until(pause_is_counted, why="no late heartbeat was counted")
     made.leader()
@@ -207,11 +207,9 @@ def check_quorum_loss(made: Cluster) -> None:
     for caller in callers:
         caller.start()
     try:
-        until(lambda: value(scrape(leader.url), "etcd_server_proposals_pending") >= 1, why="no proposal is pending")
-        until(
-            lambda: value(scrape(leader.url), "etcd_server_has_leader") == 0, why="the lone leader has not stepped down"
-        )
-        assert value(scrape(leader.url), "etcd_server_is_leader") == 0
+        until(lambda: metric_sum(leader, "etcd_server_proposals_pending") >= 1, why="no proposal is pending")
+        until(lambda: metric_sum(leader, "etcd_server_has_leader") == 0, why="the lone leader has not stepped down")
+        assert metric_sum(leader, "etcd_server_is_leader") == 0
         wait_for_increase(leader, before, "etcd_server_proposals_failed_total", 1)
         wait_for_increase(leader, before, "etcd_server_slow_read_indexes_total", 1)
     finally:
@@ -221,8 +219,8 @@ def check_quorum_loss(made: Cluster) -> None:
         for caller in callers:
             caller.join()
     made.leader()
-    until(lambda: value(scrape(leader.url), "etcd_server_has_leader") == 1, why="no leader was elected")
-    until(lambda: value(scrape(leader.url), "etcd_server_proposals_pending") == 0, why="a proposal is still pending")
+    until(lambda: metric_sum(leader, "etcd_server_has_leader") == 1, why="no leader was elected")
+    until(lambda: metric_sum(leader, "etcd_server_proposals_pending") == 0, why="a proposal is still pending")
 
 
 def check_leader_loss(made: Cluster) -> None:
@@ -237,11 +235,11 @@ def check_leader_loss(made: Cluster) -> None:
     for member in others:
         old = before[member.name]
         wait_for_increase(member, old, "etcd_server_leader_changes_seen_total", 1)
-        until(lambda member=member: value(scrape(member.url), "etcd_server_has_leader") == 1, why="no new leader")
+        until(lambda member=member: metric_sum(member, "etcd_server_has_leader") == 1, why="no new leader")
         wait_for_increase(member, old, "etcd_network_disconnected_peers_total", 1, Remote=name)
         wait_for_increase(member, old, "etcd_network_peer_sent_failures_total", 1, To=name)
-        assert value(scrape(member.url), "etcd_network_active_peers", Remote=name) == 0
-    assert sum(value(scrape(member.url), "etcd_server_is_leader") for member in others) == 1
+        assert metric_sum(member, "etcd_network_active_peers", Remote=name) == 0
+    assert sum(metric_sum(member, "etcd_server_is_leader") for member in others) == 1
 
 
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])

@@ -6,16 +6,13 @@ import json
 
 import pytest
 
-from tests.e2e.cluster.harness import Cluster, cluster, peer_get
+from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 FREQUENT_SNAPSHOTS = ["--snapshot-count=40"]
-NO_RECONFIG_CHECK = (
-    "--strict-reconfig-check=false"  # otherwise `member add` fails until peers have been connected for 5 s
-)
 
 
 def fill(made: Cluster, member: Member, count: int, prefix: str) -> None:
@@ -33,16 +30,14 @@ def single_puts(made: Cluster, member: Member, count: int, prefix: str) -> None:
 
 def lead(made: Cluster, member: Member) -> None:
     """Make this member the leader."""
-    if made.leader() is not member:
-        made.ctl(made.leader(), "move-leader", made.id_of(member))
-        assert made.leader() is member
+    made.move_leader(member)
 
 
 @pytest.mark.parametrize("kinds", [["upstream", "upstream", "quorate"], ["quorate", "quorate", "upstream"]])
 def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(kinds: list[str]) -> None:
     with cluster(kinds) as made:
         for kind in ("quorate", "upstream"):
-            lead(made, next(member for member in made.members if member.kind == kind))
+            made.move_leader(next(member for member in made.members if member.kind == kind))
             for member in made.members:
                 made.ctl(member, "put", f"{kind}/{member.name}", "x")
                 assert made.ctl(member, "get", f"{kind}/{member.name}", "--print-value-only").strip() == "x"
@@ -60,7 +55,7 @@ def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(ki
 
 
 def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:
-    with cluster(["upstream", "upstream"], FREQUENT_SNAPSHOTS) as made:
+    with cluster(["upstream", "upstream"], [*FREQUENT_SNAPSHOTS, NO_RECONFIG_CHECK]) as made:
         fill(made, made.members[0], 200, "a")
         single_puts(made, made.members[0], 100, "b")
         quorate = made.join("quorate")
@@ -79,14 +74,14 @@ def test_upstream_member_joins_and_gets_snapshot_from_quorate_leader() -> None:
         member.flags.append("--snapshot-catchup-entries=10")
     try:
         made.start()
-        lead(made, made.members[0])
+        made.move_leader(made.members[0])
         fill(made, made.members[0], 200, "a")
         single_puts(made, made.members[0], 100, "b")
         upstream = made.join("upstream")
         made.agree()
         assert "applied snapshot" in upstream.log_tail(1 << 20)
         made.retry(upstream, "put", "c", "1")
-        lead(made, upstream)
+        made.move_leader(upstream)
         made.ctl(made.members[0], "put", "d", "1")
         made.agree()
     finally:
@@ -101,14 +96,14 @@ def test_quorate_leader_sends_snapshots_to_lagging_upstream_and_quorate_members(
     try:
         made.start()
         single_puts(made, made.members[0], 20, "a")
-        lead(made, made.members[0])
+        made.move_leader(made.members[0])
         upstream = made.members[2]
         upstream.kill()
         single_puts(made, made.members[0], 120, "b")
         upstream.start()
         until(lambda: "applied snapshot" in upstream.log_tail(1 << 20))
         made.agree()
-        lead(made, made.members[1])
+        made.move_leader(made.members[1])
         lagging = made.members[0]
         lagging.kill()
         single_puts(made, made.members[1], 120, "c")

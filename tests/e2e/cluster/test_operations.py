@@ -7,20 +7,22 @@ import re
 import shutil
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.compat.etcdutl.side import OURS, run
-from tests.e2e.cluster.harness import Cluster, CommandError, cluster
+from quorate.proto.rpc_pb2 import MemberAddRequest
+from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, metric_sum
+from tests.support.oracle import QUORATE_ETCDUTL, free_port, run
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
 def test_cluster_grows_from_one_member_to_five_and_shrinks_to_one() -> None:
-    with cluster(["quorate"], ["--strict-reconfig-check=false"]) as made:
+    with cluster(["quorate"], [NO_RECONFIG_CHECK]) as made:
         made.ctl(made.members[0], "put", "a", "1")
         made.join("quorate")
         made.join("quorate")
@@ -96,7 +98,7 @@ def test_a_learner_is_promoted_through_a_follower() -> None:
 
 
 def test_promotion_forwarded_by_follower_checks_permissions_of_caller() -> None:
-    with cluster(["quorate", "quorate"]) as made:
+    with cluster(["quorate", "quorate"], [NO_RECONFIG_CHECK, "--bcrypt-cost=4"]) as made:
         member = made.join("quorate", "--learner")
         learner_id, leader = made.id_of(member), made.leader()
         follower = next(one for one in made.members[:2] if one is not leader)
@@ -133,7 +135,7 @@ def test_force_new_cluster_restarts_one_member_with_its_data() -> None:
 
 
 def test_removed_member_refuses_force_new_cluster_and_suggests_working_restore_command(tmp_path: Path) -> None:
-    with cluster(["quorate", "quorate"]) as made, closing(made.members[1]) as removed:
+    with cluster(["quorate", "quorate"], [NO_RECONFIG_CHECK]) as made, closing(made.members[1]) as removed:
         made.ctl(made.members[0], "put", "a", "1")
         made.agree()
         made.leave(removed)
@@ -145,7 +147,7 @@ def test_removed_member_refuses_force_new_cluster_and_suggests_working_restore_c
         output = re.search(r"was removed from its cluster.*(snapshot restore .*) NEW", removed.log_tail())
         assert output is not None
         new = tmp_path / "new"
-        assert run(OURS, tmp_path, *output[1].split(), str(new)).code == 0
+        assert run(*QUORATE_ETCDUTL, *output[1].split(), str(new)).returncode == 0
         shutil.rmtree(removed.data_dir)
         shutil.copytree(new, removed.data_dir)
         removed.flags = []
@@ -185,10 +187,15 @@ def membership_change_results(kind: str) -> dict[str, str]:
 
     with cluster([kind] * 3) as made:
         first, second, third = made.members
-        if made.leader() is not first:
-            made.ctl(made.leader(), "move-leader", made.id_of(first))
+        made.move_leader(first)
         ids = {member.name: made.id_of(member) for member in made.members}
-        until(lambda: "already exists" in first.etcdctl("member", "add", "x", f"--peer-urls={second.peer_url}").stderr)
+
+        def accepts_changes() -> bool:
+            with pytest.raises(CommandError) as raised:
+                made.call(first, "Cluster/MemberAdd", MemberAddRequest(peerURLs=[second.peer_url]))
+            return "already exists" in str(raised.value)
+
+        until(accepts_changes)  # the members must have been connected for 5 s
         attempt(made, "add with a URL in use", "add", "x", f"--peer-urls={second.peer_url}")
         attempt(made, "add a fourth", "add", "m4", "--peer-urls=http://127.0.0.1:1")
         attempt(made, "add a fifth, the fourth not started", "add", "m5", "--peer-urls=http://127.0.0.1:2")
@@ -208,7 +215,7 @@ def membership_change_results(kind: str) -> dict[str, str]:
         attempt(made, "remove the learner", "remove", f"{learner['ID']:x}")
         attempt(made, "remove the learner again", "remove", f"{learner['ID']:x}")
         third.kill()
-        until(lambda: "unhealthy cluster" in made.members[0].etcdctl("member", "remove", ids["m2"]).stderr)
+        until(lambda: metric_sum(first, "etcd_network_active_peers", Remote=ids["m3"]) == 0)
         attempt(made, "remove one of two live members", "remove", ids["m2"])
         attempt(made, "add a fourth while one is down", "add", "m7", "--peer-urls=http://127.0.0.1:7")
         attempt(made, "remove the dead member", "remove", ids["m3"])
@@ -216,7 +223,8 @@ def membership_change_results(kind: str) -> dict[str, str]:
 
 
 def test_unsafe_and_invalid_membership_changes_are_rejected_as_upstream_does() -> None:
-    quorate, upstream = membership_change_results("quorate"), membership_change_results("upstream")
+    with ThreadPoolExecutor() as pool:
+        quorate, upstream = pool.map(membership_change_results, ["quorate", "upstream"])
     assert quorate == upstream
     assert "unhealthy cluster" in quorate["add a fourth while one is down"]
     assert quorate["remove the dead member"] == "done"
@@ -227,7 +235,7 @@ def test_peer_urls_can_be_changed() -> None:
         moved = made.followers()[0]
         member_id = made.id_of(moved)
         moved.stop()
-        old_port, moved.peer_port = moved.peer_port, Cluster(["quorate"]).members[0].peer_port
+        old_port, moved.peer_port = moved.peer_port, free_port()
         assert old_port != moved.peer_port
         made.retry(made.running()[0], "member", "update", member_id, f"--peer-urls={moved.peer_url}")
         moved.start()

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 
 from tests.e2e.cluster.harness import Cluster, cluster, peer_get
+from tests.e2e.cluster.load import Load
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
@@ -36,43 +37,6 @@ def restart_as(member: Member, kind: str) -> None:
     member.start()
 
 
-class Writer:
-    """Puts keys through any available member for the duration of a `with` block."""
-
-    def __init__(self, made: Cluster) -> None:
-        self.made = made
-        self.acknowledged: list[str] = []
-        self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-
-    def _run(self) -> None:
-        number = 0
-        while not self._stopped.wait(0.01):
-            number += 1
-            for member in self.made.running():
-                try:
-                    self.made.puts(member, [f"load{number}"])
-                except Exception:  # this member is restarting, so try the next member
-                    continue
-                self.acknowledged.append(f"load{number}")
-                break
-
-    def __enter__(self) -> Writer:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stopped.set()
-        self._thread.join()
-
-
-def assert_no_write_lost(made: Cluster, writer: Writer) -> None:
-    made.agree()
-    assert len(writer.acknowledged) > 20
-    kept = set(made.ctl(made.members[0], "get", "load", "--prefix", "--keys-only").split())
-    assert kept >= set(writer.acknowledged)
-
-
 def etcdctl(member: Member, *words: str) -> str:
     """Run etcdctl 3.7, and return its stdout, or the last line of stderr if stdout is empty."""
     command = [upstream_release("3.7", "etcdctl"), f"--endpoints={member.endpoint}", *words]
@@ -86,8 +50,8 @@ def status(member: Member) -> dict[str, Any]:
 
 
 def test_upgrade_from_etcd_3_6_and_downgrade_under_load_lose_no_write() -> None:
-    with cluster(["3.6"] * 3, ["--snapshot-count=100"]) as made:
-        with Writer(made) as writer:
+    with cluster(["3.6"] * 3, ["--snapshot-count=100", "--downgrade-check-time=500ms"]) as made:
+        with Load(made) as load:
             wait_for_version(made, "3.6.0")
             for member in made.members:
                 assert versions(member)["etcdcluster"] == "3.6.0"
@@ -103,31 +67,32 @@ def test_upgrade_from_etcd_3_6_and_downgrade_under_load_lose_no_write() -> None:
             for member in made.members:
                 restart_as(member, "3.6")
             until(lambda: any("the cluster has been downgraded" in each.log_tail(1 << 24) for each in made.members), 30)
-        assert_no_write_lost(made, writer)
+        assert len(load.acknowledged()) > 20
 
 
 def test_switching_members_between_quorate_and_etcd_3_7_under_load_loses_no_write() -> None:
     with cluster(["3.7", "quorate", "3.7"], ["--snapshot-count=100"]) as made:
-        with Writer(made) as writer:
+        with Load(made) as load:
             wait_for_version(made, "3.7.0")
             for member in made.members:
                 restart_as(member, "quorate" if member.kind == "3.7" else "3.7")
             for member in made.members:
-                if made.leader() is not member:
-                    made.ctl(made.leader(), "move-leader", made.id_of(member))
-                assert made.leader() is member
+                made.move_leader(member)
                 made.ctl(member, "put", f"led by {member.name}", "x")
-        assert_no_write_lost(made, writer)
+        assert len(load.acknowledged()) > 20
         wait_for_version(made, "3.7.0")
 
 
-@pytest.mark.parametrize("leading", ["quorate", "3.7"])
-def test_downgrade_can_be_validated_enabled_and_canceled(leading: str) -> None:
+def test_downgrade_can_be_validated_enabled_and_canceled_with_quorate_or_upstream_leader() -> None:
+    # The two clusters run concurrently, because they mostly wait for the version check, which runs every 4 s.
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(enable_and_cancel_downgrade, ["quorate", "3.7"]))
+
+
+def enable_and_cancel_downgrade(leading: str) -> None:
     with cluster(["quorate", "3.7", leading]) as made:
         wait_for_version(made, "3.7.0")
-        leader = made.members[2]
-        if made.leader() is not leader:
-            made.ctl(made.leader(), "move-leader", made.id_of(leader))
+        made.move_leader(made.members[2])
         refused = "Error: etcdserver: invalid downgrade target version"
         for member in made.members[:2]:
             assert (

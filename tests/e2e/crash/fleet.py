@@ -11,15 +11,14 @@ from typing import Any
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.cluster.harness import CommandError
+from tests.e2e.cluster.harness import NO_RECONFIG_CHECK
 from tests.e2e.cluster.partition import CuttableCluster
 from tests.e2e.crash.history import Record
-from tests.e2e.crash.writers import Client, Load, Writer
+from tests.e2e.crash.writers import RESPONSE_TIMEOUT_S, Client, Load, Writer
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
-ELECTION_S = 1.0
-RECOVERY_S = 30 * ELECTION_S
+RECOVERY_S = 30.0
 """The time limit for electing a leader after any disturbance. It is generous, because the machine may be busy."""
 SNAPSHOT_COUNTS = (3, 10, 30, 200, 5000)
 CATCHUP_ENTRIES = (1, 10, 100)
@@ -28,10 +27,11 @@ CATCHUP_ENTRIES = (1, 10, 100)
 class Fleet(CuttableCluster):
     """A cluster whose members get random snapshot settings at each start. `ids` has the current members' IDs."""
 
-    def __init__(self, kind: str, count: int, rng: random.Random) -> None:
+    def __init__(self, kind: str, count: int, rng: random.Random, election_ms: int) -> None:
         super().__init__([kind] * count)
         self.kind = kind
         self.rng = rng
+        self.election_ms = election_ms
         self.ids: dict[str, int] = {}
         self.removed: list[Member] = []
         self.former: set[int] = set()
@@ -67,15 +67,16 @@ class Fleet(CuttableCluster):
     def start_members(self, members: Iterable[Member]) -> None:
         """Start members with new random snapshot settings, without waiting until they are ready."""
         for member in members:
-            member.flags = ["--strict-reconfig-check=false"]
+            member.flags = [NO_RECONFIG_CHECK, f"--election-timeout={self.election_ms}"]
+            member.flags.append(f"--heartbeat-interval={self.election_ms // 10}")
             if member.kind == self.kind:
                 member.flags.append(f"--snapshot-count={self.rng.choice(SNAPSHOT_COUNTS)}")
                 member.flags.append(f"--snapshot-catchup-entries={self.rng.choice(CATCHUP_ENTRIES)}")
             member.start(wait=False)
 
-    def pause(self, longest_s: float) -> None:
-        """Wait for a random time."""
-        time.sleep(longest_s * self.rng.random())
+    def pause(self, timeouts: float) -> None:
+        """Wait for a random time of at most `timeouts` election timeouts."""
+        time.sleep(timeouts * self.election_ms / 1000 * self.rng.random())
 
     def check_running(self) -> None:
         """Assert that no current member has exited unexpectedly."""
@@ -84,15 +85,10 @@ class Fleet(CuttableCluster):
             status = member.process.poll()
             assert status is None, f"{member.name} has exited with {status}: {member.log_tail()}"
 
-    def status(self, member: Member) -> dict[str, Any]:
-        """Return the member's own ID and the leader ID that it reports."""
+    def raft_status(self, member: Member) -> Any:
+        """Return a member's status, and fail early if any member has exited."""
         self.check_running()
-        try:
-            with Client(member.endpoint) as client:
-                response = client.call("Maintenance/Status", pb.StatusRequest())
-        except grpc.RpcError as error:
-            raise CommandError(str(error)) from None
-        return {"leader": response.leader, "header": {"member_id": response.header.member_id}}
+        return self.call(member, "Maintenance/Status", pb.StatusRequest(), RESPONSE_TIMEOUT_S)
 
     def leader(self, timeout: float = RECOVERY_S) -> Member:
         """Wait until all running members report the same leader, and return that member."""

@@ -60,8 +60,8 @@ def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> 
 class Run:
     """The cluster and the verified history of one crash test."""
 
-    def __init__(self, kind: str, members: int, seed: int) -> None:
-        self.fleet = Fleet(kind, members, random.Random(seed))
+    def __init__(self, kind: str, members: int, seed: int, election_ms: int) -> None:
+        self.fleet = Fleet(kind, members, random.Random(seed), election_ms)
         self.history = History()
 
     def disturb(self, number: int, step: Step) -> None:
@@ -92,9 +92,9 @@ class Run:
         check(self.fleet, self.history)
 
 
-def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = False) -> Run:
+def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = False, election_ms: int = 1000) -> Run:
     """Execute a plan, print each step, and return the finished run."""
-    result = Run(kind, members, seed)
+    result = Run(kind, members, seed, election_ms)
     try:
         result.fleet.bootstrap()
         for number, step in enumerate(plan, 1):

@@ -31,7 +31,7 @@ def test_single_member_loses_no_acknowledged_write_when_killed() -> None:
 @pytest.mark.oracle
 @pytest.mark.process
 def test_three_members_lose_no_acknowledged_write_under_faults_and_membership_changes() -> None:
-    result = run("quorate", 3, 1, make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES))
+    result = run("quorate", 3, 1, make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES), election_ms=500)
     assert result.history.acknowledged > 100
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -148,12 +149,15 @@ def test_connection_requires_certificates_from_the_trusted_ca(pod: Site, tool: s
     make(parse(["--dir", str(output_dir), "--layout", "kubeadm", "foreign"]))
     endpoint = "export ETCDCTL_API=3 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379\n"
     foreign = f"--cert={output_dir}/foreign/healthcheck-client.crt --key={output_dir}/foreign/healthcheck-client.key"
-    for flags in (
+    untrusted = (
         "--cacert=ca.crt",
         f"--cacert=ca.crt {foreign}",
         f"--cacert={output_dir}/foreign/ca.crt {TLS.split(' ', 1)[1]}",
-    ):
-        done = pod.shell(tool, f"{endpoint}etcdctl --command-timeout=2s --dial-timeout=1s {flags} get /")
+    )
+    scripts = [f"{endpoint}etcdctl --command-timeout=2s --dial-timeout=1s {flags} get /" for flags in untrusted]
+    with ThreadPoolExecutor() as pool:  # each command retries until its timeout
+        results = list(pool.map(lambda script: pod.shell(tool, script), scripts))
+    for flags, done in zip(untrusted, results, strict=True):
         assert done.code == 1, flags
         assert done.stdout == ""
         assert "context deadline exceeded" in done.stderr
