@@ -7,6 +7,7 @@ import signal
 import webbrowser
 from pathlib import Path
 from queue import Queue
+from typing import Any
 
 import pytest
 
@@ -16,7 +17,7 @@ from quorate.client.ops import put
 from tests.e2e.cluster.harness import NOWHERE, cluster
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
-from tests.e2e.console.serving import ON_DEMAND, console
+from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 
@@ -704,6 +705,43 @@ def test_members_and_users_pages_list_members_users_and_permissions(
     finally:
         client.user_delete("ada")
         client.role_delete("reader")
+
+
+def show_production_members(page: Browser, served: Console) -> list[dict[str, Any]]:
+    """Open the Members page with the long names and large figures of a production cluster, and return its members."""
+    metrics = until(lambda: not (each := served.get("pulse"))["loading"] and each)
+    busy = metrics["members"][0] | {"requests_s": 12_345, "request_p99_s": 0.123, "lag": 1234, "watchers": 123_456}
+    busy |= dict.fromkeys(("in_use", "size", "quota", "memory"), 888_000_000)
+    metrics["members"] = [
+        {
+            **busy,
+            "name": f"ip-10-120-13{number}-201.eu-central-1.compute.internal",
+            "endpoint": f"https://etcd-{number}.etcd-headless.kube-system.svc.cluster.local:2379",
+            "id": f"8e9e05c52164694{number}",
+            "leads": number == 0,
+        }
+        for number in range(3)
+    ]
+    navigate(page, "#/users")
+    page.run(f"""(send => {{
+        fetch = (url, options) => url.includes('pulse') ? Response.json({json.dumps(metrics)}) : send(url, options)
+    }})(fetch)""")
+    page.click("Members")
+    page.until("document.querySelectorAll('page-members tbody tr').length === 3")
+    return metrics["members"]
+
+
+def test_members_table_fits_the_window_without_scrolling(page: Browser, served: Console) -> None:
+    members = show_production_members(page, served)
+    try:
+        for width in (1200, 1000, 1400):
+            page.size(width, 800)
+            overflow = page.run("(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide'))")
+            assert overflow == 0, width
+            text = page.run(TEXT)
+            assert all(each[field] in text for each in members for field in ("name", "endpoint", "id")), width
+    finally:
+        page.size(1280, 800)
 
 
 def sign_in(page: Browser, user: str) -> None:

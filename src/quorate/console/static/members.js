@@ -11,14 +11,12 @@ const FEW = {
 	"Apply lag": ["lag", count],
 };
 const ALL = {
-	Endpoint: ["endpoint", String],
 	Version: ["version", String],
 	...FEW,
 	"DB size": ["size", bytes],
 	Quota: ["quota", bytes],
 	Memory: ["memory", bytes],
 	Watchers: ["watchers", count],
-	ID: ["id", String],
 };
 
 export function members(all, columns = FEW) {
@@ -28,26 +26,17 @@ export function members(all, columns = FEW) {
 			h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"),
 			name || endpoint || id,
 			h("span.note", leads ? " leader" : learner ? " learner" : ""),
+			columns === ALL && h("small.note", name && h("p", endpoint), id !== "0" && `ID ${id}`),
 		];
 		const cells = Object.values(columns).map(([field, write]) =>
 			member[field] == null ? "–" : write(member[field]),
 		);
 		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
-		return [
-			label,
-			...(error
-				? [
-						h(
-							down ? "td.problem" : "td",
-							{ colspan: cells.length },
-							down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ",
-							error,
-						),
-					]
-				: cells),
-		];
+		if (!error) return [label, ...cells];
+		const state = down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ";
+		return [label, h(down ? "td.problem" : "td", { colspan: cells.length }, state, error)];
 	});
-	return table("numbers", rows, ["Member", ...Object.keys(columns)]);
+	return table("numbers.members", rows, ["Member", ...Object.keys(columns)]);
 }
 
 // Poll the metrics while `part` is in the document.
