@@ -28,6 +28,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
 FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
+TABLE_OVERFLOW = "(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide:has(.records)'))"
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
 EVE = f"-{HTML}\u202e'{'e' * 200}"  # a user with a hostile name, who may read and write /app/ and /log/
 EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
@@ -57,9 +58,9 @@ def served(active: Member) -> Iterator[Console]:
 
 
 def open_session(browser: Browser, served: Console) -> None:
-    browser.open("about:blank")
+    browser.run("window.stale = true")
     browser.open(served.next_address())
-    browser.until("document.querySelector('nav')")
+    browser.until("!window.stale && document.querySelector('nav')")
     browser.problems.clear()
 
 
@@ -76,10 +77,13 @@ def client_of(member: Member, user: str) -> BlockingClient:
 
 
 def check_layout(page: Browser) -> None:
-    """Check that HTML in names is not rendered, and that the page fits a phone screen."""
+    """Check that HTML in names is not rendered, and that the page fits small windows and a phone screen."""
     assert page.run("document.querySelectorAll('main img').length") == 0
-    page.size(360, 700)
     try:
+        for width in (1200, 1000):
+            page.size(width, 800)
+            assert page.run(TABLE_OVERFLOW) == 0, width
+        page.size(360, 700)
         assert page.run(FITS)
         assert page.run("[...document.querySelectorAll('.wide:has(.records)')].every(each => each.scrollWidth < 360)")
     finally:
