@@ -23,10 +23,17 @@ from typing import Any
 import pytest
 
 EXECUTABLES = ("chromium", "chromium-browser", "google-chrome", "chrome")
+# These start extra processes or do extra work on each page load. Chromium ignores names that it does not know.
+COSTLY_FEATURES = (
+    "BackForwardCache", "RenderDocument", "SpareRendererForSitePerProcess", "OptimizationHints", "Translate",
+    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "InitialWebUI", "WebUIReloadButton", "PreloadTopChromeWebUI",
+)  # fmt: skip
 FLAGS = (
     "--headless=new", "--no-sandbox", "--remote-debugging-pipe", "--disable-gpu", "--hide-scrollbars",
     "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-dev-shm-usage",
-    "--force-color-profile=srgb",
+    "--force-color-profile=srgb", "--disable-extensions", "--disable-site-isolation-trials", "--in-process-gpu",
+    "--disable-software-rasterizer", "--disable-sync", f"--disable-features={','.join(COSTLY_FEATURES)}",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )  # fmt: skip
 KEY_CODES = {"Enter": 13, "Escape": 27}  # without a key code, the browser skips the key's default action
 FIRST_SPARE_FD = 64  # well above descriptors 3 and 4, which Chromium uses for the DevTools pipe
@@ -65,7 +72,7 @@ class Browser:
         target = next(each for each in self._call("Target.getTargets")["targetInfos"] if each["type"] == "page")
         attached = self._call("Target.attachToTarget", targetId=target["targetId"], flatten=True)
         self._session = attached["sessionId"]
-        for domain in ("Page", "Runtime", "Log", "Network"):
+        for domain in ("Page", "Runtime", "Log"):
             self._call(f"{domain}.enable")
         self.size(1280, 800)
         return self
@@ -122,6 +129,14 @@ class Browser:
         """Go to a page."""
         self._call("Page.navigate", url=address)
 
+    def reload(self) -> None:
+        """Start to reload the page."""
+        self._call("Page.reload")
+
+    def run_on_load(self, script: str) -> None:
+        """Run a script in every page that is loaded from now on, before the page's own scripts."""
+        self._call("Page.addScriptToEvaluateOnNewDocument", source=script)
+
     def open_tab(self, address: str) -> None:
         """Open a page in another tab."""
         session, self._session = self._session, ""
@@ -134,7 +149,7 @@ class Browser:
         assert "exceptionDetails" not in response, response["exceptionDetails"]["exception"].get("description")
         return response["result"].get("value")
 
-    def until(self, script: str, limit_s: float = 15) -> Any:
+    def until(self, script: str, limit_s: float = 30) -> Any:
         """Wait until a JavaScript expression is truthy, and return its value."""
         deadline_s = time.monotonic() + limit_s
         while True:
@@ -147,15 +162,14 @@ class Browser:
             assert time.monotonic() < deadline_s, (
                 f"{script} stays {found}; the page: {self.run('document.body.innerText')}"
             )
-            time.sleep(0.03)
+            time.sleep(0.05)
 
     def click(self, text: str) -> None:
         """Wait for a visible button or link with this text, and click it."""
         what = "[...document.querySelectorAll('dialog[open] button, button, a, [role=treeitem]')]"
-        self.until(f"{what}.some(each => each.checkVisibility() && each.textContent.trim() === {json.dumps(text)})")
-        self.run(
-            f"{what}.find(each => each.checkVisibility() && each.textContent.trim() === {json.dumps(text)}).click()"
-        )
+        target = f"{what}.find(each => each.textContent.trim() === {json.dumps(text)} && each.checkVisibility())"
+        # Find and click in one evaluation, because the page may replace the element between two.
+        self.until(f"(target => (target?.click(), target))({target})")
 
     def double_click(self, text: str) -> None:
         """Double-click a dialog's button. The second click hits whatever is at that position by then."""

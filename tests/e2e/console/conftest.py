@@ -11,10 +11,14 @@ from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import Console, console
 from tests.support.oracle import Member
 
+# Makes the pages poll every second instead of every five seconds.
+FAST_POLLING = "(set => { setTimeout = (run, ms, ...args) => set(run, ms === 5000 ? 1000 : ms, ...args) })(setTimeout)"
+
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     with Browser() as browser:
+        browser.run_on_load(FAST_POLLING)
         yield browser
 
 
@@ -26,11 +30,15 @@ def served(member: Member) -> Iterator[Console]:
 
 @pytest.fixture
 def page(browser: Browser, served: Console, client: BlockingClient) -> Iterator[Browser]:
-    """A browser that is signed in to the console of an empty member. The test fails if the page logs an error."""
-    browser.open(f"http://127.0.0.1:{served.port}/")
-    if browser.until("document.querySelector('nav') ? 'in' : document.body.innerText") != "in":
+    """A browser that is signed in to the console of an empty member.
+
+    It may still show the previous test's page, so a test starts with `navigate`. The test fails if a page logs an
+    error.
+    """
+    signed_in = f"location.port === '{served.port}' && document.querySelector('nav') !== null"
+    if not browser.run(signed_in):
         browser.open(served.next_address())
-        browser.until("document.querySelector('nav')")
+        browser.until(signed_in)
     browser.problems.clear()
     yield browser
     assert browser.problems == []

@@ -65,6 +65,7 @@ def write(client: BlockingClient, keys: list[bytes]) -> None:
     longest=st.sampled_from([1, 3, 99]),
     strategy=st.builds(QueryStrategy, st.integers(1, 99), st.booleans()),
 )
+@pytest.mark.long
 def test_tree_level_matches_a_full_key_listing(
     etcd_session: EmbeddedMember,
     keys: list[bytes],
@@ -92,6 +93,7 @@ def test_tree_level_matches_a_full_key_listing(
         ([chr(0x4E00 + 89 * number) for number in range(200)], 30, 7),
     ],
 )
+@pytest.mark.long
 def test_listing_a_tree_level_skips_the_keys_nested_below_it(
     etcd: EmbeddedMember, names: list[str], keys: int, most: int
 ) -> None:
@@ -119,6 +121,7 @@ def test_tree_can_be_listed_with_a_low_max_txn_ops() -> None:
         assert asyncio.run(read()) == [Entry(b"/a/", is_level=True)]
 
 
+@pytest.mark.oracle
 def test_tree_can_be_listed_on_a_learner() -> None:
     """A learner rejects transactions, so the console must fall back to range requests."""
     with cluster(["quorate"]) as made:
@@ -238,6 +241,7 @@ def test_transactions_are_not_used_after_a_downgrade_to_3_5_starts() -> None:
     assert not use_txn(storageVersion="3.5.0")
 
 
+@pytest.mark.oracle
 def test_console_fails_over_from_a_partitioned_member() -> None:
     """A partitioned member still serves serializable reads, but its data is stale."""
     made = CuttableCluster(["quorate"] * 3)

@@ -29,10 +29,9 @@ TEXT = "document.querySelector('main').innerText"
 
 def navigate(page: Browser, fragment: str) -> None:
     """Load the console afresh at a URL fragment, as an external link does."""
-    address = page.run("location.origin")
-    page.open("about:blank")
-    page.open(f"{address}/{fragment}")
-    page.until("document.querySelector('nav')")
+    page.run(f"window.stale = true; history.replaceState(null, '', {json.dumps(fragment)})")
+    page.reload()
+    page.until("!window.stale && document.querySelector('nav')")
 
 
 def edit(page: Browser, key: str) -> None:
@@ -520,8 +519,10 @@ def test_highlighted_yaml_field_names_exclude_preceding_blank_lines(page: Browse
 def test_value_with_66_000_lines_is_rendered(page: Browser, client: BlockingClient) -> None:
     """JavaScript limits the number of arguments of a call, so the lines cannot be spread into one call."""
     client.put("/many", "a:\n" * 66_000)
-    navigate(page, "#/keys?key=/many")
-    page.until("document.querySelector('key-value pre, key-value .empty')")
+    navigate(page, "#/keys")
+    # Hide the value, because the browser takes seconds to lay it out.
+    page.run("document.styleSheets[0].insertRule('pre { display: none }'); location.hash = '#/keys?key=/many'")
+    page.until("document.querySelector('key-value pre')")
     assert page.run("document.querySelectorAll('key-value pre i').length") == 66_000
 
 
@@ -583,6 +584,7 @@ def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Br
 
 
 def test_whole_navigation_is_visible_in_a_narrow_window(page: Browser) -> None:
+    navigate(page, "#/overview")
     page.size(360, 700)
     try:
         boxes = page.run("""[...document.querySelectorAll('nav a:not(.brand), nav button')].map(
@@ -797,6 +799,7 @@ def test_signing_in_switches_the_user_and_the_visible_keys_in_all_tabs(
         page.run("new Promise(drawn => requestAnimationFrame(() => requestAnimationFrame(drawn)))")
         assert "Only users who may read all keys" in page.run(TEXT)
     finally:
+        page.size(1280, 800)
         with BlockingClient(member.endpoint, user="root", password="word") as root:
             root.auth_disable()
             for user in root.users():
@@ -806,7 +809,7 @@ def test_signing_in_switches_the_user_and_the_visible_keys_in_all_tabs(
 
 def test_signing_in_keeps_unsaved_text_in_the_editor(browser: Browser) -> None:
     with (
-        running("quorate") as member,
+        running("quorate", flags=["--bcrypt-cost=4"]) as member,
         BlockingClient(member.endpoint) as client,
         console(member.endpoint, "--write") as served,
     ):

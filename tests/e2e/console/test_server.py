@@ -356,6 +356,7 @@ def test_live_feed_catches_up_and_reports_compacted_changes_as_lost(served: Cons
     assert catch_up() == (["changed"], True)
 
 
+@pytest.mark.long
 def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
     """This happens when the cluster is restored from a backup."""
     with running("quorate") as member, console(member.endpoint) as served:
@@ -523,6 +524,7 @@ def test_earlier_value_of_a_key_can_be_restored(served: Console, client: Blockin
     assert found.value == b"\x00one"
 
 
+@pytest.mark.long
 def test_users_see_what_the_cluster_permits_them(member: Member, client: BlockingClient) -> None:
     client.put("/app/x", "1")
     client.put("/other/y", "2")

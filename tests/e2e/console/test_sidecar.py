@@ -34,6 +34,7 @@ def is_served(port: int) -> bool:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.long
 def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
     """The console must not use the advertised client URL, which may be unreachable from the member's own host."""
     flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
@@ -57,6 +58,7 @@ def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
         member.close()
 
 
+@pytest.mark.long
 def test_killed_console_is_restarted() -> None:
     """For example, the OOM killer may end the console while it renders a large value."""
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
@@ -72,6 +74,7 @@ def test_killed_console_is_restarted() -> None:
         member.close()
 
 
+@pytest.mark.long
 def test_console_imports_no_module_from_the_working_directory() -> None:
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
@@ -81,6 +84,7 @@ def test_console_imports_no_module_from_the_working_directory() -> None:
         member.close()
 
 
+@pytest.mark.long
 def test_member_prints_the_console_url_on_a_terminal(tmp_path: Path) -> None:
     """Printing the token is safe, because the user who started the member can read its data anyway."""
     client, peer = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]

@@ -104,7 +104,7 @@ def test_deletion_is_found_until_its_revision_is_compacted(etcd: EmbeddedMember)
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_undo_skips_only_keys_that_share_a_lease_with_forbidden_keys(kind: str) -> None:
     """One lease also holds a key that the user may not read, and the other a key that the user may not write."""
-    with running(kind) as member, BlockingClient(member.endpoint) as client:
+    with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
         for number in range(50):
             client.put(f"/d/{number:02}", "")
         for number, other in ((7, "/hidden"), (20, "/seen")):
