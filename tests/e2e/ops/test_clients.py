@@ -26,6 +26,7 @@ from quorate.ops.probe.clients import NEEDS_ROOT, UNSUPPORTED, fetch_clients, fe
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cli.commands import QUORATE
 from tests.e2e.cluster.harness import cluster
+from tests.e2e.ops.commands import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.waiting import until
 
@@ -106,6 +107,7 @@ def node() -> Iterator[Member]:
         yield member
 
 
+@pytest.mark.long
 def test_stalled_watchers_and_repeated_large_ranges_are_reported_with_their_client(node: Member) -> None:
     fill(node, "/big/")
     for _ in range(3):
@@ -145,6 +147,7 @@ def test_stalled_watchers_and_repeated_large_ranges_are_reported_with_their_clie
     assert 'prefix "/big/"' in text
 
 
+@pytest.mark.long
 def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Member) -> None:
     def ranged(name: str, **options: Any) -> pb.RangeRequest:
         return pb.RangeRequest(key=f"/size-{name}".encode(), range_end=b"/size0", **options)
@@ -183,6 +186,7 @@ def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Memb
             assert too_long["response"] == f"size:{stats['response size']}", name
 
 
+@pytest.mark.long
 def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> None:
     def recorded() -> bool:  # slow requests are sampled, and an earlier test may have used up this second's quota
         fill(node, "/\x1b[2J/")
@@ -207,6 +211,7 @@ def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> No
     assert 'KV/Range prefix "/\\x1b[2J/" from 127.0.0.1:' in text
 
 
+@pytest.mark.long
 def test_client_list_is_limited_and_sorted(node: Member) -> None:
     host, _, port = node.endpoint.rpartition(":")
     with ExitStack() as stack:
@@ -223,11 +228,12 @@ def test_client_list_is_limited_and_sorted(node: Member) -> None:
     assert "use one of sent, received" in quorate(node, "clients", "--sort=size").stderr
 
 
+@pytest.mark.long
 def test_only_root_sees_clients_and_their_users() -> None:
     with running("quorate", flags=[*ALL_SLOW, "--bcrypt-cost=4"]) as member:
         for args in ("user add root:r", "user grant-role root root", "user add app:a", "auth enable"):
-            assert member.etcdctl(*args.split()).returncode == 0
-        assert "permission denied" in member.etcdctl("--user=app:a", "get", "k").stderr
+            assert etcdctl(member, *args.split()).returncode == 0
+        assert "permission denied" in etcdctl(member, "--user=app:a", "get", "k").stderr
         app, root = (Access([member.url], user=name, password=name[0]) for name in ("app", "root"))
         assert [each.error for fetch in (fetch_clients, fetch_slow) for each in asyncio.run(fetch(app))] == [
             NEEDS_ROOT
@@ -239,6 +245,7 @@ def test_only_root_sees_clients_and_their_users() -> None:
     assert f"stalled watchers and heavy listers: {NEEDS_ROOT}" in unknown
 
 
+@pytest.mark.oracle
 @pytest.mark.slow
 def test_a_mixed_cluster_reports_its_quorate_members() -> None:
     with cluster(["quorate", "quorate", "upstream"], ALL_SLOW) as members:
@@ -254,6 +261,7 @@ def test_a_mixed_cluster_reports_its_quorate_members() -> None:
     assert min(put["consensusNanos"], put["fsyncNanos"]) > 0
 
 
+@pytest.mark.oracle
 @pytest.mark.slow
 def test_doctor_finds_stalled_watchers_and_large_ranges_in_upstream_metrics() -> None:
     with running("upstream") as member, ThreadPoolExecutor(1) as pool:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -36,6 +37,7 @@ from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster, cluster
+from tests.e2e.ops.commands import etcdctl
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.world import TlsMember, tls_cluster
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
@@ -997,7 +999,9 @@ def test_control_characters_in_key_names_are_not_printed() -> None:
 
 
 def doctor(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "doctor", *args)
+    """Run doctor with a short sampling period."""
+    with patch.multiple(cluster_module, WATCHED_S=0.1, MAX_SAMPLING_S=0.3):
+        return etcdctl(member, "doctor", *args)
 
 
 @pytest.mark.process
@@ -1018,7 +1022,7 @@ def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
-    with cluster([kind] * 3, ["--quota-backend-bytes=1000000"]) as made:
+    with cluster([kind] * 3, ["--quota-backend-bytes=1000000", "--strict-reconfig-check=false"]) as made:
         first = made.leader()
         frozen, killed = made.followers()
         made.ctl(first, "put", "a", "secret value")
@@ -1045,7 +1049,7 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
         assert not any("secret value" in text for text in texts)
         for member in made.running():
             member.kill()
-        dead = doctor(first)
+        dead = doctor(first, "--dial-timeout=200ms", "--command-timeout=200ms")
         assert dead.returncode == 2
         assert "failed to get the member list" in dead.stderr
 
@@ -1063,7 +1067,7 @@ UNREACHABLE_CLIENT_URLS = "--advertise-client-urls=http://127.0.0.1:1,http://10.
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.6", "3.7"])
 def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(kind: str) -> None:
-    with cluster([kind], [UNREACHABLE_CLIENT_URLS]) as made:
+    with cluster([kind], [UNREACHABLE_CLIENT_URLS, "--bcrypt-cost=4"]) as made:
         first, baseline = made.members[0], BASELINE_FINDINGS.get(kind, [])
         assert checks_of(doctor(first, "-w", "json")) == [*baseline, "open-to-all"]
         learner = made.join(kind, "--learner")

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
+import grpc
 import pytest
 
 from quorate.client import BlockingClient
+from quorate.proto.rpc_pb2 import AuthenticateRequest
 from tests.compat.auth.test_signed import option
 from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.serving import console
+from tests.e2e.ops.commands import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
+from tests.support.rpc import unary
 from tests.support.waiting import until
 
 FLAGS = [
@@ -29,18 +32,8 @@ def enable_auth(member: Member) -> str:
         client.role_add("root")
         client.user_grant_role("root", "root")
         client.auth_enable()
-    command = [sys.executable, "-c", LOG_IN, member.endpoint]
-    return subprocess.run(command, capture_output=True, text=True, check=True, env=environment()).stdout
-
-
-LOG_IN = """
-import sys
-from quorate.cli.etcdctl.session import Session
-from quorate.client.policy import client_limits
-session = Session([sys.argv[1]], None, False, 20, client_limits())
-session.log_in("root", "secret")
-print(session._headers[0][1].decode(), end="")
-"""
+    with grpc.insecure_channel(member.endpoint) as channel:
+        return unary(channel, "Auth/Authenticate")(AuthenticateRequest(name="root", password="secret"), 20).token
 
 
 @pytest.mark.process
@@ -48,7 +41,7 @@ print(session._headers[0][1].decode(), end="")
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_running_member_is_not_down_when_logins_fail(kind: str) -> None:
     """A login needs quorum. After quorum loss, the operator must still see which members are running."""
-    with cluster([kind] * 3) as made:
+    with cluster([kind] * 3, ["--bcrypt-cost=4"]) as made:
         first, *others = made.members
         enable_auth(first)
         for each in others:
@@ -79,7 +72,7 @@ def test_diagnostic_commands_work_with_a_jwt(kind: str, tmp_path: Path) -> None:
         flags = [*FLAGS, f"--auth-jwt-token={enable_auth(member)}"]
 
         def ctl(*args: str, status: int = 0) -> str:
-            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *flags, *args)
+            done = etcdctl(member, *flags, *args)
             assert (done.returncode, done.stderr) == (status, "")
             return done.stdout
 
@@ -110,7 +103,10 @@ def run_all_diagnostics(member: Member) -> None:
     """Run the read-only commands, and request the data of the console's pages."""
     args = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
     for each in args:
-        done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *each)
+        if member.kind == "quorate":  # one case covers the commands' imports and exit as separate processes
+            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *each)
+        else:
+            done = etcdctl(member, *each)
         assert done.stdout or "stores no timestamps" in done.stderr, done
     command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "top", "--interval=200ms"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment()) as top:

@@ -6,7 +6,6 @@ import asyncio
 import json
 import random
 import re
-import subprocess
 
 import pytest
 
@@ -14,7 +13,8 @@ from quorate.client import Client
 from quorate.ops.keys.history import DELETE, PUT, Revision, history
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, difference, render
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
+from tests.e2e.ops.commands import etcdctl
+from tests.support.oracle import Member, running
 
 
 def test_values_are_rendered_as_text_json_yaml_or_hex() -> None:
@@ -122,10 +122,6 @@ def test_history_of_a_long_key_stays_within_the_request_size_limit(etcd: Embedde
             assert [step.mod_revision for step in found.revisions] == [written]
 
     asyncio.run(work())
-
-
-def etcdctl(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *args)
 
 
 @pytest.mark.process

@@ -16,7 +16,8 @@ import yaml
 from quorate.base.protowire import bytes_field, message_field, varint_field
 from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, read_value
 from quorate.ops.keys.rendering import as_yaml, difference, document
-from tests.support.oracle import QUORATE_ETCDCTL, run, running
+from tests.e2e.ops.commands import etcdctl
+from tests.support.oracle import running
 
 # Kinds that occur in the Kubernetes API, but are never stored in etcd.
 NEVER_STORED = (
@@ -162,7 +163,7 @@ def test_etcdctl_shows_a_document_for_each_key() -> None:
     with running("quorate") as member:
 
         def ctl(*args: str) -> tuple[int, str, str]:
-            done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *args)
+            done = etcdctl(member, *args)
             return done.returncode, done.stdout, done.stderr
 
         ctl("put", "a", '{"x":1}')

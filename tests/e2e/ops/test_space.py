@@ -22,7 +22,8 @@ from quorate.ops.keys import space
 from quorate.ops.keys.space import Usage, measure
 from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
+from tests.e2e.ops.commands import etcdctl
+from tests.support.oracle import Member, running
 
 KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0, 100), max_size=30)
 
@@ -285,7 +286,7 @@ def test_du_lists_kubernetes_resource_prefixes(kind: str) -> None:
 
 
 def du(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
-    return run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "du", *args)
+    return etcdctl(member, "du", *args)
 
 
 EMPTY = {

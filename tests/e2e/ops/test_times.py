@@ -19,7 +19,7 @@ from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.insight_pb2 import TimesOfResponse
-from tests.e2e.ops.test_history import etcdctl
+from tests.e2e.ops.commands import etcdctl
 from tests.support.oracle import running
 
 NOW = datetime(2026, 6, 2, 12, 30, 5).astimezone()
@@ -177,6 +177,7 @@ def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> N
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
     with running("quorate") as member:
         time.sleep(1.5)
@@ -201,6 +202,7 @@ def test_get_at_uses_the_write_times_that_a_quorate_member_records() -> None:
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_times_from_another_cluster_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     """From this host, the member's advertised URL leads to another cluster."""
 
@@ -278,7 +280,7 @@ def test_times_of_many_revisions_are_requested_in_batches(monkeypatch: pytest.Mo
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_history_works_without_permission_to_read_leases(kind: str) -> None:
     """The restart discards the write times that Quorate recorded, so `history` tries Kubernetes' Lease objects."""
-    with running(kind) as member:
+    with running(kind, flags=["--bcrypt-cost=4"]) as member:
         for args in (
             "put /app/a 1", "put /app/a 2", "user add root:r", "user grant-role root root",
             "user add ada:a", "role add app",

@@ -270,6 +270,7 @@ def test_top_connected_only_to_a_learner_shows_the_leader_id(kind: str) -> None:
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_terminal_is_restored_after_signals_suspension_and_a_crash() -> None:
     with cluster(["quorate"]) as made:
         member = made.members[0]
@@ -334,6 +335,7 @@ def test_terminal_is_restored_after_a_signal_during_startup(stop: signal.Signals
 
 
 @pytest.mark.process
+@pytest.mark.long
 def test_key_pressed_before_the_first_response_is_handled() -> None:
     with cluster(["quorate"]) as made, top(made.members[0]) as terminal:
         terminal.until(lambda: b"connecting to the cluster" in terminal.raw)
