@@ -61,12 +61,16 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The wheel, compiled in pip's isolated build environment."""
-    env = tmp_path_factory.mktemp("builder")
     folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, "-m", "venv", env)
-    run(env / "bin" / "pip", "wheel", "--no-deps", "--wheel-dir", folder, sdist, QUORATE_OPT="0")
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", folder, sdist, QUORATE_OPT="0")
     (made,) = folder.iterdir()
     return made
+
+
+def install(env: Path, package: Path, **variables: str) -> None:
+    """Install a package into a new virtual environment. To save time, it gets no pip and no precompiled bytecode."""
+    run(sys.executable, "-m", "venv", "--without-pip", env)
+    run(sys.executable, "-m", "pip", "--python", env / "bin/python", "install", "--no-compile", package, **variables)
 
 
 def serves(env: Path, folder: Path) -> bool:
@@ -91,8 +95,7 @@ def serves(env: Path, folder: Path) -> bool:
 def env(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A new virtual environment with only the wheel and its dependencies."""
     env = tmp_path_factory.mktemp("env")
-    run(sys.executable, "-m", "venv", env)
-    run(env / "bin" / "pip", "install", wheel)
+    install(env, wheel)
     return env
 
 
@@ -139,8 +142,7 @@ def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
 
 
 def test_sdist_installs_and_serves_without_compilation(sdist: Path, tmp_path: Path) -> None:
-    run(sys.executable, "-m", "venv", tmp_path / "env")
-    run(tmp_path / "env" / "bin" / "pip", "install", sdist, QUORATE_PURE="1")
+    install(tmp_path / "env", sdist, QUORATE_PURE="1")
     assert serves(tmp_path / "env", tmp_path)
 
 
