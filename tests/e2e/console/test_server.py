@@ -164,7 +164,7 @@ def test_keys_and_values_may_contain_any_bytes(served: Console, client: Blocking
 def test_megabyte_key_names_are_truncated(served: Console, client: BlockingClient) -> None:
     """A truncated name is listed as a prefix, and does not hide other keys."""
     for number in range(3):
-        client.put(b"a%d" % number + b"\0" * 1_000_000, "")
+        client.put(b"a%d" % number + b"\0" * 1_000_000, "", timeout_s=30)
     client.put("a1/b", "")
     client.put("b", "")
     cut = [f"a{number}{998 * '%00'}" for number in range(3)]

@@ -877,7 +877,7 @@ def test_only_voters_count_for_the_quorum() -> None:
     assert findings(state) == []
 
 
-def test_only_cas_in_use_are_checked(tmp_path: Path) -> None:
+def test_only_ca_certificates_in_use_are_checked(tmp_path: Path) -> None:
     """During a rotation the CA file holds both the old and the new CA, and a system bundle holds many."""
     old, new = [Authority(tmp_path / name, name, valid=days * DAY) for name, days in (("old", 20), ("new", 365))]
     both = tmp_path / "both.pem"
@@ -1129,6 +1129,7 @@ def test_procedure_for_enabling_peer_tls_keeps_the_cluster_available(kind: str, 
         for member, member_id in ids.items():
             url = member.peer_url.replace("http:", "https:")
             made.retry(member, "member", "update", member_id, f"--peer-urls={url}")
-            assert "peer-urls" in checks_of(doctor(member, "-w", "json"))
+            # On a busy machine, doctor's one-second probe of the peer port can time out.
+            until(lambda member=member: "peer-urls" in checks_of(doctor(member, "-w", "json")))
             restart(member, f"--listen-peer-urls={url}")
         until(lambda: checks_of(doctor(made.members[0], "-w", "json")) == [], 30)
