@@ -2,6 +2,7 @@
 
 - Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding),
   `promotion_mark` (in member IDs).
+- Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
 """

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from quorate import errors
+from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
 from quorate.errors import RpcError
@@ -22,7 +23,6 @@ from quorate.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from quorate.client.channel import Channel
 
-DIGEST_BYTES = 32
 ATTEMPTS = 4
 
 
@@ -69,7 +69,7 @@ class SnapshotFile:
 
     def check(self) -> None:
         """Compare the digest. Raises SnapshotError."""
-        if self.size % 512 != DIGEST_BYTES:
+        if not has_digest(self.size):
             raise SnapshotError(f"sha256 checksum not found [bytes: {self.size}]")
         if self._hash.digest() != self._tail:
             raise SnapshotError("snapshot is corrupt: sha256 checksum mismatch")

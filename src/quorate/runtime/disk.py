@@ -23,6 +23,7 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Final, ParamSpec, TypeVar
 
+from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.errors import storage_error
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 from quorate.runtime.mapping import Mapping
@@ -30,7 +31,6 @@ from quorate.runtime.mapping import Mapping
 INHERIT_S: Final = 10.0
 _RETRY_S: Final = 0.01
 _WOULD_BLOCK: Final = (errno.EAGAIN, errno.EACCES, errno.EWOULDBLOCK)
-_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 # struct flock of 64-bit Linux: l_type, l_whence, l_start, l_len, l_pid; length 0 is the whole file.
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _HAS_OFD: Final = sys.platform == "linux" and hasattr(fcntl, "F_OFD_SETLK") and struct.calcsize("P") == 8
@@ -155,7 +155,7 @@ class OsFile(File):
             try:
                 os.posix_fallocate(self._fd, 0, length)
             except OSError as error:
-                if error.errno not in _UNSUPPORTED:
+                if error.errno not in UNSUPPORTED:
                     error.filename = self.path
                     raise
             else:
@@ -308,31 +308,11 @@ class OsDisk(Disk):
 
     @_storage
     def sync_dir(self, path: str) -> None:
-        fd = os.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0))
-        try:
-            _full_sync(fd)
-        except OSError as error:
-            error.filename = path
-            raise
-        finally:
-            os.close(fd)
+        sync_dir(path)
 
 
 def _data_sync(fd: int) -> None:
     if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
         os.fdatasync(fd)
     else:
-        _full_sync(fd)
-
-
-def _full_sync(fd: int) -> None:
-    """Call fsync, or F_FULLFSYNC on macOS, whose fsync leaves the data in the drive's cache."""
-    if hasattr(fcntl, "F_FULLFSYNC"):
-        try:
-            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
-        except OSError as error:
-            if error.errno not in _UNSUPPORTED:  # SMB mounts, for example, have only fsync
-                raise
-        else:
-            return
-    os.fsync(fd)
+        full_sync(fd)

@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.base.fsync import sync_dir
 from quorate.base.units import human_bytes
 from quorate.cli.etcd.backup import STAGING
 from quorate.cli.etcdutl.snapshot import resolve_host
@@ -32,7 +33,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, show_time
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.store import DirectoryStore, Store, open_store, sync_folder
+from quorate.ops.backup.store import DirectoryStore, Store, open_store
 from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -92,7 +93,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
                 "remove --backup-restore-if-empty and replace the member with `etcdctl member add`"
             )
         os.rename(f"{staging}/data/member", paths.member)
-        sync_folder(options.data_dir)
+        sync_dir(options.data_dir)
     finally:
         _clean_up(options)
     _log_result(restored)
@@ -107,9 +108,9 @@ def _clean_up(options: RestoreOptions) -> None:
         for name in os.listdir(paths.wal):
             if name.endswith((".wal", ".tmp")):
                 os.unlink(f"{paths.wal}/{name}")
-        sync_folder(paths.wal)
+        sync_dir(paths.wal)
     shutil.rmtree(staging)
-    sync_folder(options.data_dir)
+    sync_dir(options.data_dir)
 
 
 def _log_result(restored: Restored) -> None:

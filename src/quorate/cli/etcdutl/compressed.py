@@ -10,12 +10,12 @@ import gzip
 import io
 import os
 import shutil
-import sys
 import tempfile
 import zlib
 from types import ModuleType
 from typing import IO, Final
 
+from quorate.base.snapshot_file import import_zstd
 from quorate.errors import CorruptError, reason_of
 from quorate.interfaces import File
 from quorate.ops.offline.files import COPY_BYTES, BackupError
@@ -47,15 +47,11 @@ class SnapshotDisk(OsDisk):
 
 
 def zstd_module() -> ModuleType:
-    """Import zstd late, because Python 3.14 can be built without it. Raises BackupError."""
+    """Return the zstd module. Raises BackupError."""
     try:
-        if sys.version_info >= (3, 14):
-            from compression import zstd
-        else:
-            from backports import zstd
+        return import_zstd()
     except ImportError as error:
         raise BackupError(f"this Python cannot read zstd ({error}); decompress the snapshot with `zstd -d`") from None
-    return zstd
 
 
 def _decompress(path: str) -> IO[bytes] | None:

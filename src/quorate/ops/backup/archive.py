@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import IO, Final
+from typing import IO
 
+from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.ops.backup import codec
 from quorate.ops.backup.catalog import READERS
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, StoreError
@@ -19,8 +20,6 @@ from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
 from quorate.ops.backup.records import check_format
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
-
-DIGEST_BYTES: Final = 32
 
 Progress = Callable[[str, int, int], None]
 """Called with the name of a stage, the bytes that are done, and the stage's total."""

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import codecs
-import sys
 from collections.abc import Sequence
 from types import ModuleType
 from typing import IO, Any, Final
 
+from quorate.base.snapshot_file import import_zstd
 from quorate.errors import reason_of
 from quorate.ops.backup.errors import ArchiveError
 
@@ -16,15 +16,11 @@ _SECRET: Final = "AGE-SECRET-KEY-"
 
 
 def zstd() -> ModuleType:
-    """Import zstd late, because Python 3.14 can be built without it. Raises ArchiveError."""
+    """Return the zstd module. Raises ArchiveError."""
     try:
-        if sys.version_info >= (3, 14):
-            from compression import zstd
-        else:
-            from backports import zstd
+        return import_zstd()
     except ImportError as error:
         raise ArchiveError(f"backups need zstd, which this Python lacks: {error}") from None
-    return zstd
 
 
 def _age() -> Any:

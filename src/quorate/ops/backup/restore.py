@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 from itertools import compress
 from typing import IO, Final
 
+from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
-from quorate.ops.backup.archive import DIGEST_BYTES, Archive
+from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
 from quorate.ops.backup.errors import DamagedError

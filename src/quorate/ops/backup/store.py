@@ -19,6 +19,7 @@ from functools import cached_property
 from typing import IO, Any, Final, NamedTuple
 from urllib.parse import unquote
 
+from quorate.base.fsync import sync_dir
 from quorate.errors import reason_of
 from quorate.ops.backup.bucket import OPTIONS, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
@@ -119,21 +120,10 @@ class DirectoryStore(Store):
 
     def put(self, name: str, file: IO[bytes]) -> None:
         with self._accessing("write", name) as path:
-            folder = os.path.dirname(path)
-            _make_folder(folder)
-            descriptor, temporary = tempfile.mkstemp(prefix=_TEMPORARY, dir=folder)
-            try:
-                with open(descriptor, "wb") as target:
-                    file.seek(0)
-                    shutil.copyfileobj(file, target, CHUNK_BYTES)
-                    target.flush()
-                    os.fsync(descriptor)
-                os.replace(temporary, path)
-            except BaseException:
-                with suppress(OSError):
-                    os.unlink(temporary)
-                raise
-            sync_folder(folder)
+            _make_folder(os.path.dirname(path))
+            with atomic_file(path, _TEMPORARY) as target:
+                file.seek(0)
+                shutil.copyfileobj(file, target, CHUNK_BYTES)
 
     def read(self, name: str) -> Iterator[bytes]:
         with self._accessing("read", name) as path:
@@ -167,13 +157,25 @@ def is_abandoned(entry: Entry) -> bool:
     return entry.name.rpartition("/")[2].startswith(_TEMPORARY) and entry.modified_s < time.time() - ABANDONED_S
 
 
-def sync_folder(path: str) -> None:
-    """Make the names in a directory durable. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY)
+@contextmanager
+def atomic_file(path: str, prefix: str, suffix: str = "") -> Iterator[IO[bytes]]:
+    """Yield a temporary file that durably replaces `path` if the block succeeds, and is removed if it fails.
+
+    `prefix` and `suffix` are parts of the temporary name. Raises OSError.
+    """
+    folder = os.path.dirname(os.path.abspath(path))
+    descriptor, temporary = tempfile.mkstemp(suffix, prefix, folder)
     try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        with open(descriptor, "w+b") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        os.replace(temporary, path)
+    except BaseException:
+        with suppress(OSError):
+            os.unlink(temporary)
+        raise
+    sync_dir(folder)
 
 
 def _names_in(path: str) -> list[str]:
@@ -190,7 +192,7 @@ def _make_folder(path: str) -> None:
         with suppress(FileExistsError):
             os.mkdir(path, 0o700)
         with suppress(PermissionError):
-            sync_folder(parent)
+            sync_dir(parent)
 
 
 class BucketStore(Store):

@@ -16,6 +16,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.base.start_error import StartError
 from quorate.interfaces import Disk, Log, NullLog
 from quorate.membership.cluster import Cluster
@@ -25,7 +26,7 @@ from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
-from quorate.ops.offline.status import DIGEST_BYTES, digest_of, has_digest
+from quorate.ops.offline.status import digest_of
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import ORIGIN, RESTORING

@@ -8,18 +8,16 @@ database copied from a data directory.
 from __future__ import annotations
 
 import hashlib
-from typing import Final
 
 from google_crc32c import extend
 
+from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, Log
 from quorate.ops.offline.files import COPY_BYTES, BackupError, leaves, meta_value, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
 from quorate.storage.bolt.page import BUCKET_FLAG
 from quorate.storage.schema import KEY, STORAGE_VERSION
-
-DIGEST_BYTES: Final = 32
 
 
 class Status:
@@ -36,11 +34,6 @@ class Status:
         self.live_keys = 0
         self.total_size = 0
         self.version = ""
-
-
-def has_digest(size: int) -> bool:
-    """Return whether a file of this size ends with a SHA-256 checksum. Page sizes are multiples of 512 bytes."""
-    return size % 512 == DIGEST_BYTES
 
 
 def digest_of(file: File, size: int) -> bytes:

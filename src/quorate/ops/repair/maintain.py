@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
+from quorate.base.fragmentation import DEFRAG_GAIN_PERCENT, FRAGMENTED_BYTES, FRAGMENTED_PERCENT
 from quorate.base.units import human_bytes
 from quorate.client import methods
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
@@ -19,8 +20,6 @@ KEEP_REVISIONS = 10_000
 RECENT_S = 5.0  # history that is never compacted, because reads and watches in flight need it
 MAX_OBSERVED_S = 60.0  # a period up to this length is measured by waiting, which needs no timestamps
 TIGHT_SHARE = 0.8  # of the quota; above it, the default history is shortened and smaller gains count
-FREE_SHARE, MIN_FREE_BYTES = 0.45, 100_000_000  # OpenShift's thresholds for defragmentation
-MIN_FREE_QUOTA_SHARE = 0.05  # takes the place of MIN_FREE_BYTES if that is less
 HANDOVER_BYTES = 10_000_000  # a smaller database blocks its member for less time than a leader transfer takes
 HEALTH_WAIT_S = 60.0  # for a member that was just defragmented to catch up
 SAMPLES = 3  # a single sample of the revisions may fall between a write and the update of the applied index
@@ -54,9 +53,9 @@ def gains_enough(node: Node, has_alarm: bool) -> bool:
     free = node.size - node.in_use
     if node.quota and node.size >= TIGHT_SHARE * node.quota:
         # Defragmentation also packs half-empty pages, which count as in use. It is the last resort for a full member.
-        return free >= MIN_FREE_QUOTA_SHARE * node.quota or (has_alarm and not node.has_room)
-    least = min(MIN_FREE_BYTES, MIN_FREE_QUOTA_SHARE * node.quota) if node.quota else MIN_FREE_BYTES
-    return free >= max(least, FREE_SHARE * node.size)
+        return free >= node.quota * DEFRAG_GAIN_PERCENT / 100 or (has_alarm and not node.has_room)
+    least = min(FRAGMENTED_BYTES, node.quota * DEFRAG_GAIN_PERCENT / 100) if node.quota else FRAGMENTED_BYTES
+    return free >= max(least, node.size * FRAGMENTED_PERCENT / 100)
 
 
 class Round:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.fragmentation import DEFRAG_GAIN_PERCENT, FRAGMENTED_BYTES, FRAGMENTED_PERCENT
 from quorate.proto.autopilot_peer_pb2 import MemberReport
 from quorate.storage.defrag import RESERVED_BYTES
 
@@ -18,11 +19,8 @@ FULL_PERCENT: Final = 90
 TARGET_PERCENT: Final = 60  # in use after a compaction,
 TARGET_MIN_PERCENT: Final = 40  # or down to this, if the next one would otherwise be due within URGENT_S
 ROOM_PERCENT: Final = 5  # must be left before NOSPACE is disarmed
-DEFRAG_GAIN_PERCENT: Final = 5  # the smallest gain that is worth a defragmentation
 COMPACT_GAIN_PERCENT: Final = 1  # the smallest gain that is worth a compaction
 
-FRAGMENTED_PERCENT: Final = 45  # of the file is free,
-FRAGMENTED_BYTES: Final = 100_000_000  # and the file has this size, or DEFRAG_GAIN_PERCENT of a small quota
 GAIN_MIN_BYTES: Final = 64 << 10  # ordinary commits leave about this much free, even in a new file
 
 URGENT_S: Final = 5  # compact before FULL_PERCENT if the quota would be reached within this time

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-import tempfile
-from contextlib import suppress
+from contextlib import ExitStack
 from typing import Final
 
 from quorate.cli.etcdctl.access import simple_or_json
@@ -20,7 +19,7 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
 from quorate.ops.backup.restore import BUMP, Restored, restore_file, restore_member, restore_member_from_file
-from quorate.ops.backup.store import sync_folder
+from quorate.ops.backup.store import atomic_file
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -59,24 +58,14 @@ def run(context: Context) -> None:
 
 def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
     folder = os.path.dirname(os.path.abspath(path))
-    with opened(context, url, folder) as archive:
+    with opened(context, url, folder) as archive, ExitStack() as stack:
         if os.path.lexists(path):
             raise ArchiveError(f"{path} already exists; remove it, or choose another name")
         try:
-            descriptor, partial = tempfile.mkstemp(".part", f"{os.path.basename(path)}.", folder)
+            file = stack.enter_context(atomic_file(path, f"{os.path.basename(path)}.", ".part"))
         except OSError as error:
             raise ArchiveError(f"failed to create {path}: {reason_of(error)}") from None
-        try:
-            with open(descriptor, "w+b") as file:
-                restored = restore_file(archive, locate(archive, load_histories(archive.store), target), file)
-                os.fsync(descriptor)
-            os.rename(partial, path)
-        except BaseException:
-            with suppress(OSError):
-                os.unlink(partial)
-            raise
-        sync_folder(folder)
-    return restored
+        return restore_file(archive, locate(archive, load_histories(archive.store), target), file)
 
 
 def _to_data_dir(context: Context, url: str, target: Target, data_dir: str) -> Restored:

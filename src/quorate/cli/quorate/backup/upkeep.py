@@ -8,6 +8,7 @@ import sys
 from dataclasses import asdict
 from typing import Any
 
+from quorate.base.fsync import sync_dir
 from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.access import simple_or_json
 from quorate.cli.etcdctl.context import Context
@@ -20,7 +21,6 @@ from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import show_time
 from quorate.ops.backup.policy import parse_policy
-from quorate.ops.backup.store import sync_folder
 from quorate.ops.backup.verify import Verdict
 from quorate.ops.backup.verify import verify as verify_archive
 
@@ -103,6 +103,6 @@ def keygen(context: Context) -> None:
             file.write(f"# public key: {public}\n{secret}\n")
             file.flush()
             os.fsync(file.fileno())
-        sync_folder(os.path.dirname(os.path.abspath(path)))
+        sync_dir(os.path.dirname(os.path.abspath(path)))
     sys.stderr.write(f"Wrote the secret key to {clean(path)}. Keep it away from the cluster. The public key is:\n")
     context.print(f"{json.dumps({'recipient': public}) if wants_json else public}\n")

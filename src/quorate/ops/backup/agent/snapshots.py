@@ -11,6 +11,7 @@ from contextlib import ExitStack, closing
 from typing import IO, Final
 
 from quorate import errors
+from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
@@ -18,7 +19,6 @@ from quorate.errors import CorruptError, RpcError
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import LocalCopy, Writer
-from quorate.ops.backup.archive import DIGEST_BYTES
 from quorate.ops.backup.database import Database
 from quorate.ops.backup.objects import Snapshot, history_cluster, now_us, snapshot_name
 from quorate.ops.backup.store import CHUNK_BYTES

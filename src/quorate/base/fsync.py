@@ -1,0 +1,36 @@
+"""Makes files and directory entries durable, on Linux and on macOS."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+from typing import Final
+
+UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
+"""The error numbers with which a file system refuses an operation that it lacks."""
+
+
+def full_sync(fd: int) -> None:
+    """Call fsync, or F_FULLFSYNC on macOS, whose fsync leaves the data in the drive's cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in UNSUPPORTED:  # SMB mounts, for example, have only fsync
+                raise
+        else:
+            return
+    os.fsync(fd)
+
+
+def sync_dir(path: str) -> None:
+    """Make the names in a directory durable. Raises OSError, which names the directory."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        full_sync(fd)
+    except OSError as error:
+        error.filename = path
+        raise
+    finally:
+        os.close(fd)

@@ -1,0 +1,23 @@
+"""The outer format of a snapshot file: a database and its SHA-256 digest, optionally compressed."""
+
+from __future__ import annotations
+
+import sys
+from types import ModuleType
+from typing import Final
+
+DIGEST_BYTES: Final = 32
+
+
+def has_digest(size: int) -> bool:
+    """Return whether a file of this size ends with a SHA-256 checksum. Page sizes are multiples of 512 bytes."""
+    return size % 512 == DIGEST_BYTES
+
+
+def import_zstd() -> ModuleType:
+    """Import zstd late, because Python 3.14 can be built without it. Raises ImportError."""
+    if sys.version_info >= (3, 14):
+        from compression import zstd
+    else:
+        from backports import zstd
+    return zstd
