@@ -331,8 +331,13 @@ class Channel:
                 await _pause(attempt)
                 attempt += 1
 
-    async def stream(self, method: Method[Answer], fields: list[Field] = NO_FIELDS) -> tuple[Link, Stream]:
-        """Open a long-lived stream, waiting for a connection for as long as it takes."""
+    async def stream(
+        self, method: Method[Answer], fields: list[Field] = NO_FIELDS, max_receive_bytes: int | None = None
+    ) -> tuple[Link, Stream]:
+        """Open a long-lived stream, waiting for a connection for as long as it takes.
+
+        `max_receive_bytes` replaces the client's limit on the size of a response, for this stream only.
+        """
         attempt = 0
         while True:
             link = await self.link(True)
@@ -344,7 +349,7 @@ class Channel:
                 attempt += 1
             else:
                 if not link.near_stream_limit:  # other streams that waited for the same login may have filled it
-                    return link, Stream(link, method.path, headers + fields)
+                    return link, Stream(link, method.path, headers + fields, max_receive_bytes=max_receive_bytes)
 
     # Credentials
 

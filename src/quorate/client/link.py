@@ -239,7 +239,14 @@ def _abort_late(attempt: asyncio.Task[Link]) -> None:
 class Stream:
     """A call whose messages are awaited one by one. `next` is for one task at a time."""
 
-    def __init__(self, link: Link, path: bytes, headers: list[Field], long_lived: bool = True) -> None:
+    def __init__(
+        self,
+        link: Link,
+        path: bytes,
+        headers: list[Field],
+        long_lived: bool = True,
+        max_receive_bytes: int | None = None,
+    ) -> None:
         self.ended = False
         self.error: RpcError | None = None
         self.headers = headers
@@ -251,6 +258,8 @@ class Stream:
         self._waiter: asyncio.Future[None] | None = None
         self._sent: asyncio.Event | None = None
         self._call: ClientCall = link.http.call(path, headers, None, self._message, self._end)
+        if max_receive_bytes is not None:
+            self._call._max_message_bytes = max_receive_bytes
 
     @property
     def unprocessed(self) -> bool:

@@ -73,7 +73,7 @@ def restore_member(
 
     Raises ArchiveError, BackupError and OSError.
     """
-    offline.check_options(disk, options)
+    offline.check_options(disk, options)  # fail before the download
     histories = load_histories(archive.store)
     point = locate(archive, histories, target)
     with archive.scratch.file() as file:
@@ -86,8 +86,7 @@ def restore_member(
             origin=restored.history,
             progress=lambda done, total: archive.progress("Creating the data directory", done, total),
         )
-        cluster_id = offline.check_options(disk, options).cluster_id
-        offline.restore(disk, options, NullLog())
+        cluster_id = offline.restore(disk, options, NullLog()).cluster_id
     if target == Target() and "," in options.initial_cluster and is_written(archive.store, restored.history):
         restored.warnings.append(
             "a running cluster is writing to this history, and this member will not join it; if that cluster was "
@@ -103,9 +102,7 @@ def restore_member_from_file(disk: Disk, options: offline.RestoreOptions, bump: 
         options = _for_state(options, file.read_at(DIGEST_BYTES, max(file.size() - DIGEST_BYTES, 0)), bump)
     finally:
         file.close()
-    cluster_id = offline.check_options(disk, options).cluster_id
-    offline.restore(disk, options, NullLog())
-    return cluster_id
+    return offline.restore(disk, options, NullLog()).cluster_id
 
 
 def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> offline.RestoreOptions:

@@ -333,8 +333,12 @@ def downgrade_open(state: ClusterState) -> Found:
 _DEFRAG = "Run `quorate maintain --no-compact`. It defragments one member at a time."
 
 
+def _has_nospace_alarm(state: ClusterState) -> bool:
+    return any(alarm.alarm == pb.NOSPACE for alarm in state.alarms)
+
+
 def no_space(state: ClusterState) -> Found:
-    if any(alarm.alarm == pb.NOSPACE for alarm in state.alarms):
+    if _has_nospace_alarm(state):
         advice = "Run `quorate maintain`. It compacts, defragments, and disarms the alarm if every member has room."
         # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
         if blocker := divergence_check(state):
@@ -352,7 +356,7 @@ def quota(state: ClusterState) -> Found:
             advice = "Run `quorate maintain`, delete keys (see `quorate du`), or raise --quota-backend-bytes."
             if free > size // 4:
                 advice = _DEFRAG
-            if any(no_space(state)):
+            if _has_nospace_alarm(state):
                 advice = "Follow the fix for `no-space`."
             if blocker := divergence_check(state):
                 advice = f"Resolve the `{blocker}` finding first. Until then, do not compact."

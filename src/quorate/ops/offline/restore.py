@@ -94,8 +94,11 @@ def check_options(disk: Disk, options: RestoreOptions, log: Log | None = None) -
     return cluster
 
 
-def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
-    """Create the data directory. Raises BackupError, CorruptError or OSError, after removing what it had created."""
+def restore(disk: Disk, options: RestoreOptions, log: Log) -> Cluster:
+    """Create the data directory, and return the new cluster.
+
+    Raises BackupError, CorruptError or OSError, after removing what it had created.
+    """
     cluster = check_options(disk, options, log)
     paths = options.paths
     wal_existed = disk.exists(paths.wal)
@@ -127,6 +130,7 @@ def restore(disk: Disk, options: RestoreOptions, log: Log) -> None:
             disk.remove_tree(paths.wal)
         raise
     log.info(_CALLER, "restored snapshot", **shown)
+    return cluster
 
 
 def _cluster_of(options: RestoreOptions, log: Log) -> Cluster:

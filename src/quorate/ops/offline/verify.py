@@ -27,7 +27,7 @@ from quorate.server.boot.restored_db import DATA_BUCKETS, REMEDY, is_old_wal
 from quorate.server.boot.wal import check_commit, read_metadata
 from quorate.storage.schema import MEMBERS
 from quorate.storage.snapfile import snap_name
-from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments, valid_snapshots
+from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments
 from quorate.storage.wal_record import SNAPSHOT, STATE, WalSnapshot, decode_wal_snapshot
 
 _REPLACE_MEMBER: Final = (
@@ -74,7 +74,7 @@ def verify_directory(disk: Disk, paths: Paths) -> Report:
     else:
         report.add(BAD, paths.db, -1, "database file is missing", _REPLACE_MEMBER)
     received = _check_received(report, paths, start)
-    if index > 0 and not received and known is not None and _is_old_wal(disk, paths, index):
+    if index > 0 and not received and known is not None and _is_old_wal(disk, paths, index, known):
         text = "the database was restored from a snapshot, but this WAL was not written by that restore"
         report.add(BAD, paths.wal, -1, text, REMEDY)
     if contents is not None and start is not None:
@@ -86,10 +86,9 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def _check_wal(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
-    """Read all WAL records. Return the committed snapshots as (term, index), or None if the WAL is unreadable."""
+def _check_wal(report: Report, paths: Paths) -> list[WalSnapshot] | None:
+    """Read all WAL records. Return the committed snapshots, or None if the WAL is unreadable."""
     files: list[File] = []
-    known: set[tuple[int, int]] = set()
     commit = 0
     records = 0
     try:
@@ -110,7 +109,6 @@ def _check_wal(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
                 f"torn write at the end of the WAL: the last {size - reader.offset} bytes will be discarded",
                 "start the member as usual; this is normal after a crash, and these records were never acknowledged",
             )  # fmt: skip
-        known = {(each.term, each.index) for each in snapshots if each.index <= commit}
         report.fact("log", f"{_count(len(files), 'WAL segment')}, {records} records, commit index {commit}")
     except FileNotFoundError:
         advice = "pass --wal-dir if the member uses it; otherwise do not start the member, but " + _REPLACE_MEMBER
@@ -122,10 +120,10 @@ def _check_wal(report: Report, paths: Paths) -> set[tuple[int, int]] | None:
     finally:
         for file in files:
             file.close()
-    return known
+    return [each for each in snapshots if each.index <= commit]
 
 
-def _check_snaps(report: Report, paths: Paths, known: set[tuple[int, int]] | None) -> WalSnapshot | None:
+def _check_snaps(report: Report, paths: Paths, known: list[WalSnapshot] | None) -> WalSnapshot | None:
     """Check the .snap files. Return the snapshot that the member would start from (index 0 if there is none)."""
     newest: WalSnapshot | None = None
     names = report.disk.list_dir(paths.snap) if report.disk.exists(paths.snap) else []
@@ -154,7 +152,7 @@ def _check_snaps(report: Report, paths: Paths, known: set[tuple[int, int]] | Non
             continue
         if not membership.members:
             report.add(BAD, path, -1, "snapshot lists no members", _REPLACE_MEMBER)
-        if known is not None and (snapshot.term, snapshot.index) not in known:
+        if known is not None and (snapshot.term, snapshot.index) not in [(each.term, each.index) for each in known]:
             advice = "start the member as usual, which ignores this file; this is normal after a crash"
             report.add(NOTE, path, -1, "snapshot has no committed record in the WAL", advice)
         elif newest is None:
@@ -202,7 +200,7 @@ def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> 
     return found
 
 
-def _is_old_wal(disk: Disk, paths: Paths, index: int) -> bool:
+def _is_old_wal(disk: Disk, paths: Paths, index: int, known: list[WalSnapshot]) -> bool:
     """Run the startup check of `server.boot.restored_db`."""
     try:
         with reading(disk, paths.db, NullLog()) as (_, tx):
@@ -210,7 +208,7 @@ def _is_old_wal(disk: Disk, paths: Paths, index: int) -> bool:
             has_data = any(scan.keys for name in DATA_BUCKETS for scan in leaves(tx.bucket(name)))
         if not has_data or len(members) != index:
             return False
-        return is_old_wal(members, index, valid_snapshots(disk, paths.wal, NullLog()))
+        return is_old_wal(members, index, known)
     except (CorruptError, ValueError):
         return False  # the other checks have reported it
 

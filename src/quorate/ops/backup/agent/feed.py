@@ -94,16 +94,12 @@ class Feed:
         self._alert_until_s = time.monotonic() + ALERT_S
 
     async def _open(self) -> Stream:
-        link, unused = await self._client.channel.stream(WATCH, REQUIRE_LEADER)
-        unused.cancel()
+        limit = None if self._unlimited else RESPONSE_BYTES
+        link, stream = await self._client.channel.stream(WATCH, REQUIRE_LEADER, limit)
         if self._link not in (None, link):
+            stream.cancel()
             raise EtcdError(errors.UNAVAILABLE, "the connection was lost")
         self._link = link
-        limits = link.http.limits
-        usual = limits.max_receive_bytes
-        limits.max_receive_bytes = usual if self._unlimited else RESPONSE_BYTES  # a call reads this when it starts
-        stream = Stream(link, WATCH.path, unused.headers)
-        limits.max_receive_bytes = usual
         self._partial.clear()
         request = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=self._next, fragment=self._fragment)
         stream.send(pb.WatchRequest(create_request=request).SerializeToString())
