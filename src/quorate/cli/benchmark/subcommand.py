@@ -67,6 +67,7 @@ class BenchmarkSubcommand(GuidedProgram, Benchmark):
     def make_pool(self, context: Context) -> Pool:
         etcdctl = EtcdctlContext(context.path)
         etcdctl.values, etcdctl.changed = context.values, context.changed
+        etcdctl.matches_upstream = self.matches_upstream
         context.as_json = simple_or_json(etcdctl)
         access = access_of(etcdctl)
         limits = client_limits(

@@ -63,7 +63,7 @@ def with_clients(context: Context, count: int, work: Callable[[list[Client]], Aw
     try:
         return asyncio.run(run())
     except EtcdError as error:
-        unreachable = isinstance(error, DeadlineError) and context.is_quorate
+        unreachable = isinstance(error, DeadlineError) and not context.matches_upstream
         where = f" (endpoints: {','.join(access.endpoints)})" if unreachable else ""
         raise ExitError(ERROR, error.text + where) from None
 

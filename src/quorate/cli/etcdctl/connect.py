@@ -24,7 +24,7 @@ def apply_environment(context: Context) -> None:
     flags = {flag.name: flag for each in context.path[:-1] for flag in each.flags}
     known = ["API", "WATCH_KEY", "WATCH_RANGE_END"] if context.path[-1].name == "watch" else ["API"]
     for kind, name, text in take_environment(context, flags, PREFIX, [PREFIX + each for each in known]):
-        if kind == "twice" and not context.is_quorate:
+        if kind == "twice" and context.matches_upstream:
             client_log().fatal("flags/flag.go:86", SHADOWED, environment_variable=name)
             raise ExitError(ERROR)
         if kind == "invalid" and name == f"{PREFIX}ENDPOINTS":
@@ -80,7 +80,10 @@ def tls_options(flags: FlagSet, side: str = "") -> tuple[TlsOptions, bool]:
 
 
 def _check_files(cacert: str, cert: str, key: str) -> None:
-    """Reject a CA file without certificates, or a certificate that does not match its key, with Go's text."""
+    """Reject a CA file without certificates, or a certificate that does not match its key, with Go's text.
+
+    The result is not kept: each connection reads the files again, so that a long watch uses a renewed certificate.
+    """
     from quorate.tls import TlsError
     from quorate.tls.pem import KeyPair, certificates_in, read_file
 

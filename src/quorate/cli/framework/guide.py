@@ -21,6 +21,7 @@ _GLUE = "\N{NO-BREAK SPACE}"  # textwrap does not break a line here
 class GuidedProgram(Program):
     """A program whose help is written for newcomers."""
 
+    matches_upstream = False
     flags_note = ""  # printed below the global flags
 
     def run(self, words: Sequence[str]) -> int:

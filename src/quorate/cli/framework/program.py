@@ -36,11 +36,7 @@ class Context(FlagSet):
     def __init__(self, path: Sequence[Command]) -> None:
         super().__init__(flags_of(path))
         self.path = path
-
-    @property
-    def is_quorate(self) -> bool:
-        """Whether the program is `quorate`, whose behavior need not match an upstream program's."""
-        return self.path[0].name.partition(" ")[0] == "quorate"
+        self.matches_upstream = True  # copied from the Program that runs the command
 
     def expect(self, count: int, wrong: str) -> list[str]:
         """Return the arguments. Raises ExitError with the text `wrong` unless there are exactly `count`."""
@@ -60,6 +56,7 @@ class Program:
     package = ""  # the package that holds the commands' modules
     context: type[Context]
     abbreviates = True  # accept a unique prefix of a command's name
+    matches_upstream = True  # if False, errors and conflicts are handled more helpfully than in upstream's programs
     explains = True  # start help with the command's description
     repeats = ""  # format for printing an error a second time, after the usage
     suggested_hidden: Sequence[Command] = ()  # hidden commands that may be suggested for a mistyped word
@@ -78,6 +75,7 @@ class Program:
         if command.deprecated:
             sys.stderr.write(f'Command "{command.name}" is deprecated, {command.deprecated}\n')
         context = self.context(path)
+        context.matches_upstream = self.matches_upstream
         try:
             context.parse(rest)
             if context.on("help") or not command.run:
@@ -150,7 +148,8 @@ class Program:
 
 def _check(command: Command, context: Context) -> None:
     """Raise UsageError if the arguments or flags violate the command's declaration."""
-    if command.choices and context.is_quorate and (len(context.args) != 1 or context.args[0] not in command.choices):
+    is_one_choice = len(context.args) == 1 and context.args[0] in command.choices
+    if command.choices and not is_one_choice and not context.matches_upstream:
         raise UsageError(f"expected one of {', '.join(command.choices)}")
     if command.exact not in (-1, len(context.args)):
         raise UsageError(f"accepts {command.exact} arg(s), received {len(context.args)}")
