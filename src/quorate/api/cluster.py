@@ -19,6 +19,7 @@ from quorate.api.audit import audited, record_member_call
 from quorate.api.check import Guard, add_unary, answer
 from quorate.auth.access import NEEDS_ROOT, NEEDS_USER, token_of
 from quorate.errors import RpcError
+from quorate.interfaces import Callback
 from quorate.membership.member import Member, parse_urls
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import MEMBER_REQUEST_BYTES
@@ -82,8 +83,7 @@ class ClusterService:
         self._server.members.add(urls, request.isLearner, call.guarded(then), auto_promote)
 
     def remove(self, call: ServerCall, request: pb.MemberRemoveRequest) -> None:
-        then = self._server.autopilot.after_removal(request.ID, answer(call, self._list))
-        self._server.members.remove(request.ID, audited(self._server, call, request.ID, [], then))
+        self._server.members.remove(request.ID, self._after_change(call, request.ID, [], is_removal=True))
 
     def update(self, call: ServerCall, request: pb.MemberUpdateRequest) -> None:
         try:
@@ -92,12 +92,10 @@ class ClusterService:
             call.fail(errors.MEMBER_BAD_URLS)
             return
         urls = list(request.peerURLs)
-        then = audited(self._server, call, request.ID, urls, answer(call, self._list))
-        self._server.members.update(request.ID, urls, then)
+        self._server.members.update(request.ID, urls, self._after_change(call, request.ID, urls))
 
     def promote(self, call: ServerCall, request: pb.MemberPromoteRequest) -> None:
-        then = audited(self._server, call, request.ID, [], answer(call, self._list))
-        self._server.members.promote(request.ID, then, token_of(call) or b"")
+        self._server.members.promote(request.ID, self._after_change(call, request.ID, []), token_of(call) or b"")
 
     def member_list(self, call: ServerCall, request: pb.MemberListRequest) -> None:
         def listed() -> bytes:
@@ -111,6 +109,13 @@ class ClusterService:
             self._server.reads.linearizable(then)
         else:
             then(None)
+
+    def _after_change(self, call: ServerCall, member_id: int, urls: list[str], is_removal: bool = False) -> Callback:
+        """Return the callback of a change. It audits the call, tells autopilot of a removal, and then responds."""
+        respond = answer(call, self._list)
+        if is_removal:
+            respond = self._server.autopilot.after_removal(member_id, respond)
+        return audited(self._server, call, member_id, urls, respond)
 
     def _list(self) -> bytes:
         """Return the response to Remove, Update, List and Promote."""

@@ -93,6 +93,7 @@ class Target:
 
         As in etcd's client, no endpoint uses the proxy if the first one is exempt.
         """
+        # `http_proxy` has the rules. These two shortcuts only save etcdctl the time to import it.
         if self.path or self.host in ("127.0.0.1", "localhost"):
             return None
         if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
@@ -157,9 +158,13 @@ def uses_tls(first: str, configured: bool) -> bool:
 def parse_targets(endpoints: Sequence[str], configured: bool) -> list[Target]:
     """Return all targets, with the first endpoint's decision about TLS applied to them."""
     tls = bool(endpoints) and uses_tls(endpoints[0], configured)
-    targets = [parse_target(each, tls) for each in endpoints]
-    for target in targets:
-        target.tls = tls
-    for target in targets[1:]:
-        target.first = targets[0]
-    return targets
+    return [parse_listed_target(each, endpoints[0], tls) for each in endpoints]
+
+
+def parse_listed_target(endpoint: str, first: str, tls: bool) -> Target:
+    """Parse one endpoint of a list whose `first` endpoint has decided on `tls`, and decides on the proxy."""
+    target = parse_target(endpoint, tls)
+    target.tls = tls
+    if endpoint != first:
+        target.first = parse_target(first, tls)
+    return target

@@ -18,7 +18,7 @@ from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
 from quorate.client.errors import GreetingError, Unprocessed
 from quorate.client.policy import FAIL, FAIL_OVER, LOG_IN, Picker, Retry, backoff_s, clock_s, stale_credentials
-from quorate.client.target import TlsOptions, parse_target, uses_tls
+from quorate.client.target import TlsOptions, parse_listed_target, uses_tls
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
 from quorate.wire import grpc
@@ -164,10 +164,7 @@ class Session:
             time.sleep(pause_s)
 
     def _connect(self, endpoint: str, until_s: float | None, attempt: int) -> DirectConnection:
-        target = parse_target(endpoint, self._with_tls)
-        target.tls = self._with_tls
-        if endpoint != self.endpoints[0]:
-            target.first = parse_target(self.endpoints[0], self._with_tls)
+        target = parse_listed_target(endpoint, self.endpoints[0], self._with_tls)
         limit_s = self._picker.dial_limit_s(attempt, self._dial_timeout_s)
         if until_s is not None:
             limit_s = max(min(limit_s, until_s - time.monotonic()), 0.001)

@@ -1,6 +1,6 @@
-"""Maps the cipher suite names of `--cipher-suites`, which are Go's, to OpenSSL's.
+"""Maps Go's names of TLS versions and cipher suites, which etcd's flags use, to OpenSSL's.
 
-The list applies to TLS 1.2. As in Go, TLS 1.3 suites can be named but not configured.
+`--cipher-suites` applies to TLS 1.2. As in Go, TLS 1.3 suites can be named but not configured.
 
 Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypto/tls.CipherSuites.
 """
@@ -13,6 +13,7 @@ from typing import Final
 from quorate.base.gotext import quote
 from quorate.base.start_error import StartError
 
+VERSIONS: Final = {"TLS1.2": 0x0303, "TLS1.3": 0x0304}  # the numbers on the wire, which `ssl` and pyOpenSSL both use
 TLS13: Final = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256")
 
 NAMES: Final = {

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from quorate.interfaces import Log
-from quorate.runtime.tls.ciphers import openssl_list
+from quorate.runtime.tls.ciphers import VERSIONS, openssl_list
 from quorate.runtime.tls.engine import Engine, Session
 from quorate.runtime.tls.files import CALLER, TrustedCas, WatchedFile, WatchedPair
 from quorate.runtime.tls.info import TlsInfo
@@ -24,7 +24,6 @@ from quorate.tls.pem import KeyPair, revoked_serials
 from quorate.tls.verify import CertPool, Chain, parse_peer, verify_client, verify_server
 
 VERIFIED_CLIENTS_MAX: Final = 4096
-_VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
 
 class ServerContext:
@@ -44,7 +43,8 @@ class ServerContext:
         self._verified: dict[bytes, tuple[Chain, Chain]] = {}
         """Maps a client's leaf certificate to the certificates that it sent and the chain that was verified."""
 
-        self._made_of: tuple[KeyPair, CertPool | None] | None = None
+        self._engine_pair: KeyPair | None = None
+        self._roots: CertPool | None = None  # the trusted CAs when the engine was created
         self._expired: KeyPair | None = None
         self.engine()
         if info.client_cert_file:
@@ -58,12 +58,11 @@ class ServerContext:
             self._on_expiry(pair)
             pair = self._pair.current(self._log, "peer")
         roots = self._cas.current() if self.info.verifies_clients else None
-        made_of = pair, roots
-        if made_of != self._made_of or len(self._verified) > VERIFIED_CLIENTS_MAX:
+        if (pair, roots) != (self._engine_pair, self._roots) or len(self._verified) > VERIFIED_CLIENTS_MAX:
             self._engine = Engine(self.info, True, pair, self._pair.files)  # it accepts no older tickets
             if roots is not None and self.info.trusted_ca_file:
                 self._engine.announce_cas(roots.subjects())
-            self._made_of = made_of
+            self._engine_pair, self._roots = pair, roots
             self._verified = {}
         return self._engine
 
@@ -83,9 +82,8 @@ class ServerContext:
         if not sent or not (session.resumed or raw == [each.raw for each in sent]):
             sent, chain = parse_peer(raw, "client"), []
         if not chain or not all(each.not_before <= now <= each.not_after for each in chain):
-            roots = self._made_of and self._made_of[1]
-            assert roots is not None
-            chain = verify_client(sent, roots)
+            assert self._roots is not None
+            chain = verify_client(sent, self._roots)
             self._verified[raw[0]] = sent, chain
         return sent
 
@@ -117,8 +115,8 @@ class ClientContext:
         self._cas = TrustedCas(info.trusted_ca_file, log)
         self._files = info.client_cert_file or info.cert_file, info.client_key_file or info.key_file
         self._pair = None if info.empty else WatchedPair(*self._files)
-        self._made_of = self._current_pair()
-        self._engine = Engine(info, False, self._made_of, self._files)
+        self._engine_pair = self._current_pair()
+        self._engine = Engine(info, False, self._engine_pair, self._files)
 
     def _current_pair(self) -> KeyPair | None:
         return None if self._pair is None else self._pair.current(self._log, "client")
@@ -126,8 +124,8 @@ class ClientContext:
     def engine(self) -> Engine:
         """Return the engine for the next connection. Raises TlsError."""
         pair = self._current_pair()
-        if pair is not self._made_of:
-            self._engine, self._made_of = Engine(self.info, False, pair, self._files), pair
+        if pair is not self._engine_pair:
+            self._engine, self._engine_pair = Engine(self.info, False, pair, self._files), pair
         return self._engine
 
     def server_name(self, host: str) -> str:
@@ -145,8 +143,8 @@ class ClientContext:
         """Return a context with the same rules for blocking sockets. Raises TlsError or OSError."""
         info = self.info
         context = VerifyingContext()
-        context.minimum_version = _VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2)
-        context.maximum_version = _VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED)
+        context.minimum_version = ssl.TLSVersion(VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2))
+        context.maximum_version = ssl.TLSVersion(VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED))
         try:
             context.set_ciphers(openssl_list(info.cipher_suites))
         except ssl.SSLError:  # this OpenSSL has none of the suites

@@ -21,14 +21,13 @@ from OpenSSL import SSL, crypto
 
 from quorate.base import tls_errors
 from quorate.base.addresses import parse_address
-from quorate.runtime.tls.ciphers import openssl_list
+from quorate.runtime.tls.ciphers import VERSIONS, openssl_list
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.records import BUFFER_BYTES, Records
 from quorate.tls import TlsError
 from quorate.tls.pem import KeyPair
 
 TICKET_LIFETIME_S: Final = 300
-_VERSIONS: Final = {"TLS1.2": SSL.TLS1_2_VERSION, "TLS1.3": SSL.TLS1_3_VERSION}
 # Go's key exchanges in Go's order. The first form needs OpenSSL 3.5; "*" marks the key shares that a client sends.
 _GROUPS: Final = (
     b"*X25519MLKEM768:SecP256r1MLKEM768:SecP384r1MLKEM1024:*X25519:P-256:P-384:P-521",
@@ -108,9 +107,9 @@ class Engine:
         context.clear_mode(_lib.SSL_MODE_ENABLE_PARTIAL_WRITE)
         _set_groups(context)
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
-        context.set_min_proto_version(_VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
+        context.set_min_proto_version(VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
         if info.max_version:
-            context.set_max_proto_version(_VERSIONS[info.max_version])
+            context.set_max_proto_version(VERSIONS[info.max_version])
         try:
             context.set_cipher_list(openssl_list(info.cipher_suites).encode())
         except SSL.Error:  # this OpenSSL has none of the suites
