@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -78,6 +79,24 @@ def test_renewal_keeps_an_appended_ca() -> None:
     Path("pki/m1/ca.pem").write_bytes(bundle)
     certs("m1")
     assert Path("pki/m1/ca.pem").read_bytes() == bundle
+
+
+@pytest.mark.parametrize("file", ["ca/ca.pem", "ca/ca-key.pem", "m1/server.pem", "m1/client.pem"])
+def test_renewal_ignores_commented_out_pem_block_as_members_do(file: str) -> None:
+    certs("--client-cn=root", "m1=192.0.2.7")
+    authority, path = load("pki/ca/ca.pem"), Path("pki", file)
+    path.write_text(textwrap.indent(path.read_text(), "# ") + path.read_text())
+    assert "Warning" not in certs("m1")
+    assert hosts("pki/m1/server.pem") == ["m1", "192.0.2.7", *LOOPBACK]
+    assert load("pki/m1/client.pem").subject.rfc4514_string() == "CN=root"
+    load("pki/m1/server.pem").verify_directly_issued_by(authority)
+
+
+def test_renewal_refuses_ca_key_that_does_not_match_ca_certificate() -> None:
+    certs("m1")
+    Path("pki/ca/ca-key.pem").write_bytes(Path("pki/ca/peer-ca-key.pem").read_bytes())
+    with pytest.raises(CertsError, match=r"ca-key\.pem: tls: private key does not match public key"):
+        certs("m1")
 
 
 def test_the_form_for_one_member_reports_what_it_drops() -> None:

@@ -46,7 +46,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import switch, text
 from quorate.cli.framework.terminal import columns
-from quorate.tls.pem import readable_certificates
+from quorate.tls import TlsError
+from quorate.tls.pem import KeyPair, pem_blocks, readable_certificates
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 
@@ -103,6 +104,14 @@ class Made:
 
 
 @dataclass(frozen=True)
+class EarlierNames:
+    """The names in the certificates that a renewal replaces. They are empty where there is no certificate."""
+
+    hosts: Mapping[str, Sequence[x509.GeneralName]]
+    client_cn: str
+
+
+@dataclass(frozen=True)
 class Request:
     """The names to put into a member's certificates."""
 
@@ -112,6 +121,7 @@ class Request:
     """The subject alternative names of the certificates "server" and "peer". Empty for an application."""
 
     client_cn: str
+    earlier: EarlierNames
 
 
 _ABOUT = """\
@@ -208,22 +218,18 @@ def parse(words: Sequence[str], name: str = ROOT.name) -> argparse.Namespace:
         parser.error("--name and --hosts cannot be combined with NAME: write NAME=HOST,...")
     if not wanted.members and not single_given and (Path(wanted.dir or "pki") / "ca").is_dir():
         parser.error(f"{wanted.dir or 'pki'} already has a CA: give the names of the members to add or renew")
-    wanted.dir = wanted.dir or ("pki" if wanted.members else ".")
-    wanted.layout = wanted.layout or _layout_of(Path(wanted.dir), bool(wanted.members))
+    wanted.mode = ClientOnlyMode() if wanted.client_only else Mode() if wanted.members else SingleMemberMode()
+    wanted.dir = wanted.dir or wanted.mode.default_dir
+    wanted.layout = wanted.layout or _layout_of(Path(wanted.dir), wanted.mode)
     return wanted
 
 
-def _layout_of(home: Path, with_members: bool) -> str:
+def _layout_of(home: Path, mode: Mode) -> str:
     """Return the layout of an earlier run, so that a renewal uses the same CAs and files. Raises CertsError."""
-    found = [
-        name
-        for name, layout in LAYOUTS.items()
-        if (home / ("ca" if with_members else "") / layout.key.format(layout.peer_authority)).exists()
-        and (with_members or (home / layout.cert.format(layout.client)).exists())
-    ]
+    found = [name for name, layout in LAYOUTS.items() if mode.has_layout(home, layout)]
     if "kubeadm" in found and len(found) > 1:
         raise CertsError(f"{home} holds CAs of the layouts {found[0]} and kubeadm: choose one with --layout")
-    return found[0] if found else "separate" if with_members else "cfssl"
+    return found[0] if found else mode.default_layout
 
 
 def make(wanted: argparse.Namespace) -> list[Made]:
@@ -233,15 +239,11 @@ def make(wanted: argparse.Namespace) -> list[Made]:
         raise CertsError(f"invalid --expiry {wanted.expiry!r}: expected a number of hours, such as 43800h")
     life = datetime.timedelta(hours=int(hours[1]))
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
-    if wanted.members:
-        read = _client_request if wanted.client_only else _request
-        requests = [read(word, home, layout, wanted.client_cn) for word in wanted.members]
-        pki, authority_life = Pki(home / "ca", layout, wanted.key_type), _AUTHORITY_LIFE
-    else:
-        requests = [_single_request(wanted)]
-        pki, authority_life = Pki(home, layout, wanted.key_type), max(life, _AUTHORITY_LIFE)
-        home.mkdir(mode=0o755, parents=True, exist_ok=True)
-    purposes = ["ca"] if wanted.client_only else dict.fromkeys(("ca", layout.peer_authority))
+    mode: Mode = wanted.mode
+    requests = mode.requests(wanted, home, layout)
+    ca_folder, authority_life = mode.prepare_ca(home, life)
+    pki = Pki(ca_folder, layout, wanted.key_type)
+    purposes = dict.fromkeys(("ca", layout.peer_authority)) if "peer" in requests[0].hosts else ["ca"]
     made = [pki.authority(purpose, wanted.ca_cn, authority_life) for purpose in purposes]
     end = datetime.datetime.now(datetime.UTC) + life
     return made + [pki.member(request, end) for request in {each.name: each for each in requests}.values()]
@@ -254,22 +256,8 @@ def as_text(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
         for each in made
     ]
     changes = "".join(f"Warning: {change}\n" for each in made for change in each.changes)
-    if not wanted.members:
-        return columns(rows, "<<<") + changes
-    if wanted.client_only:
-        return columns(rows, "<<<") + changes + "\nGive each application its folder, and keep the key in it private.\n"
-    place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
-    return (
-        columns(rows, "<<<")
-        + (changes and f"\n{changes}")
-        + f"""
-Copy each member's folder to {place} on its machine.
-Only the user that runs etcd should be able to read the keys.
-Keep {Path(wanted.dir) / "ca"} private: its keys can issue certificates that all members trust.
-To renew, run the same command and copy the folders again. Running members
-use the new files for new connections.
-"""
-    )
+    mode: Mode = wanted.mode
+    return columns(rows, "<<<") + mode.closing_text(wanted, changes)
 
 
 def as_json(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
@@ -288,63 +276,129 @@ def as_json(wanted: argparse.Namespace, made: Sequence[Made]) -> str:
     return json.dumps(result) + "\n"
 
 
-def _request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
-    """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
-    name, replace, others = word.partition("=")
+class Mode:
+    """What depends on the form of the command. In this default form, each NAME is a member with its own folder."""
+
+    default_dir, default_layout = "pki", "separate"
+
+    def has_layout(self, home: Path, layout: Layout) -> bool:
+        """Return whether an earlier run has left the files of this layout."""
+        return (home / "ca" / layout.key.format(layout.peer_authority)).exists()
+
+    def requests(self, wanted: argparse.Namespace, home: Path, layout: Layout) -> list[Request]:
+        return [_member_request(word, home, layout, wanted.client_cn) for word in wanted.members]
+
+    def prepare_ca(self, home: Path, _life: datetime.timedelta, /) -> tuple[Path, datetime.timedelta]:
+        """Return the folder of the CAs, and the validity of a new CA, given that of the certificates."""
+        return home / "ca", _AUTHORITY_LIFE
+
+    def closing_text(self, wanted: argparse.Namespace, warnings: str, /) -> str:
+        """Return the output after the table: the warnings and the next steps."""
+        place = "/etc/kubernetes/pki/etcd" if wanted.layout == "kubeadm" else "/etc/etcd/ssl"
+        steps = f"""
+Copy each member's folder to {place} on its machine.
+Only the user that runs etcd should be able to read the keys.
+Keep {Path(wanted.dir) / "ca"} private: its keys can issue certificates that all members trust.
+To renew, run the same command and copy the folders again. Running members
+use the new files for new connections.
+"""
+        return f"\n{warnings}{steps}" if warnings else steps
+
+
+class ClientOnlyMode(Mode):
+    """With --client-only, each NAME is an application."""
+
+    def requests(self, wanted: argparse.Namespace, home: Path, layout: Layout) -> list[Request]:
+        return [_client_request(word, home, layout, wanted.client_cn) for word in wanted.members]
+
+    def closing_text(self, _wanted: argparse.Namespace, warnings: str, /) -> str:
+        return f"{warnings}\nGive each application its folder, and keep the key in it private.\n"
+
+
+class SingleMemberMode(Mode):
+    """Without NAME, the files of one member and the CA go directly into --dir."""
+
+    default_dir, default_layout = ".", "cfssl"
+
+    def has_layout(self, home: Path, layout: Layout) -> bool:
+        names = layout.key.format(layout.peer_authority), layout.cert.format(layout.client)
+        return all((home / name).exists() for name in names)
+
+    def requests(self, wanted: argparse.Namespace, home: Path, layout: Layout) -> list[Request]:
+        """Read --name and --hosts. Nothing is taken from earlier certificates, which may be another member's."""
+        hosts = [_host(each) for each in (_LOOPBACK if wanted.hosts is None else wanted.hosts.split(",")) if each]
+        if not hosts:
+            raise CertsError("--hosts is empty: give at least one host name or address of the member")
+        names, earlier = {"server": hosts, "peer": hosts}, _earlier_names(home, layout)
+        return [Request(wanted.name or "etcd", home, names, wanted.client_cn or _CLIENT_CN, earlier)]
+
+    def prepare_ca(self, home: Path, life: datetime.timedelta, /) -> tuple[Path, datetime.timedelta]:
+        home.mkdir(mode=0o755, parents=True, exist_ok=True)  # not private, because it holds the member's files too
+        return home, max(life, _AUTHORITY_LIFE)
+
+    def closing_text(self, _wanted: argparse.Namespace, warnings: str, /) -> str:
+        return warnings
+
+
+def _checked_name(word: str) -> str:
+    """Return the NAME of NAME[=HOST,...]. Raises CertsError if it cannot be the name of a folder."""
+    name = word.partition("=")[0]
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name) or name == "ca":
         raise CertsError(f"invalid member {word!r}: expected NAME[=HOST,...], with a name such as etcd1 (not 'ca')")
-    folder = home / name
+    return name
+
+
+def _member_request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
+    """Read NAME[=HOST,...], and take what is not given from the member's earlier certificates."""
+    name = _checked_name(word)
+    _, replace, others = word.partition("=")
     given = [_host(each) for each in (name, *filter(None, others.split(",")), *_LOOPBACK)]
-    hosts: dict[str, list[x509.GeneralName]] = {}
-    for purpose in ("server", "peer"):
-        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
-        hosts[purpose] = list(dict.fromkeys(given if replace else [*earlier, *given]))
+    earlier = _earlier_names(home / name, layout)
+    hosts = {
+        purpose: list(dict.fromkeys(given if replace else [*kept, *given])) for purpose, kept in earlier.hosts.items()
+    }
     if client_cn is None:
-        client_cn = _earlier_names(folder / layout.cert.format(layout.client))[0] or _CLIENT_CN
-    return Request(name, folder, hosts, client_cn)
+        client_cn = earlier.client_cn or _CLIENT_CN
+    return Request(name, home / name, hosts, client_cn, earlier)
 
 
 def _client_request(word: str, home: Path, layout: Layout, client_cn: str | None) -> Request:
     """Read an application's NAME, which is also its etcd user unless another one is given or was given before."""
-    folder = _request(word, home, layout, client_cn).folder
+    folder = home / _checked_name(word)
     if "=" in word:
         raise CertsError(f"invalid name {word!r}: a client certificate has no host names")
     if not (home / "ca" / layout.cert.format("ca")).exists():
         raise CertsError(f"{home} has no CA: set --dir to the directory that holds the members' certificates")
     if (folder / layout.cert.format("peer")).exists():
         raise CertsError(f"{folder} holds a member's certificates: choose another name for the application")
-    return Request(word, folder, {}, client_cn or _earlier_names(folder / layout.cert.format(layout.client))[0] or word)
+    earlier = _earlier_names(folder, layout)
+    return Request(word, folder, {}, client_cn or earlier.client_cn or word, earlier)
 
 
-def _single_request(wanted: argparse.Namespace) -> Request:
-    """Read --name and --hosts. Nothing is taken from earlier certificates, which may be another member's."""
-    hosts = [_host(each) for each in (_LOOPBACK if wanted.hosts is None else wanted.hosts.split(",")) if each]
-    if not hosts:
-        raise CertsError("--hosts is empty: give at least one host name or address of the member")
-    names = {"server": hosts, "peer": hosts}
-    return Request(wanted.name or "etcd", Path(wanted.dir), names, wanted.client_cn or _CLIENT_CN)
-
-
-def _changes(request: Request, layout: Layout) -> list[str]:
+def _changes(request: Request) -> list[str]:
     """Return warnings about the names that the member's previous certificates have and the new ones will lack."""
-    name, folder = request.name, request.folder
+    name, earlier_cn = request.name, request.earlier.client_cn
     dropped = []
     for purpose, hosts in request.hosts.items():
-        _, earlier = _earlier_names(folder / layout.cert.format(purpose))
-        dropped += [str(each.value) for each in earlier if each not in hosts]
+        dropped += [str(each.value) for each in request.earlier.hosts[purpose] if each not in hosts]
     changes = [f"{name} is no longer valid for {', '.join(dict.fromkeys(dropped))}"] if dropped else []
-    earlier_cn, _ = _earlier_names(folder / layout.cert.format(layout.client))
     if earlier_cn and earlier_cn != request.client_cn:
         changes.append(f"the client certificate of {name} is now for user {request.client_cn!r}, not {earlier_cn!r}")
     return changes
 
 
-def _earlier_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
+def _earlier_names(folder: Path, layout: Layout) -> EarlierNames:
+    hosts = {purpose: _certificate_names(folder / layout.cert.format(purpose))[1] for purpose in ("server", "peer")}
+    return EarlierNames(hosts, _certificate_names(folder / layout.cert.format(layout.client))[0])
+
+
+def _certificate_names(path: Path) -> tuple[str, list[x509.GeneralName]]:
     """Return the common name and the subject alternative names of a certificate; both are empty if there is none."""
     if not path.exists():
         return "", []
     try:
-        cert = x509.load_pem_x509_certificate(path.read_bytes())
+        leaf = next((data for kind, _, data in pem_blocks(path.read_bytes()) if kind.endswith("CERTIFICATE")), b"")
+        cert = x509.load_der_x509_certificate(leaf)
         names = [each.value for each in cert.extensions if isinstance(each.value, x509.SubjectAlternativeName)]
     except ValueError:
         raise CertsError(f"{path} is not a valid certificate: remove it, and give the member's names again") from None
@@ -387,16 +441,19 @@ class Pki:
             raise CertsError(f"cannot load the CA in {missing.parent}: {missing.name} is missing; restore it")
         if not cert_path.exists():
             return None
-        key = serialization.load_pem_private_key(key_path.read_bytes(), None)
-        if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
+        try:
+            pair = KeyPair(cert_path.read_bytes(), key_path.read_bytes())
+        except TlsError as error:
+            raise CertsError(f"cannot load the CA from {cert_path} and {key_path}: {error}") from None
+        if not isinstance(pair.key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
             raise CertsError(f"cannot sign with {key_path}: only RSA and ECDSA keys are supported")
-        return Authority(x509.load_pem_x509_certificate(cert_path.read_bytes()), key)
+        return Authority(x509.load_der_x509_certificate(pair.certificate.raw), pair.key)
 
     def member(self, request: Request, end: datetime.datetime) -> Made:
         """Write a member's folder. The result holds the certificate that expires first."""
         name, folder, layout = request.name, request.folder, self.layout
         new = not (folder / layout.cert.format("server" if request.hosts else layout.client)).exists()
-        changes = _changes(request, layout)
+        changes = _changes(request)
         folder.mkdir(mode=0o755, parents=True, exist_ok=True)
         if folder != self.folder:
             for purpose, authority in self.authorities.items():
