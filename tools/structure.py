@@ -4,7 +4,7 @@
     python tools/structure.py --check    report exceeded limits and an outdated diagram, and exit with 1
 
 The limits are the constants below. A function may exceed its limits if the comment above it starts with "# Long:" and
-gives the reason. Import cycles are errors; imports for type checkers count.
+gives the reason. Import cycles are errors; imports under TYPE_CHECKING count too.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
 PAGE = ROOT / "docs/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
-FOLDER_MODULES, SERVER_MODULES = 30, 8  # side by side, including __init__.py
+FOLDER_MODULES, SERVER_MODULES = 30, 8  # maximum modules directly in one folder, including __init__.py
 WAIVER = "# Long:"
 
 Imports = Mapping[str, set[str]]
@@ -32,7 +32,7 @@ def module_name(path: Path) -> str:
     return ".".join(path.relative_to(SOURCE).with_suffix("").parts).removesuffix(".__init__")
 
 
-def imported(tree: ast.Module, modules: Mapping[str, object]) -> Iterator[str]:
+def imported_modules(tree: ast.Module, modules: Mapping[str, object]) -> Iterator[str]:
     """Yield the Quorate modules that a module imports."""
     for node in ast.walk(tree):
         names: list[str] = []
@@ -46,7 +46,7 @@ def imported(tree: ast.Module, modules: Mapping[str, object]) -> Iterator[str]:
                 yield known
 
 
-def beyond_limits(name: str, text: str, tree: ast.Module) -> Iterator[str]:
+def limit_violations(name: str, text: str, tree: ast.Module) -> Iterator[str]:
     """Yield a message for each limit that a module exceeds."""
     lines = text.splitlines()
     if len(lines) > MODULE_LINES:
@@ -54,14 +54,14 @@ def beyond_limits(name: str, text: str, tree: ast.Module) -> Iterator[str]:
     for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or 0) - node.lineno + 1
-            taken = len(node.args.args) + len(node.args.kwonlyargs) - 1
-            above = min([node.lineno, *(one.lineno for one in node.decorator_list)]) - 2
+            parameters = len(node.args.args) + len(node.args.kwonlyargs) - 1
+            above = min([node.lineno, *(each.lineno for each in node.decorator_list)]) - 2
             if lines[above].lstrip().startswith(WAIVER):
                 continue
             if length > FUNCTION_LINES:
                 yield f"{name}:{node.lineno}: {node.name} has {length} lines"
-            if node.name == "__init__" and taken > PARAMETERS:
-                yield f"{name}:{node.lineno}: a constructor with {taken} parameters"
+            if node.name == "__init__" and parameters > PARAMETERS:
+                yield f"{name}:{node.lineno}: a constructor with {parameters} parameters"
 
 
 def oversized_folders(paths: Iterable[Path]) -> Iterator[str]:
@@ -82,44 +82,44 @@ def packages_of(imports: Imports) -> dict[str, set[str]]:
 
 
 def diagram(packages: Mapping[str, set[str]]) -> str:
-    """Return a flowchart of the packages, from the top; an arrow that follows from two others is left out."""
-    below: dict[str, set[str]] = {}
+    """Return a Mermaid flowchart of package dependencies, top layer first, without transitive edges."""
+    dependencies: dict[str, set[str]] = {}
     arrows: dict[str, set[str]] = {}
     for package in TopologicalSorter(packages).static_order():
         used = packages[package]
-        below[package] = used.union(*(below[one] for one in used))
-        arrows[package] = used - set().union(*(below[one] for one in used))
+        dependencies[package] = used.union(*(dependencies[each] for each in used))
+        arrows[package] = used - set().union(*(dependencies[each] for each in used))
     lines = [
         f"    {package} --> {' & '.join(sorted(arrows[package]))}"
-        for package in sorted(packages, key=lambda package: (-len(below[package]), package))
+        for package in sorted(packages, key=lambda package: (-len(dependencies[package]), package))
         if arrows[package]
     ]
     return "\n".join(["```mermaid", "flowchart TD", *lines, "```"])
 
 
 def main() -> int:
-    """Draw, or check."""
+    """Update the diagram, or with --check report problems. Return the exit status."""
     paths = {module_name(path): path for path in SOURCE.rglob("*.py") if not path.stem.endswith("_pb2")}
     imports: dict[str, set[str]] = {}
-    wrong = list(oversized_folders(paths.values()))
+    problems = list(oversized_folders(paths.values()))
     for name, path in paths.items():
         text = path.read_text()
         tree = ast.parse(text)
-        imports[name] = set(imported(tree, paths)) - {name}
-        wrong += beyond_limits(name, text, tree)
+        imports[name] = set(imported_modules(tree, paths)) - {name}
+        problems += limit_violations(name, text, tree)
     try:
         TopologicalSorter(imports).prepare()
     except CycleError as cycle:
-        wrong.append(f"import cycle: {' <- '.join(cycle.args[1])}")
+        problems.append(f"import cycle: {' <- '.join(cycle.args[1])}")
     page = PAGE.read_text()
-    drawn = re.sub(r"```mermaid\n.*?```", diagram(packages_of(imports)), page, count=1, flags=re.DOTALL)
+    updated_page = re.sub(r"```mermaid\n.*?```", diagram(packages_of(imports)), page, count=1, flags=re.DOTALL)
     if "--check" not in sys.argv:
-        PAGE.write_text(drawn)
+        PAGE.write_text(updated_page)
         return 0
-    if drawn != page:
-        wrong.append(f"{PAGE.relative_to(ROOT)} has an outdated diagram: run `make docs`")
-    print("\n".join(wrong), end="\n" if wrong else "")
-    return 1 if wrong else 0
+    if updated_page != page:
+        problems.append(f"{PAGE.relative_to(ROOT)} has an outdated diagram: run `make docs`")
+    print("\n".join(problems), end="\n" if problems else "")
+    return 1 if problems else 0
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`quorate-certs`: what a renewal keeps, and the form for one member."""
+"""`quorate-certs`: certificate renewal, and the single-member mode (--name, --hosts)."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def in_empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def certs(*words: str) -> str:
-    wanted = parse(words)
-    return as_text(wanted, make(wanted))
+    options = parse(words)
+    return as_text(options, make(options))
 
 
 def load(path: str) -> x509.Certificate:
@@ -48,7 +48,7 @@ def test_renewal_keeps_hosts_and_client_cn(layout: str, suffix: str, client: str
 
 
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
-def test_renewal_keeps_the_layout(layout: str) -> None:
+def test_renewal_keeps_the_file_layout(layout: str) -> None:
     certs(f"--layout={layout}", "m1")
     before = sorted(Path("pki").rglob("*"))
     assert "m1, renewed" in certs("m1")
@@ -56,7 +56,7 @@ def test_renewal_keeps_the_layout(layout: str) -> None:
 
 
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
-def test_renewal_of_one_member_keeps_the_layout(layout: str) -> None:
+def test_single_member_renewal_keeps_the_file_layout(layout: str) -> None:
     certs(f"--layout={layout}", "--hosts=a")
     (peer,) = Path().glob("peer.[cp]*")
     before, files = load(str(peer)), sorted(Path().iterdir())
@@ -66,14 +66,14 @@ def test_renewal_of_one_member_keeps_the_layout(layout: str) -> None:
     assert load(str(peer)).issuer == before.issuer
 
 
-def test_renewal_refuses_to_guess_between_layouts() -> None:
+def test_renewal_requires_layout_flag_if_directory_has_two_layouts() -> None:
     certs("--layout=kubeadm", "m1")
     certs("--layout=cfssl", "m1")
     with pytest.raises(CertsError, match="choose one with --layout"):
         certs("m1")
 
 
-def test_renewal_keeps_an_appended_ca() -> None:
+def test_renewal_keeps_extra_ca_in_trust_bundle() -> None:
     certs("m1")
     bundle = Path("pki/m1/ca.pem").read_bytes() + Path("pki/m1/peer-ca.pem").read_bytes()
     Path("pki/m1/ca.pem").write_bytes(bundle)
@@ -84,12 +84,12 @@ def test_renewal_keeps_an_appended_ca() -> None:
 @pytest.mark.parametrize("file", ["ca/ca.pem", "ca/ca-key.pem", "m1/server.pem", "m1/client.pem"])
 def test_renewal_ignores_commented_out_pem_block_as_members_do(file: str) -> None:
     certs("--client-cn=root", "m1=192.0.2.7")
-    authority, path = load("pki/ca/ca.pem"), Path("pki", file)
+    ca, path = load("pki/ca/ca.pem"), Path("pki", file)
     path.write_text(textwrap.indent(path.read_text(), "# ") + path.read_text())
     assert "Warning" not in certs("m1")
     assert hosts("pki/m1/server.pem") == ["m1", "192.0.2.7", *LOOPBACK]
     assert load("pki/m1/client.pem").subject.rfc4514_string() == "CN=root"
-    load("pki/m1/server.pem").verify_directly_issued_by(authority)
+    load("pki/m1/server.pem").verify_directly_issued_by(ca)
 
 
 def test_renewal_refuses_ca_key_that_does_not_match_ca_certificate() -> None:
@@ -99,14 +99,14 @@ def test_renewal_refuses_ca_key_that_does_not_match_ca_certificate() -> None:
         certs("m1")
 
 
-def test_the_form_for_one_member_reports_what_it_drops() -> None:
+def test_single_member_renewal_warns_about_dropped_host_and_changed_user() -> None:
     certs("--name=x", "--hosts=192.0.2.7", "--client-cn=root")
-    said = certs("--name=x")
-    assert "x is no longer valid for 192.0.2.7" in said
-    assert "now for user 'client', not 'root'" in said
+    output = certs("--name=x")
+    assert "x is no longer valid for 192.0.2.7" in output
+    assert "now for user 'client', not 'root'" in output
 
 
-def test_renewal_with_new_values_reports_what_it_drops() -> None:
+def test_renewal_warns_about_dropped_host_and_changed_user() -> None:
     certs("--client-cn=root", "m1=192.0.2.7,m1.example")
     output = certs("--client-cn=backup", "m1=192.0.2.8,m1.example")
     assert hosts("pki/m1/peer.pem") == ["m1", "192.0.2.8", "m1.example", *LOOPBACK]
@@ -125,21 +125,21 @@ def test_unreadable_earlier_certificate_stops_the_renewal_of_all_members() -> No
     assert load("pki/m1/server.pem") == before
 
 
-def test_name_and_hosts_write_one_member_into_the_directory() -> None:
+def test_name_and_hosts_flags_write_certificates_into_current_directory() -> None:
     certs("--name=master01", "--hosts=192.0.2.7,localhost", "--ca-cn=our CA")
     names = {f"{name}{suffix}.pem" for name in ("ca", "server", "peer", "client") for suffix in ("", "-key")}
     assert {path.name for path in Path().iterdir()} == names
-    authority = load("ca.pem")
-    assert authority.subject.rfc4514_string() == "CN=our CA"
+    ca = load("ca.pem")
+    assert ca.subject.rfc4514_string() == "CN=our CA"
     assert hosts("server.pem") == ["192.0.2.7", "localhost"]
     certs("--name=master02")
-    load("peer.pem").verify_directly_issued_by(authority)
+    load("peer.pem").verify_directly_issued_by(ca)
     assert load("peer.pem").subject.rfc4514_string() == "CN=master02"
     assert hosts("peer.pem") == LOOPBACK
 
 
 @pytest.mark.parametrize("words", [["--name=m2", "m1"], [], ["--dir=pki"]])
-def test_ambiguous_commands_are_refused(words: list[str]) -> None:
+def test_mixing_single_member_and_cluster_modes_is_a_usage_error(words: list[str]) -> None:
     certs("m1")
     with pytest.raises(SystemExit, match="2"):
         parse(words)

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from tests.e2e.cli.commands import output, run
-from tests.e2e.cli.test_framework import Expected
+from tests.e2e.cli.test_upstream_e2e_framework import TerminalProcess
 
 pytestmark = pytest.mark.process
 
@@ -47,29 +47,29 @@ DRIVERS = {
 }
 
 
-def prepare(shell: str, executable: str, folder: Path) -> str:
-    """Write the script into the folder, and return the shell's path."""
+def write_script(shell: str, executable: str, folder: Path) -> str:
+    """Write the completion script into the folder, and return the shell's path."""
     path = shutil.which(executable)
     if path is None:
         pytest.skip(f"{executable} is not installed")
-    (folder / "script.ps1").write_text(output("completion", shell))  # only PowerShell minds the suffix
+    (folder / "script.ps1").write_text(output("completion", shell))  # PowerShell needs .ps1; other shells ignore it
     return path
 
 
 @pytest.mark.parametrize("shell", DRIVERS)
-def test_candidates(shell: str, tmp_path: Path) -> None:
+def test_completion_script_offers_commands_flags_and_values(shell: str, tmp_path: Path) -> None:
     executable, load, complete = DRIVERS[shell]
     program = "\n".join([load, *[complete.replace("LINE'", f"{line}'") for line in CASES]])
     env = {"HOME": str(tmp_path), "POWERSHELL_TELEMETRY_OPTOUT": "1", "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1"}
-    _, stdout, stderr = run(prepare(shell, executable, tmp_path), "-c", program, cwd=tmp_path, env=env)
+    _, stdout, stderr = run(write_script(shell, executable, tmp_path), "-c", program, cwd=tmp_path, env=env)
     assert stderr == ""
     assert dict(zip(CASES, [sorted(line.split()) for line in stdout.splitlines()], strict=True)) == CASES
 
 
 @pytest.mark.parametrize(("shell", "flag"), [("bash", "--norc"), ("zsh", "-f")])
-def test_the_tab_key(shell: str, flag: str, tmp_path: Path) -> None:
+def test_tab_key_completes_in_interactive_shell(shell: str, flag: str, tmp_path: Path) -> None:
     env = {"HOME": str(tmp_path), "TERM": "xterm", "PS1": "ready> "}
-    terminal = Expected([prepare(shell, shell, tmp_path), flag, "-i"], tmp_path, env)
+    terminal = TerminalProcess([write_script(shell, shell, tmp_path), flag, "-i"], tmp_path, env)
     (tmp_path / "authority.pem").touch()
     try:
         terminal.expect("ready> ")

@@ -1,4 +1,4 @@
-"""The help and the usage errors of `quorate`, and how etcdctl points to it."""
+"""The help and the usage errors of `quorate`, and etcdctl's suggestions of Quorate's commands."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ from quorate.version import ETCD_VERSION, VERSION
 from tests.e2e.cli.commands import QUORATE, output, run
 
 Capture = pytest.CaptureFixture[str]
-OWN = [command for command in ROOT.commands if not isinstance(command, Passthrough)]
+NON_PASSTHROUGH_COMMANDS = [command for command in ROOT.commands if not isinstance(command, Passthrough)]
 
 
-def widest(text: str) -> int:
+def max_line_length(text: str) -> int:
     return max(map(len, text.splitlines()))
 
 
-def test_the_overview_lists_every_command_once() -> None:
+def test_top_level_help_lists_every_command_once() -> None:
     text = output()
     assert text == output("--help") == output("help")
     assert sorted(re.findall(r"^  ([a-z]+)  +[A-Z]", text, re.MULTILINE)) == sorted(each.name for each in ROOT.commands)
     assert all(part in text for part in ("Examples:", "--endpoints", "--cacert", "ETCDCTL_"))
-    assert widest(text) < 80
+    assert max_line_length(text) < 80
 
 
-@pytest.mark.parametrize("command", OWN, ids=lambda command: command.name)
+@pytest.mark.parametrize("command", NON_PASSTHROUGH_COMMANDS, ids=lambda command: command.name)
 def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture) -> None:
     assert Quorate(ROOT).run([command.name, "--help"]) == 0
     text = capsys.readouterr().out
@@ -43,7 +43,7 @@ def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture
     assert "Examples:" in text
     online = ("backup", "restore", "undo", "maintain", "member", "clients", "slow", "blame")
     assert ("--endpoints" in text) == (command in QUORATE_COMMANDS or command.name in online)
-    assert widest(text) < 80
+    assert max_line_length(text) < 80
     assert Quorate(ROOT).run(["help", command.name]) == 0
     assert capsys.readouterr().out == text
 
@@ -53,11 +53,11 @@ def test_benchmark_help_fits_80_columns(capsys: Capture) -> None:
         assert subcommand.BenchmarkSubcommand(subcommand.ROOT).run([*words, "--help"]) == 0
         text = capsys.readouterr().out
         assert " ".join(["Usage:\n  quorate benchmark", *words]) in text
-        assert widest(text) < 80
+        assert max_line_length(text) < 80
 
 
 @pytest.mark.parametrize("command", QUORATE_COMMANDS, ids=lambda command: command.name)
-def test_the_examples_parse(command: Command) -> None:
+def test_help_examples_are_valid_command_lines(command: Command) -> None:
     for line in re.findall(r"^quorate ([^>\n]*)", command.example, re.MULTILINE):
         path, rest = find(ROOT, shlex.split(line))
         assert path[-1] is command
@@ -68,7 +68,7 @@ def test_the_examples_parse(command: Command) -> None:
 def test_help_and_errors_name_the_command_as_typed(name: str) -> None:
     text = output("help", name)
     assert f"quorate {name} " in text
-    assert widest(text) < 80
+    assert max_line_length(text) < 80
     status, _, error = run(*QUORATE, name, "--nope")
     assert status != 0
     assert f"quorate {name}" in error
@@ -85,7 +85,7 @@ def test_help_and_errors_name_the_command_as_typed(name: str) -> None:
         ("verify", "utl verify"),
     ],
 )
-def test_quorate_suggests_a_command(words: str, suggestion: str, capsys: Capture) -> None:
+def test_unknown_command_error_suggests_similar_command(words: str, suggestion: str, capsys: Capture) -> None:
     assert Quorate(ROOT).run(words.split()) == 1
     assert capsys.readouterr().err.endswith(f"Did you mean this?\n\t{suggestion}\n\nRun 'quorate --help' for usage.\n")
 
@@ -94,17 +94,19 @@ def test_quorate_suggests_a_command(words: str, suggestion: str, capsys: Capture
     ("word", "suggestions"),
     [("docter", ["doctor"]), ("histroy", ["history"]), ("dul", ["put", "del"]), ("foo", []), ("qq", [])],
 )
-def test_etcdctl_suggests_quorates_commands_last(word: str, suggestions: list[str], capsys: Capture) -> None:
+def test_etcdctl_suggests_quorate_command_only_if_no_upstream_command_is_similar(
+    word: str, suggestions: list[str], capsys: Capture
+) -> None:
     assert Etcdctl(ETCDCTL).run([word]) == 1
     assert sorted(re.findall(r"\t(\S+)", capsys.readouterr().err)) == sorted(suggestions)
 
 
-def test_a_wrong_flag_gets_a_short_error(capsys: Capture) -> None:
+def test_unknown_flag_prints_error_without_full_usage(capsys: Capture) -> None:
     assert Quorate(ROOT).run(["doctor", "--nope"]) == 1
     assert capsys.readouterr().err == "Error: unknown flag: --nope\nRun 'quorate doctor --help' for usage.\n"
 
 
-def test_a_group_needs_only_a_declaration(capsys: Capture) -> None:
+def test_declared_command_group_gets_dispatch_help_and_suggestions(capsys: Capture) -> None:
     group = Command("widget", "Manage widgets", commands=[Command("list", "List widgets", "builtin:version")])
     program = Quorate(ROOT.replace(commands=[*ROOT.commands, group]))
     assert program.run(["widget", "-w", "json", "list"]) == 0
@@ -115,6 +117,6 @@ def test_a_group_needs_only_a_declaration(capsys: Capture) -> None:
     assert 'unknown command "lsit" for "quorate widget"\n\nDid you mean this?\n\tlist\n' in capsys.readouterr().err
 
 
-def test_version() -> None:
+def test_version_prints_quorate_and_etcd_versions() -> None:
     assert output("--version").startswith(f"Quorate version: {VERSION}\nCompatible with etcd: {ETCD_VERSION}\n")
     assert json.loads(output("version", "-w", "json")).items() >= {"quorate": VERSION, "etcd": ETCD_VERSION}.items()

@@ -64,24 +64,24 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     "line",
     ["server --help", "server --nope", "server gateway --help", "ctl --help", "ctl get", "ctl ver", "utl", "utl nope"],
 )
-def test_passthrough_matches_the_standalone_command(line: str) -> None:
+def test_server_ctl_and_utl_print_the_same_as_etcd_etcdctl_and_etcdutl(line: str) -> None:
     name, *words = line.split()
     assert run(*QUORATE, name, *words) == run(*STANDALONE[name], *words)
 
 
-def test_ctl_gets_stdin_and_the_flags_on_both_sides(url: str) -> None:
+def test_ctl_reads_stdin_and_accepts_flags_before_and_after_its_name(url: str) -> None:
     assert output(f"--endpoints={url}", "ctl", "put", *LONG_TIMEOUT_FLAGS, "piped", stdin="from stdin") == "OK\n"
     assert output("ctl", *LONG_TIMEOUT_FLAGS, "--endpoints", url, "get", "--", "piped") == "piped\nfrom stdin\n"
 
 
-def test_a_signal_ends_ctl(url: str) -> None:
+def test_sigint_terminates_ctl_watch(url: str) -> None:
     with started(*QUORATE, "ctl", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "watch", "/app/key", "--rev=1") as watch:
         assert first_line(watch) == "PUT\n"
         watch.send_signal(signal.SIGINT)
         assert watch.wait(30) == -signal.SIGINT
 
 
-def test_the_server_sees_etcds_command_line_and_stops_on_sigterm(tmp_path: Path) -> None:
+def test_server_reports_etcd_as_program_name_and_stops_on_sigterm(tmp_path: Path) -> None:
     url = f"http://127.0.0.1:{free_port()}"
     with server(tmp_path, url) as process:
         with urllib.request.urlopen(f"{url}/debug/vars", timeout=30) as response:
@@ -90,7 +90,7 @@ def test_the_server_sees_etcds_command_line_and_stops_on_sigterm(tmp_path: Path)
         assert process.wait(30) == -signal.SIGTERM
 
 
-def test_the_server_exits_with_0_as_pid_1(tmp_path: Path) -> None:
+def test_server_as_pid_1_exits_with_status_0_on_sigterm(tmp_path: Path) -> None:
     launcher = ("unshare", "--user", "--pid", "--fork", "--kill-child")
     if not shutil.which("unshare") or run(*launcher, "true")[0]:
         pytest.skip("no PID namespaces here")
@@ -100,7 +100,7 @@ def test_the_server_exits_with_0_as_pid_1(tmp_path: Path) -> None:
         assert process.wait(30) == 0
 
 
-def test_connection_flags_and_variables(url: str) -> None:
+def test_connection_settings_work_as_flags_and_as_environment_variables(url: str) -> None:
     expected = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "history", "/app/key", "-w", "json")[1]
     found = [
         output("--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json", "history", "/app/key"),
@@ -110,7 +110,7 @@ def test_connection_flags_and_variables(url: str) -> None:
     assert [json.loads(each)["key"] for each in found] == 3 * [json.loads(expected)["key"]]
 
 
-def test_a_flag_overrides_its_variable_except_in_ctl(url: str) -> None:
+def test_flag_overrides_environment_variable_except_in_ctl(url: str) -> None:
     env = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_port()}"}
     assert "put" in output("history", "/app/key", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, env=env)
     status, _, stderr = run(*QUORATE, "ctl", "get", "/app/key", f"--endpoints={url}", env=env)
@@ -131,7 +131,9 @@ def test_a_flag_overrides_its_variable_except_in_ctl(url: str) -> None:
         ("certs --client-only app=host", "has no host names"),
     ],
 )
-def test_usage_errors_say_what_to_type(line: str, error: str, url: str, tmp_path: Path) -> None:
+def test_invalid_arguments_fail_with_explanation_and_create_no_files(
+    line: str, error: str, url: str, tmp_path: Path
+) -> None:
     status, stdout, stderr = run(*QUORATE, *line.split(), env={"ETCDCTL_ENDPOINTS": url}, cwd=tmp_path)
     assert status != 0
     assert error in stderr
@@ -139,14 +141,14 @@ def test_usage_errors_say_what_to_type(line: str, error: str, url: str, tmp_path
 
 
 @pytest.mark.parametrize("line", ["doctor", "du", "history key", "benchmark put"])
-def test_an_unreachable_endpoint_is_named(line: str) -> None:
+def test_error_names_the_unreachable_endpoint(line: str) -> None:
     endpoint = f"127.0.0.1:{free_port()}"
     status, _, stderr = run(*QUORATE, *line.split(), f"--endpoints={endpoint}", "--command-timeout=1s")
     assert status != 0
     assert endpoint in stderr
 
 
-def test_an_application_gets_only_a_client_certificate(tmp_path: Path) -> None:
+def test_certs_client_only_creates_no_server_or_peer_certificate(tmp_path: Path) -> None:
     output("certs", "etcd1", cwd=tmp_path)
     for status in ("new", "renewed"):
         assert f"app, {status}" in output("certs", "--client-only", "app", cwd=tmp_path)
@@ -164,7 +166,7 @@ def test_du_adds_up_keys_outside_the_listed_prefixes(url: str) -> None:
     assert rows[-2].endswith("(other keys)")
 
 
-def test_doctor_du_and_top(url: str) -> None:
+def test_doctor_du_and_top_print_json(url: str) -> None:
     flags = [f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "-w", "json"]
     assert json.loads(run(*QUORATE, "doctor", *flags)[1])["members"] == 1
     assert json.loads(output("du", "/app/", *flags))["keys"] == 1
@@ -209,7 +211,7 @@ def test_benchmark_applies_a_given_command_timeout(url: str) -> None:
     assert "[2]\tcontext deadline exceeded" in text
 
 
-def test_benchmark_with_tls_and_a_password(tmp_path: Path) -> None:
+def test_benchmark_connects_with_tls_and_password(tmp_path: Path) -> None:
     output("certs", "m1", cwd=tmp_path)
     url, pki = f"https://127.0.0.1:{free_port()}", tmp_path / "pki/m1"
     flags = [f"--cert-file={pki}/server.pem", f"--key-file={pki}/server-key.pem", "--bcrypt-cost=4"]

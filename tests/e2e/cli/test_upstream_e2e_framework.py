@@ -26,20 +26,20 @@ pytestmark = pytest.mark.process
 READY = "ready to serve client requests"
 
 
-def binaries(folder: Path) -> Path:
-    """Make a --bin-dir: launchers with all that our commands need, for nothing comes in through the environment."""
-    place = folder / "bin"
-    place.mkdir()
+def make_bin_dir(folder: Path) -> Path:
+    """Create a directory of launcher scripts. They set PYTHONPATH, because the framework clears the environment."""
+    bin_dir = folder / "bin"
+    bin_dir.mkdir()
     modules = {"etcd": "quorate.cli.etcd", "etcdctl": "quorate.cli.etcdctl.main", "etcdutl": "quorate.cli.etcdutl.main"}
     for name, module in modules.items():
-        path = place / name
+        path = bin_dir / name
         path.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT / "src"} exec {sys.executable} -m {module} "$@"\n')
         path.chmod(0o755)
-    return place
+    return bin_dir
 
 
-class Expected:
-    """A process under a terminal, as pkg/expect runs it."""
+class TerminalProcess:
+    """A process on a pseudo-terminal, as etcd's pkg/expect runs it."""
 
     def __init__(self, command: list[str], folder: Path, env: dict[str, str] | None = None) -> None:
         self.terminal, end = pty.openpty()
@@ -55,22 +55,22 @@ class Expected:
         self.bin = Path(command[0]).parent
 
     def read(self) -> str:
-        """Return everything that was printed so far."""
+        """Return all output of the process so far."""
         while True:
             try:
                 more = os.read(self.terminal, 65536)
-            except OSError:  # nothing there now, or nobody at the other end
+            except OSError:  # no output is available yet, or the process has closed the terminal
                 return self.text
             if not more:
                 return self.text
             self.text += more.decode()
 
     def expect(self, text: str, timeout_s: float = 60) -> None:
-        """Wait until a line with the text was printed."""
+        """Wait until the process has printed the text."""
         until(lambda: text in self.read() or self.process.poll() is not None, timeout_s, lambda: self.text[-3000:])
         assert text in self.read(), self.text[-3000:]
 
-    def end(self, sig: signal.Signals) -> int:
+    def stop(self, sig: signal.Signals) -> int:
         """Send a signal and return the exit status."""
         self.process.send_signal(sig)
         status = self.process.wait(30)
@@ -78,7 +78,7 @@ class Expected:
         return status
 
     def close(self) -> None:
-        """End it if it still runs."""
+        """Kill the process if it is still running, and close the terminal."""
         if self.process.poll() is None:
             self.process.kill()
             self.process.wait()
@@ -86,12 +86,12 @@ class Expected:
 
 
 @pytest.fixture
-def started(tmp_path: Path) -> Iterator[Expected]:
-    """A member as the framework starts it."""
+def etcd(tmp_path: Path) -> Iterator[TerminalProcess]:
+    """A member with the flags and environment variables that etcd's e2e framework uses."""
     client, peer, metrics = free_port(), free_port(), free_port()
-    found = Expected(
+    etcd = TerminalProcess(
         [
-            str(binaries(tmp_path) / "etcd"),
+            str(make_bin_dir(tmp_path) / "etcd"),
             "--name=test-TestX-0",
             f"--listen-client-urls=http://localhost:{client}",
             f"--advertise-client-urls=http://localhost:{client}",
@@ -108,15 +108,15 @@ def started(tmp_path: Path) -> Iterator[Expected]:
         tmp_path,
         {"ETCD_VERIFY": "all", "ETCD_UNSUPPORTED_ARCH": "arm64", "EXPECT_DEBUG": "true"},
     )
-    found.endpoint = f"localhost:{client}"
-    found.metrics = f"http://localhost:{metrics}"
-    yield found
-    found.close()
+    etcd.endpoint = f"localhost:{client}"
+    etcd.metrics = f"http://localhost:{metrics}"
+    yield etcd
+    etcd.close()
 
 
-def ctl(started: Expected, *words: str) -> str:
+def ctl(etcd: TerminalProcess, *words: str) -> str:
     done = subprocess.run(
-        [str(started.bin / "etcdctl"), f"--endpoints={started.endpoint}", *words],
+        [str(etcd.bin / "etcdctl"), f"--endpoints={etcd.endpoint}", *words],
         capture_output=True,
         text=True,
         check=True,
@@ -126,28 +126,28 @@ def ctl(started: Expected, *words: str) -> str:
     return done.stdout
 
 
-def test_a_member_is_started_read_and_ended(started: Expected) -> None:
-    started.expect(READY)
+def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalProcess) -> None:
+    etcd.expect(READY)
     for number in range(12):
-        assert ctl(started, "put", f"key{number}", "value") == "OK\n"
-    started.expect("saved snapshot")
-    assert '"Count" : 12' in ctl(started, "get", "key", "--prefix", "--count-only", "-w", "fields")
-    ctl(started, "compaction", "5")
-    started.expect("finished scheduled compaction")
-    assert ctl(started, "defrag").startswith("Finished defragmenting etcd member[")
-    started.process.send_signal(signal.SIGSTOP)
-    started.process.send_signal(signal.SIGCONT)
-    assert ctl(started, "get", "key1") == "key1\nvalue\n"
-    with urllib.request.urlopen(f"{started.metrics}/health", timeout=10) as answer:
-        assert answer.read() == b'{"health":"true","reason":""}'
-    with urllib.request.urlopen(f"{started.metrics}/livez?verbose", timeout=10) as answer:
-        assert b"[+]serializable_read ok" in answer.read()
-    with urllib.request.urlopen(f"{started.metrics}/readyz?verbose", timeout=10) as answer:
-        assert b"[+]data_corruption ok" in answer.read()
-    with urllib.request.urlopen(f"http://{started.endpoint}/version", timeout=10) as answer:
-        assert {"etcdserver", "etcdcluster"} <= set(json.load(answer))
-    assert started.end(signal.SIGTERM) in (0, -signal.SIGTERM)
-    for line in started.text.splitlines():
+        assert ctl(etcd, "put", f"key{number}", "value") == "OK\n"
+    etcd.expect("saved snapshot")
+    assert '"Count" : 12' in ctl(etcd, "get", "key", "--prefix", "--count-only", "-w", "fields")
+    ctl(etcd, "compaction", "5")
+    etcd.expect("finished scheduled compaction")
+    assert ctl(etcd, "defrag").startswith("Finished defragmenting etcd member[")
+    etcd.process.send_signal(signal.SIGSTOP)
+    etcd.process.send_signal(signal.SIGCONT)
+    assert ctl(etcd, "get", "key1") == "key1\nvalue\n"
+    with urllib.request.urlopen(f"{etcd.metrics}/health", timeout=10) as response:
+        assert response.read() == b'{"health":"true","reason":""}'
+    with urllib.request.urlopen(f"{etcd.metrics}/livez?verbose", timeout=10) as response:
+        assert b"[+]serializable_read ok" in response.read()
+    with urllib.request.urlopen(f"{etcd.metrics}/readyz?verbose", timeout=10) as response:
+        assert b"[+]data_corruption ok" in response.read()
+    with urllib.request.urlopen(f"http://{etcd.endpoint}/version", timeout=10) as response:
+        assert {"etcdserver", "etcdcluster"} <= set(json.load(response))
+    assert etcd.stop(signal.SIGTERM) in (0, -signal.SIGTERM)
+    for line in etcd.text.splitlines():
         fields = json.loads(line)
         assert list(fields)[:2] == ["level", "ts"], line
         assert {"caller", "msg"} <= set(fields), line
@@ -156,26 +156,26 @@ def test_a_member_is_started_read_and_ended(started: Expected) -> None:
         assert len(fields["ts"].partition(".")[2]) == 7, line
 
 
-def test_it_is_killed_and_started_again(started: Expected, tmp_path: Path) -> None:
-    started.expect(READY)
-    ctl(started, "put", "kept", "value")
-    command = started.process.args
-    assert started.end(signal.SIGKILL) == -signal.SIGKILL
+def test_member_on_terminal_keeps_data_after_sigkill_and_restart(etcd: TerminalProcess, tmp_path: Path) -> None:
+    etcd.expect(READY)
+    ctl(etcd, "put", "kept", "value")
+    command = etcd.process.args
+    assert etcd.stop(signal.SIGKILL) == -signal.SIGKILL
     assert isinstance(command, list)
-    again = Expected(command, tmp_path)
+    restarted = TerminalProcess(command, tmp_path)
     try:
-        again.expect(READY)
-        assert ctl(started, "get", "kept") == "kept\nvalue\n"
-        assert again.end(signal.SIGTERM) in (0, -signal.SIGTERM)
+        restarted.expect(READY)
+        assert ctl(etcd, "get", "kept") == "kept\nvalue\n"
+        assert restarted.stop(signal.SIGTERM) in (0, -signal.SIGTERM)
     finally:
-        again.close()
+        restarted.close()
 
 
 @pytest.mark.parametrize("name", ["etcd", "etcdctl", "etcdutl"])
-def test_versions_without_an_environment(tmp_path: Path, name: str) -> None:
+def test_binary_prints_version_with_empty_environment(tmp_path: Path, name: str) -> None:
     words = ["--version"] if name == "etcd" else ["version"]
     done = subprocess.run(
-        [str(binaries(tmp_path) / name), *words], capture_output=True, text=True, check=False, env={}, timeout=60
+        [str(make_bin_dir(tmp_path) / name), *words], capture_output=True, text=True, check=False, env={}, timeout=60
     )
     assert (done.returncode, done.stderr) == (0, "")
     prefix = "etcd Version: 3." if name == "etcd" else f"{name} version: 3."
