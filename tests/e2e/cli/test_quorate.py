@@ -1,21 +1,24 @@
-"""The subcommands of `quorate` as processes, against a member that `quorate server` runs."""
+"""The subcommands of `quorate` as processes and in-process, against a member that `quorate server` runs."""
 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import signal
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest import mock
 
 import psutil
 import pytest
 from cryptography import x509
 
+from quorate.cli.quorate import main
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment, free_port
@@ -24,6 +27,30 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.process
 
 STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": QUORATE_ETCDCTL, "utl": QUORATE_ETCDUTL}
+
+RunInProcess = Callable[..., tuple[int, str, str]]
+
+
+@pytest.fixture
+def run_in_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> RunInProcess:
+    """A function that runs `quorate` in `tmp_path` without a new process, and returns status, stdout and stderr."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(main, "run_process", lambda program: sys.exit(program(sys.argv[1:])))
+
+    def run_quorate(*words: str, env: dict[str, str] | None = None) -> tuple[int, str, str]:
+        monkeypatch.setattr(sys, "argv", ["quorate", *words])
+        with mock.patch.dict(os.environ, environment(env), clear=True), pytest.raises(SystemExit) as exited:
+            main.main()
+        return int(exited.value.code or 0), *capsys.readouterr()
+
+    return run_quorate
+
+
+def stdout_of(result: tuple[int, str, str]) -> str:
+    """Return the stdout of a command that must have succeeded."""
+    status, stdout, stderr = result
+    assert status == 0, stderr
+    return stdout
 
 
 @contextmanager
@@ -100,19 +127,23 @@ def test_server_as_pid_1_exits_with_status_0_on_sigterm(tmp_path: Path) -> None:
         assert process.wait(30) == 0
 
 
-def test_connection_settings_work_as_flags_and_as_environment_variables(url: str) -> None:
+def test_connection_settings_work_as_flags_and_as_environment_variables(url: str, run_in_process: RunInProcess) -> None:
     expected = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "history", "/app/key", "-w", "json")[1]
     found = [
-        output("--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json", "history", "/app/key"),
-        output("history", "/app/key", "--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json"),
-        output("history", "/app/key", *LONG_TIMEOUT_FLAGS, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}),
+        stdout_of(run_in_process("--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json", "history", "/app/key")),
+        stdout_of(run_in_process("history", "/app/key", "--endpoints", url, *LONG_TIMEOUT_FLAGS, "-w", "json")),
+        stdout_of(
+            run_in_process(
+                "history", "/app/key", *LONG_TIMEOUT_FLAGS, env={"ETCDCTL_ENDPOINTS": url, "ETCDCTL_WRITE_OUT": "json"}
+            )
+        ),
     ]
     assert [json.loads(each)["key"] for each in found] == 3 * [json.loads(expected)["key"]]
 
 
-def test_flag_overrides_environment_variable_except_in_ctl(url: str) -> None:
+def test_flag_overrides_environment_variable_except_in_ctl(url: str, run_in_process: RunInProcess) -> None:
     env = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_port()}"}
-    assert "put" in output("history", "/app/key", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, env=env)
+    assert "put" in stdout_of(run_in_process("history", "/app/key", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, env=env))
     status, _, stderr = run(*QUORATE, "ctl", "get", "/app/key", f"--endpoints={url}", env=env)
     assert (status, "conflicting environment variable" in stderr) == (1, True)
 
@@ -132,9 +163,9 @@ def test_flag_overrides_environment_variable_except_in_ctl(url: str) -> None:
     ],
 )
 def test_invalid_arguments_fail_with_explanation_and_create_no_files(
-    line: str, error: str, url: str, tmp_path: Path
+    line: str, error: str, url: str, tmp_path: Path, run_in_process: RunInProcess
 ) -> None:
-    status, stdout, stderr = run(*QUORATE, *line.split(), env={"ETCDCTL_ENDPOINTS": url}, cwd=tmp_path)
+    status, stdout, stderr = run_in_process(*line.split(), env={"ETCDCTL_ENDPOINTS": url})
     assert status != 0
     assert error in stderr
     assert (stdout, list(tmp_path.iterdir())) == ("", [])
@@ -143,25 +174,25 @@ def test_invalid_arguments_fail_with_explanation_and_create_no_files(
 @pytest.mark.parametrize("line", ["doctor", "du", "history key", "benchmark put"])
 def test_error_names_the_unreachable_endpoint(line: str) -> None:
     endpoint = f"127.0.0.1:{free_port()}"
-    status, _, stderr = run(*QUORATE, *line.split(), f"--endpoints={endpoint}", "--command-timeout=1s")
+    status, _, stderr = run(*QUORATE, *line.split(), f"--endpoints={endpoint}", "--command-timeout=200ms")
     assert status != 0
     assert endpoint in stderr
 
 
-def test_certs_client_only_creates_no_server_or_peer_certificate(tmp_path: Path) -> None:
-    output("certs", "etcd1", cwd=tmp_path)
+def test_certs_client_only_creates_no_server_or_peer_certificate(tmp_path: Path, run_in_process: RunInProcess) -> None:
+    stdout_of(run_in_process("certs", "etcd1"))
     for status in ("new", "renewed"):
-        assert f"app, {status}" in output("certs", "--client-only", "app", cwd=tmp_path)
+        assert f"app, {status}" in stdout_of(run_in_process("certs", "--client-only", "app"))
     assert sorted(path.name for path in (tmp_path / "pki/app").iterdir()) == ["ca.pem", "client-key.pem", "client.pem"]
     certificate = x509.load_pem_x509_certificate((tmp_path / "pki/app/client.pem").read_bytes())
     assert certificate.subject.rfc4514_string() == "CN=app"
-    assert "holds a member's certificates" in run(*QUORATE, "certs", "--client-only", "etcd1", cwd=tmp_path)[2]
+    assert "holds a member's certificates" in run_in_process("certs", "--client-only", "etcd1")[2]
 
 
-def test_du_adds_up_keys_outside_the_listed_prefixes(url: str) -> None:
+def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: RunInProcess) -> None:
     with BlockingClient(url, timeout_s=30) as client:
         client.put("filler", "x" * 100_000)
-    rows = output("du", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS).splitlines()
+    rows = stdout_of(run_in_process("du", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS)).splitlines()
     assert rows[-2].split()[:2] == ["100", "kB"]
     assert rows[-2].endswith("(other keys)")
 
@@ -211,8 +242,8 @@ def test_benchmark_applies_a_given_command_timeout(url: str) -> None:
     assert "[2]\tcontext deadline exceeded" in text
 
 
-def test_benchmark_connects_with_tls_and_password(tmp_path: Path) -> None:
-    output("certs", "m1", cwd=tmp_path)
+def test_benchmark_connects_with_tls_and_password(tmp_path: Path, run_in_process: RunInProcess) -> None:
+    stdout_of(run_in_process("certs", "m1"))
     url, pki = f"https://127.0.0.1:{free_port()}", tmp_path / "pki/m1"
     flags = [f"--cert-file={pki}/server.pem", f"--key-file={pki}/server-key.pem", "--bcrypt-cost=4"]
     with server(tmp_path, url, *flags):

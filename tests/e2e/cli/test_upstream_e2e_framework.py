@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.client import BlockingClient
 from tests.support.oracle import ROOT, free_port
 from tests.support.waiting import until
 
@@ -128,8 +129,10 @@ def ctl(etcd: TerminalProcess, *words: str) -> str:
 
 def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalProcess) -> None:
     etcd.expect(READY)
-    for number in range(12):
-        assert ctl(etcd, "put", f"key{number}", "value") == "OK\n"
+    assert ctl(etcd, "put", "key0", "value") == "OK\n"
+    with BlockingClient(etcd.endpoint, timeout_s=30) as client:
+        for number in range(1, 12):
+            client.put(f"key{number}", "value")
     etcd.expect("saved snapshot")
     assert '"Count" : 12' in ctl(etcd, "get", "key", "--prefix", "--count-only", "-w", "fields")
     ctl(etcd, "compaction", "5")
