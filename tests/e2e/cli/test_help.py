@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import pkgutil
 import re
 import shlex
 
@@ -21,6 +22,7 @@ from tests.e2e.cli.commands import QUORATE, output, run
 
 Capture = pytest.CaptureFixture[str]
 NON_PASSTHROUGH_COMMANDS = [command for command in ROOT.commands if not isinstance(command, Passthrough)]
+SHARED_WITH_ETCDCTL = [find(ROOT, [command.name])[0][-1] for command in QUORATE_COMMANDS]
 
 
 def max_line_length(text: str) -> int:
@@ -42,7 +44,7 @@ def test_help_has_examples_and_fits_80_columns(command: Command, capsys: Capture
     assert f"Usage:\n  quorate {command.name}" in text
     assert "Examples:" in text
     online = ("backup", "restore", "undo", "maintain", "member", "clients", "slow", "blame")
-    assert ("--endpoints" in text) == (command in QUORATE_COMMANDS or command.name in online)
+    assert ("--endpoints" in text) == (command in SHARED_WITH_ETCDCTL or command.name in online)
     assert max_line_length(text) < 80
     assert Quorate(ROOT).run(["help", command.name]) == 0
     assert capsys.readouterr().out == text
@@ -56,7 +58,7 @@ def test_benchmark_help_fits_80_columns(capsys: Capture) -> None:
         assert max_line_length(text) < 80
 
 
-@pytest.mark.parametrize("command", QUORATE_COMMANDS, ids=lambda command: command.name)
+@pytest.mark.parametrize("command", SHARED_WITH_ETCDCTL, ids=lambda command: command.name)
 def test_help_examples_are_valid_command_lines(command: Command) -> None:
     for line in re.findall(r"^quorate ([^>\n]*)", command.example, re.MULTILINE):
         path, rest = find(ROOT, shlex.split(line))
@@ -107,7 +109,7 @@ def test_unknown_flag_prints_error_without_full_usage(capsys: Capture) -> None:
 
 
 def test_declared_command_group_gets_dispatch_help_and_suggestions(capsys: Capture) -> None:
-    group = Command("widget", "Manage widgets", commands=[Command("list", "List widgets", "builtin:version")])
+    group = Command("widget", "Manage widgets", commands=[Command("list", "List widgets", "version.command:run")])
     program = Quorate(ROOT.replace(commands=[*ROOT.commands, group]))
     assert program.run(["widget", "-w", "json", "list"]) == 0
     assert json.loads(capsys.readouterr().out)["quorate"] == VERSION
@@ -120,3 +122,12 @@ def test_declared_command_group_gets_dispatch_help_and_suggestions(capsys: Captu
 def test_version_prints_quorate_and_etcd_versions() -> None:
     assert output("--version").startswith(f"Quorate version: {VERSION}\nCompatible with etcd: {ETCD_VERSION}\n")
     assert json.loads(output("version", "-w", "json")).items() >= {"quorate": VERSION, "etcd": ETCD_VERSION}.items()
+
+
+def test_every_command_has_a_declaration_module_and_a_command_module() -> None:
+    for command in NON_PASSTHROUGH_COMMANDS:
+        if command.name != "help":
+            package = f"{Quorate.package}.{command.name}"
+            assert pkgutil.resolve_name(f"{package}.declaration:{command.name.upper()}") is command
+            for each in command.commands or [command]:
+                assert each.load(Quorate.package).__module__ == f"{package}.command"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate._typing import Iterable, Sequence
+from quorate._typing import Sequence, import_module
 from quorate.cli.etcdctl.flags import (
     AT_FLAG,
     CLUSTER_FLAG,
@@ -15,7 +15,7 @@ from quorate.cli.etcdctl.flags import (
     restore_flags,
 )
 from quorate.cli.framework.command import COMPLETION, Command
-from quorate.cli.framework.flags import Flag, number, seconds, switch, text
+from quorate.cli.framework.flags import Flag, number, switch, text
 
 
 def group(use: str, short: str, commands: Sequence[Command], flags: Sequence[Flag] = ()) -> Command:
@@ -328,107 +328,23 @@ _HELP_LONG = """Help provides help for any command in the application.
 Simply type etcdctl help [path to command] for full details."""
 
 
-def _check_names() -> Iterable[str]:
-    from quorate.ops.doctor.runbooks import RUNBOOKS
+class _QuorateCommand(Command):
+    """A hidden command that is declared in `quorate.cli.quorate.NAME.declaration`.
 
-    return RUNBOOKS
+    That module is imported when an attribute other than `name` or `hidden` is first read, so that it does not slow the
+    start of the other commands.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.name, self.hidden = name, True
+
+    def __getattr__(self, attribute: str) -> object:
+        declared = getattr(import_module(f"quorate.cli.quorate.{self.name}.declaration"), self.name.upper())
+        vars(self).update(vars(declared), run=f".quorate.{declared.run}", hidden=True, long="", example="")
+        return object.__getattribute__(self, attribute)
 
 
-_DOCTOR = Command(
-    "doctor",
-    "Check cluster health and suggest fixes",
-    ".quorate.doctor:run",
-    [
-        text("backup-url", "also check the continuous backup in this archive (a directory, s3://, gs:// or az://)"),
-        text("bundle", "write the collected status and metrics (no keys or values) to this .tar.gz file"),
-        text("explain", "print the runbook for this check, without contacting a cluster").replace(
-            completions=_check_names
-        ),
-    ],
-    long="Check a cluster's consensus, versions, space, disks, network, certificates and unauthenticated ports, and "
-    "suggest a fix for each problem. One reachable endpoint is enough to find the other members. No data is changed."
-    "\n\nExit status: 0 if nothing was found, 1 for warnings, 2 for errors.",
-    example="""\
-# Check the cluster that this member belongs to
-quorate doctor --endpoints=192.0.2.1:2379
-
-# Read the runbook for a finding
-quorate doctor --explain quota
-
-# Collect data for a bug report
-quorate doctor --bundle=report.tar.gz""",
-)
-_TOP = Command(
-    "top [options]",
-    "Show live cluster activity",
-    ".quorate.top.command:run",
-    [seconds("interval", "time between updates", 2)],
-    long="Show each member's role, lag, request rate, latency and size, updated live. Press q to quit.\n\n"
-    "With -w json, or if the output is not a terminal, print one line of JSON per interval.",
-    example="""\
-# Watch the cluster
-quorate top
-
-# Record a sample every 10 seconds
-quorate top --interval=10s > samples.jsonl""",
-)
-_DU = Command(
-    "du [options] [prefix]",
-    "Show which key prefixes use the most space",
-    ".quorate.du:run",
-    [number("depth", 'number of "/"-separated levels to show below the prefix', 1)],
-    long="Show the size and the number of keys under each key prefix. If the members run upstream etcd, this reads "
-    "every key under the prefix.",
-    example="""\
-# Show the whole keyspace
-quorate du
-
-# Show two levels of a Kubernetes cluster's keys
-quorate du /registry/ --depth=2""",
-)
-_HISTORY = Command(
-    "history [options] {<key> | --prefix <prefix>}",
-    "Show the earlier revisions of a key, or the changes under a prefix",
-    ".quorate.history:run",
-    [
-        text("diff", "show the difference between two revisions (8..12), or what one revision changed (12)"),
-        number("limit", "maximum number of revisions to show", 100),
-        text("prefix", "list the revisions that changed keys with this prefix"),
-        number("since", "search back to this revision for deletions, or with --prefix (default: the last 10000)"),
-    ],
-    long="List the revisions of a key, newest first. With --prefix, list the revisions that changed keys under a "
-    'prefix, to find the one to give to "quorate undo". Revisions that have been compacted are no longer available.',
-    example="""\
-# List the revisions
-quorate history /config/app
-
-# Show how the value changed from revision 8 to revision 12
-quorate history /config/app --diff=8..12
-
-# Find the revision that deleted keys under a prefix
-quorate history --prefix=/config/""",
-)
-_CONSOLE = Command(
-    "console",
-    "Open a web console for the cluster",
-    ".quorate.console:run",
-    [
-        text("backup-url", "archive to show on the Backups page (a directory, s3://, gs:// or az://)"),
-        text("listen", "host:port to listen on; port 0 picks a free port", "127.0.0.1:0"),
-        switch("no-browser", "print the sign-in URL without opening a browser"),
-        switch("write", "allow changes from the browser"),
-    ],
-    long="Serve a web console that shows the cluster's health, keys, space, members and users, and open it in a "
-    "browser. The console is read-only unless you give --write. Press Ctrl-C to stop it.\n\n"
-    "Each printed URL signs in one browser. When it has been used, a new URL is printed.",
-    example="""\
-# Browse the cluster
-quorate console
-
-# On a remote machine: use a fixed port, to forward it with ssh -L
-quorate console --listen=127.0.0.1:8080 --no-browser""",
-)
-QUORATE_COMMANDS = (_DOCTOR, _TOP, _DU, _HISTORY, _CONSOLE)
+QUORATE_COMMANDS: Sequence[Command] = [_QuorateCommand(name) for name in ("doctor", "top", "du", "history", "console")]
 """The commands that etcdctl shares with `quorate`. etcdctl's help does not list them, so that it matches upstream's."""
 
 GROUPS = {
@@ -527,6 +443,6 @@ ROOT = Command(
         _DOWNGRADE,
         Command("options", "Show the global command-line flags", ".framework.builtin:options"),
         Command("help [command]", "Help about any command", long=_HELP_LONG),
-        *[command.replace(hidden=True, long="", example="") for command in QUORATE_COMMANDS],
+        *QUORATE_COMMANDS,
     ],
 )

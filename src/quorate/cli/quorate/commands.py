@@ -1,21 +1,26 @@
-"""The commands of `quorate`, and their help texts.
-
-`doctor`, `top`, `du`, `history` and `console` are declared in `etcdctl.commands`, because etcdctl has them too and must
-not import another module at start-up.
-"""
+"""The root of `quorate`: its list of commands, and its own help."""
 
 from __future__ import annotations
 
 from quorate._typing import Any, import_module
-from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
-from quorate.cli.framework.command import COMPLETION, Command
-from quorate.cli.quorate.backup.commands import BACKUP, RESTORE
-from quorate.cli.quorate.backup.undo_command import UNDO
-from quorate.cli.quorate.blame_command import BLAME
-from quorate.cli.quorate.clients_commands import CLIENTS, SLOW
+from quorate.cli.framework.command import Command
+from quorate.cli.quorate.backup.declaration import BACKUP
+from quorate.cli.quorate.blame.declaration import BLAME
+from quorate.cli.quorate.clients.declaration import CLIENTS
+from quorate.cli.quorate.completion.declaration import COMPLETION
+from quorate.cli.quorate.console.declaration import CONSOLE
+from quorate.cli.quorate.doctor.declaration import DOCTOR
+from quorate.cli.quorate.du.declaration import DU
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
+from quorate.cli.quorate.history.declaration import HISTORY
+from quorate.cli.quorate.maintain.declaration import MAINTAIN
+from quorate.cli.quorate.member.declaration import MEMBER
 from quorate.cli.quorate.recover.declaration import RECOVER
-from quorate.cli.quorate.repair.commands import MAINTAIN, MEMBER
+from quorate.cli.quorate.restore.declaration import RESTORE
+from quorate.cli.quorate.slow.declaration import SLOW
+from quorate.cli.quorate.top.declaration import TOP
+from quorate.cli.quorate.undo.declaration import UNDO
+from quorate.cli.quorate.version.declaration import VERSION
 
 
 class Passthrough(Command):
@@ -57,21 +62,6 @@ quorate console
 # Watch a remote cluster that requires client certificates
 quorate top --endpoints=https://192.0.2.1:2379 \\
   --cacert=ca.pem --cert=client.pem --key=client-key.pem"""
-_COMPLETION_ABOUT = """\
-Print a script that makes your shell complete the commands and flags of quorate, including those of "quorate ctl" and \
-"quorate utl". To load it in every new shell, add the matching line below to the shell's startup file."""
-_COMPLETION_EXAMPLES = """\
-# bash (~/.bashrc)
-eval "$(quorate completion bash)"
-
-# zsh (~/.zshrc, after compinit)
-eval "$(quorate completion zsh)"
-
-# fish (~/.config/fish/config.fish)
-quorate completion fish | source
-
-# PowerShell ($PROFILE)
-quorate completion powershell | Out-String | Invoke-Expression"""
 
 ROOT = Command(
     "quorate",
@@ -88,7 +78,11 @@ ROOT = Command(
         "Other commands:": ("version", "completion", "help"),
     },
     commands=[
-        *QUORATE_COMMANDS,
+        DOCTOR,
+        TOP,
+        DU,
+        HISTORY,
+        CONSOLE,
         CLIENTS,
         SLOW,
         MAINTAIN,
@@ -100,24 +94,11 @@ ROOT = Command(
         BLAME,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),
-        Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server_declaration"),
+        Passthrough("server", "Start a member (etcd)", "etcd", "etcd", "quorate.server.declaration"),
         Passthrough("ctl", "Manage keys, leases, members and users (etcdctl)", "etcdctl", "etcdctl.main"),
         Passthrough("utl", "Check and restore snapshots and data directories (etcdutl)", "etcdutl", "etcdutl.main"),
-        Command(
-            "version",
-            "Print the versions of Quorate, etcd and Python",
-            "builtin:version",
-            long="Print the version of Quorate, the etcd version that it is compatible with, and the Python version.",
-            example="quorate version\nquorate version -w json",
-            exact=0,
-            plain=True,
-        ),
-        COMPLETION.replace(
-            short="Print a shell completion script",
-            run="builtin:completion",
-            long=_COMPLETION_ABOUT,
-            example=_COMPLETION_EXAMPLES,
-        ),
+        VERSION,
+        COMPLETION,
         Command(
             "help [command]",
             "Show help for a command",

@@ -1,0 +1,83 @@
+"""`quorate console`: serve the web console and open it in a browser."""
+
+from __future__ import annotations
+
+import html
+import json
+import os
+import shlex
+import tempfile
+import threading
+import webbrowser
+from contextlib import suppress
+from pathlib import Path
+
+from quorate.cli.etcdctl.access import access_of
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.quorate.doctor.command import store_of
+from quorate.console.serve import Site, listen, serve
+from quorate.errors import reason_of
+
+REPEATED = ("cacert", "cert", "key", "user", "insecure-transport", "insecure-skip-tls-verify")  # never the password
+
+
+def run(context: Context) -> None:
+    """Serve the console until a signal arrives. Each address printed on stdout signs in one browser."""
+    context.expect(0, "console accepts no arguments; use --endpoints URL or --listen HOST:PORT")
+    host, colon, port = context.text("listen").rpartition(":")
+    if not colon or not port.isdigit() or int(port) > 65535:
+        raise bad_args(f"invalid --listen {context.text('listen')!r}: expected host:port (port 0 picks a free port)")
+    store = store_of(context)
+    access = access_of(context)
+    as_json = context.text("write-out") == "json"
+    host = host.strip("[]")
+    try:
+        listener = listen(host, int(port))
+    except OSError as error:
+        raise ExitError(
+            ERROR, f"listen {host}:{port}: {reason_of(error)}; choose another address with --listen"
+        ) from None
+    opens, page = not context.on("no-browser"), ""
+
+    def announce(address: str) -> None:
+        nonlocal opens, page
+        if page:
+            with suppress(FileNotFoundError):
+                os.unlink(page)
+            page = ""
+        if address:
+            if opens:
+                opens, page = False, show(address)
+            context.print(f"{json.dumps({'address': address}) if as_json else address}\n")
+
+    site = Site(listener, host, context.on("write"), command_of(context), backup_url=store.url if store else "")
+    serve(access, site, announce)
+
+
+def show(address: str) -> str:
+    """Open the browser on a private file that redirects to the address, and return the file's path.
+
+    The address holds a token, so it must not appear in the browser's command line, which every local user can read. The
+    file goes into the home directory if possible, because sandboxed browsers (snap) cannot see the temporary directory.
+    """
+    try:
+        descriptor, path = tempfile.mkstemp(".html", "etcd-console-", os.path.expanduser("~"))
+    except OSError:
+        descriptor, path = tempfile.mkstemp(".html", "etcd-console-")
+    link = html.escape(address)
+    with open(descriptor, "w") as file:
+        file.write(f'<meta http-equiv="refresh" content="0;url={link}"><a href="{link}">Open the console</a>\n')
+    # Use a thread, because webbrowser.open blocks until a text-mode browser exits.
+    threading.Thread(target=webbrowser.open, args=[Path(path).as_uri()], daemon=True).start()
+    return path
+
+
+def command_of(context: Context) -> str:
+    """Return etcdctl with the flags for the same cluster, as the prefix of the commands that users copy."""
+    words = ["etcdctl", f"--endpoints={','.join(context.endpoints())}"]
+    for name in REPEATED:
+        if name in context.changed:
+            value = str(context.value(name))
+            words.append(f"--{name}={value.partition(':')[0] if name == 'user' else value}")
+    return " ".join([shlex.quote(word) for word in words])

@@ -1,0 +1,21 @@
+"""The declaration of `quorate du`."""
+
+from __future__ import annotations
+
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import number
+
+DU = Command(
+    "du [options] [prefix]",
+    "Show which key prefixes use the most space",
+    "du.command:run",
+    [number("depth", 'number of "/"-separated levels to show below the prefix', 1)],
+    long="Show the size and the number of keys under each key prefix. If the members run upstream etcd, this reads "
+    "every key under the prefix.",
+    example="""\
+# Show the whole keyspace
+quorate du
+
+# Show two levels of a Kubernetes cluster's keys
+quorate du /registry/ --depth=2""",
+)

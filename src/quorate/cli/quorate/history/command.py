@@ -1,0 +1,170 @@
+"""`quorate history`: list the revisions of a key or of a prefix, or show the diff between two revisions of a key."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import sys
+from collections.abc import Sequence
+
+from quorate.base.gotext import encode
+from quorate.base.units import human_bytes
+from quorate.cli.etcdctl.access import ask, simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.etcdctl.printers import lease_id
+from quorate.cli.etcdctl.timespec import show_time
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.framework.terminal import CYAN, GREEN, RED, columns, paint
+from quorate.cli.quorate.shared.hints import show_key, undo_command
+from quorate.client.aio import Client
+from quorate.client.errors import CompactedError
+from quorate.ops.keys.changes import Changes, changes_under
+from quorate.ops.keys.history import DELETE, History, Revision, history
+from quorate.ops.keys.rendering import difference
+from quorate.ops.keys.times import times_of
+
+
+def run(context: Context) -> None:
+    """Show the revisions of a key, or the difference between two."""
+    has_prefix = "prefix" in context.changed
+    if has_prefix and (context.args or "diff" in context.changed):
+        raise bad_args("--prefix cannot be combined with a key or with --diff")
+    if not has_prefix:
+        context.expect(1, "history command needs exactly one argument, the key, or else --prefix PREFIX")
+    limit, since = context.number("limit"), context.number("since")
+    if limit < 1 or since < 0:
+        raise bad_args("--limit must be at least 1, and --since must not be negative")
+    wanted = context.text("diff")
+    span = _span(wanted) if wanted else None
+    wants_json = simple_or_json(context)
+    if span and wants_json:
+        raise bad_args("--diff cannot be combined with -w json; without --diff, the JSON output contains every value")
+    key = encode(context.text("prefix") if has_prefix else context.args[0])
+
+    async def fetch(client: Client) -> str:
+        if has_prefix:
+            changed = await changes_under(client, key, limit=limit, since=since)
+            times = await times_of(client, [change.revision for change in changed.changes])
+            return _changes_json(key, changed, times) if wants_json else _changes_text(context, changed, times)
+        if span:
+            return await _difference(client, key, *span)
+        found = await history(client, key, limit=limit, since=since)
+        times = await times_of(client, [step.mod_revision for step in found.revisions])
+        return as_json(key, found, times) if wants_json else as_text(found, times)
+
+    context.print(ask(context, fetch))
+
+
+def _span(wanted: str) -> tuple[int, int]:
+    """Parse --diff into (old, new). If only one revision is given, old is 0, which means the revision before new."""
+    match = re.fullmatch(r"(?:(\d+)\.\.)?(\d+)", wanted)
+    if match is None or not int(match[2]):
+        raise bad_args(f"invalid --diff {wanted!r}: expected two revisions (8..12) or one (12)")
+    return int(match[1] or 0), int(match[2])
+
+
+async def _difference(client: Client, key: bytes, old: int, new: int) -> str:
+    """Return the colored diff of a key's value between two revisions."""
+    values = []
+    for revision in (old or new - 1, new):
+        try:
+            pair = await client.get(key, revision=revision) if revision else None
+        except CompactedError:
+            text = f"revision {revision} is compacted; `quorate history KEY` lists the remaining revisions"
+            raise ExitError(ERROR, text) from None
+        values.append(pair.value if pair else b"")
+    lines = difference(values[0], values[1], f"revision {old or new - 1}", f"revision {new}")
+    return "".join([paint(line, _COLOURS.get(line[:1], ""), sys.stdout) + "\n" for line in lines])
+
+
+_COLOURS = {"+": GREEN, "-": RED, "@": CYAN}
+
+
+def as_text(found: History, times: Sequence[float | None]) -> str:
+    """Format one line per revision, newest first, with the number of lines added to and removed from the value.
+
+    `times` has the write time of each revision, or None if it is unknown.
+    """
+    if not found.revisions and not found.searched:
+        return "no revisions found: the key never existed, or was deleted before the last compaction\n"
+    rows = [("REVISION", "WRITTEN", "VERSION", "CHANGE", "SIZE", "LINES", "LEASE")]
+    for number, step in enumerate(found.revisions):
+        older = found.revisions[number + 1] if number + 1 < len(found.revisions) else None
+        size, version = ("", "") if step.kind == DELETE else (human_bytes(len(step.value)), str(step.version))
+        lease = lease_id(step.lease) if step.lease else ""
+        time_s = times[number]
+        written = "-" if time_s is None else show_time(time_s)
+        rows.append((str(step.mod_revision), written, version, step.kind, size, _lines(older, step), lease))
+    end = "older revisions may exist; raise --limit to see more\n" if found.more else ""
+    if found.searched:
+        end = f"searched for deletions back to revision {found.searched}; use --since to search further back\n"
+    return columns(rows, "><><>><") + end
+
+
+def _lines(older: Revision | None, step: Revision) -> str:
+    """Return the number of added and removed lines, or "" if the previous value is unknown."""
+    if step.kind == DELETE or (older is None and step.version > 1):
+        return ""
+    changed = difference(older.value if older else b"", step.value)[2:]
+    return f"+{sum(line[0] == '+' for line in changed)} -{sum(line[0] == '-' for line in changed)}"
+
+
+def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
+    """Format the history as JSON. As in `get -w json`, keys and values are base64, and the field names match."""
+    entries = []
+    for step, time_s in zip(found.revisions, times, strict=True):
+        about: dict[str, str | int | float] = {"type": step.kind.upper(), "mod_revision": step.mod_revision}
+        if time_s is not None:
+            about["written"] = round(time_s, 1)
+        if step.kind != DELETE:
+            about |= {"create_revision": step.create_revision, "version": step.version}
+            about |= {"lease": step.lease, "value": base64.b64encode(step.value).decode()}
+        entries.append(about)
+    whole = {"key": base64.b64encode(key).decode(), "revision": found.revision, "history": entries}
+    return json.dumps({**whole, "more": found.more, "searched_since": found.searched}) + "\n"
+
+
+def _changes_text(context: Context, found: Changes, times: Sequence[float | None]) -> str:
+    """Format one line per revision, and the command that undoes the likely mistake."""
+    end = ""
+    if found.more:
+        end = "older changes exist; raise --limit to see more\n"
+    elif found.compacted:
+        end = (
+            f"the history up to revision {found.first - 1} is compacted; `quorate undo --from` reads it from a backup\n"
+        )
+    elif found.first > 2:
+        end = f"searched back to revision {found.first}; use --since to search further back\n"
+    if not found.changes:
+        return f"no changes found under this prefix\n{end}"
+    rows = [("REVISION", "WRITTEN", "PUTS", "DELETES", "FIRST KEY")]
+    for change, time_s in zip(found.changes, times, strict=True):
+        written = "-" if time_s is None else show_time(time_s)
+        rows.append((str(change.revision), written, str(change.puts), str(change.deletes), show_key(change.key)))
+    suspect = _likely_mistake(found)
+    scope = ("prefix", context.text("prefix")) if context.text("prefix") else ("all-keys", None)
+    command = undo_command(context, [scope, ("revision", str(suspect - 1))])
+    hint = f"To undo a change and all later ones, give the revision before it. For revision {suspect}:"
+    return f"{columns(rows, '><>><')}{end}\n{hint}\n  {command}\n"
+
+
+def _likely_mistake(found: Changes) -> int:
+    """Return the revision that changed the most keys. If it is one of a series of deletions, return the first."""
+    suspect = max(found.changes, key=lambda change: (change.puts + change.deletes, change.deletes))
+    for older in found.changes:
+        if older.revision < suspect.revision:
+            if suspect.puts or older.puts:
+                break
+            suspect = older
+    return suspect.revision
+
+
+def _changes_json(prefix: bytes, found: Changes, times: Sequence[float | None]) -> str:
+    entries = []
+    for change, time_s in zip(found.changes, times, strict=True):
+        about = {"revision": change.revision, "puts": change.puts, "deletes": change.deletes}
+        written = {} if time_s is None else {"written": round(time_s, 1)}
+        entries.append({**about, **written, "key": base64.b64encode(change.key).decode()})
+    whole = {"prefix": base64.b64encode(prefix).decode(), "revision": found.revision, "changes": entries}
+    return json.dumps({**whole, "more": found.more, "searched_since": found.first, "compacted": found.compacted}) + "\n"

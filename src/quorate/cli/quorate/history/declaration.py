@@ -1,0 +1,29 @@
+"""The declaration of `quorate history`."""
+
+from __future__ import annotations
+
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import number, text
+
+HISTORY = Command(
+    "history [options] {<key> | --prefix <prefix>}",
+    "Show the earlier revisions of a key, or the changes under a prefix",
+    "history.command:run",
+    [
+        text("diff", "show the difference between two revisions (8..12), or what one revision changed (12)"),
+        number("limit", "maximum number of revisions to show", 100),
+        text("prefix", "list the revisions that changed keys with this prefix"),
+        number("since", "search back to this revision for deletions, or with --prefix (default: the last 10000)"),
+    ],
+    long="List the revisions of a key, newest first. With --prefix, list the revisions that changed keys under a "
+    'prefix, to find the one to give to "quorate undo". Revisions that have been compacted are no longer available.',
+    example="""\
+# List the revisions
+quorate history /config/app
+
+# Show how the value changed from revision 8 to revision 12
+quorate history /config/app --diff=8..12
+
+# Find the revision that deleted keys under a prefix
+quorate history --prefix=/config/""",
+)

@@ -1,0 +1,186 @@
+"""`quorate member replace`: show the plan, ask, and report the steps.
+
+The settings of the new member go to stdout, so that they can be piped or appended to a file. All other text goes to
+stderr. With `-w json`, stdout has one JSON object per line for each event instead.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import sys
+import textwrap
+import time
+
+from quorate.base.urls import UrlError, check_advertised, unique_urls
+from quorate.cli.etcdctl.access import access_of, simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.framework.terminal import clean, columns
+from quorate.cli.quorate.shared.hints import command_line
+from quorate.cli.quorate.shared.repair import in_session
+from quorate.ops.repair.replace import Replacement, prepare
+from quorate.ops.repair.replace_plan import Plan, Request, RunningError
+from quorate.ops.repair.session import Session
+from quorate.ops.repair.view import Node, View
+
+CHANGED_S, REPEAT_S = 2.0, 30.0  # the least time between progress lines that differ, and that are equal
+MAX_WIDTH = 100
+
+
+def run_replace(context: Context) -> None:
+    """Replace or add a member."""
+    output = _Output(context, simple_or_json(context))
+    request = _request_of(context)
+    access = access_of(context)
+
+    async def look(session: Session) -> tuple[View, Plan]:
+        try:
+            return await prepare(session, request)
+        except RunningError as error:
+            raise ExitError(ERROR, f"{clean(str(error))}. {_by_id(context, request, error.node)}") from None
+
+    view, plan = in_session(access, look)
+    if plan.is_done and plan.present:
+        role = "voter" if plan.present.is_voter else "learner"
+        output.step("unchanged", plan.present, f"{plan.name} is a healthy {role}. Nothing was changed.")
+        _say(_by_id(context, request, plan.present))
+        return
+    output.plan(view, plan, _steps(view, plan, request))
+    if context.on("dry-run"):
+        _say("Dry run: nothing was changed.")
+        return
+    if not context.on("yes"):
+        confirm("Continue?")
+    # The user's endpoint may be the member that is about to be removed.
+    staying = [each.endpoint for each in view.voters() if each.healthy and each is not plan.remove]
+    endpoints = [] if set(staying) & set(access.endpoints) else staying
+    resume = _command(context, plan.name, plan.urls, endpoints)
+    _say(f"If this command is interrupted, continue with:\n  {resume}\n")
+
+    async def change(session: Session) -> None:
+        replacement = Replacement(session, request, plan, output)
+        node = await replacement.register()
+        if context.on("no-wait") and not node.is_running:
+            _say(f"When {plan.name} is running, finish with:\n  {resume}")
+        else:
+            await replacement.finish(node.id, context.seconds("timeout"))
+
+    try:
+        in_session(access, change)
+    except ExitError as error:
+        raise ExitError(error.status, f"{error.text}\nTo continue, run:\n  {resume}") from None
+
+
+def _request_of(context: Context) -> Request:
+    wrong = "member replace needs exactly one argument, the member's name or ID; give URLs with --peer-urls"
+    (target,) = context.expect(1, wrong)
+    if not target or "://" in target:
+        raise bad_args(wrong)
+    if context.seconds("timeout") < 0:
+        raise bad_args("--timeout must not be negative")
+    try:
+        urls = unique_urls(context.strings("peer-urls"))
+        check_advertised(urls)
+    except UrlError as error:
+        raise bad_args(f"invalid --peer-urls: {clean(str(error))}") from None
+    if "peer-urls" in context.changed and not urls:
+        raise bad_args("--peer-urls is empty")
+    for url in urls:
+        if not url.is_unix and not 0 < int(url.host_port()[1] or 0) < 65536:
+            raise bad_args(f"invalid --peer-urls: the port of {clean(url.text)} must be between 1 and 65535")
+    return Request(target, tuple([url.text for url in urls]), context.on("learner"))
+
+
+def _command(context: Context, target: str, urls: tuple[str, ...], endpoints: list[str]) -> str:
+    flags: list[tuple[str, str | None]] = [("peer-urls", ",".join(urls))] if urls else []
+    flags += [("learner", None)] if context.on("learner") else []
+    return command_line(context, ["member", "replace", target], flags, endpoints)
+
+
+def _by_id(context: Context, request: Request, node: Node) -> str:
+    return (
+        f"To replace it anyway, stop it first, or give its ID:\n  {_command(context, f'{node.id:x}', request.urls, [])}"
+    )
+
+
+def _steps(view: View, plan: Plan, request: Request) -> list[str]:
+    steps = []
+    if old := plan.remove:
+        if old.id == view.leader_id:
+            steps.append(f"Move leadership away from {old.label}.")
+        effect = " It is running, and will exit." if old.is_running else ""
+        steps.append(f"Remove {old.label} (ID {old.id:x}). It can never rejoin with its data.{effect}")
+    if plan.present is None:
+        steps.append(f"Add {plan.name} at {','.join(plan.urls)} as a learner, which does not count for quorum.")
+    if plan.present is None or not plan.present.is_running:
+        steps.append(f"Wait until you start {plan.name} with an empty data directory.")
+    last = "Wait until {} has caught up." if request.stays_learner else "Promote {} to a voter when it has caught up."
+    return [*steps, last.format(plan.name)]
+
+
+def _state(view: View, node: Node) -> list[str]:
+    role = "leader" if node.id == view.leader_id else "voter" if node.is_voter else "learner"
+    state = (
+        "healthy" if node.healthy else "not healthy" if node.is_running else "down" if node.endpoint else "unstarted"
+    )
+    return [clean(node.member.name or "-"), f"{node.id:x}", clean(",".join(node.urls)), role, state]
+
+
+def _say(text: str) -> None:
+    sys.stderr.write(text + "\n")
+    sys.stderr.flush()
+
+
+def _wrap(text: str, indent: str = "") -> str:
+    width = min(shutil.get_terminal_size().columns, MAX_WIDTH)
+    return textwrap.fill(clean(text), width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def _quoted(value: str) -> str:
+    """Quote a value so that both a shell and systemd's EnvironmentFile read it literally."""
+    return '"' + re.sub(r'([\\"$`])', r"\\\1", clean(value)) + '"'
+
+
+class _Output:
+    """Prints the events of a replacement."""
+
+    def __init__(self, context: Context, wants_json: bool) -> None:
+        self._context = context
+        self._wants_json = wants_json
+        self._progress = ""
+        self._progress_s = 0.0
+
+    def _event(self, event: str, **fields: object) -> None:
+        if self._wants_json:
+            self._context.print(json.dumps({"event": event, **fields}) + "\n")
+
+    def plan(self, view: View, plan: Plan, steps: list[str]) -> None:
+        rows = [["NAME", "ID", "PEER URLS", "ROLE", "STATE"], *[_state(view, each) for each in view.nodes]]
+        _say(columns(rows, "<<<<<"))
+        _say("\n".join(["Plan:", *[_wrap(f"  {n}. {step}", " " * 5) for n, step in enumerate(steps, 1)], ""]))
+        for warning in plan.warnings:
+            _say(_wrap(f"Warning: {warning}") + "\n")
+        self._event("plan", name=plan.name, peer_urls=plan.urls, steps=steps, warnings=plan.warnings)
+
+    def step(self, event: str, node: Node | None, text: str) -> None:
+        _say(clean(text))
+        self._event(event, id=f"{node.id:x}" if node else None, message=text)
+
+    def waiting(self, text: str) -> None:
+        if time.monotonic() - self._progress_s >= (REPEAT_S if text == self._progress else CHANGED_S):
+            self._progress, self._progress_s = text, time.monotonic()
+            _say(clean(text))
+
+    def settings(self, node: Node, settings: dict[str, str]) -> None:
+        text = (
+            f"Now start {settings['ETCD_NAME']} with these settings. Its data directory must be empty: stop the old "
+            "process, and move the old data away, including that in --wal-dir."
+        )
+        _say(f"\n{_wrap(text)}\n")
+        self._event("settings", id=f"{node.id:x}", settings=settings)
+        if not self._wants_json:
+            self._context.print("".join([f"{name}={_quoted(value)}\n" for name, value in settings.items()]))
+        _say("")

@@ -1,0 +1,42 @@
+"""The declarations of `quorate member` and its subcommand."""
+
+from __future__ import annotations
+
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import seconds, strings, switch
+
+_REPLACE = Command(
+    "replace [options] <name or ID>",
+    "Replace a member, or add one",
+    "member.command:run_replace",
+    [
+        strings("peer-urls", "peer URLs of the new member (default: those of the old one)"),
+        switch("learner", "keep the new member as a learner"),
+        switch("no-wait", "exit after printing the settings; run the command again to promote"),
+        seconds("timeout", "how long to wait for the new member (default: no limit)"),
+        switch("dry-run", "only show the plan"),
+        switch("yes", "do not ask for confirmation"),
+    ],
+    long="Remove a member, add its successor as a learner, print the settings to start it with, wait until it has "
+    "caught up, and promote it. The command shows its plan and asks first. It refuses any step that could lose quorum. "
+    "It is safe to interrupt and to run again, also to correct a mistyped URL. Only the settings go to stdout.\n\n"
+    "If no member has the name, --peer-urls adds it. A running voter is replaced only if you give its ID, so running "
+    "a finished command again changes nothing.\n\n"
+    "This works with any etcd from 3.4 on. If authentication is enabled, the user needs the root role.",
+    example="""\
+# Replace a member that has lost its disk
+quorate member replace etcd3
+
+# Replace it with another machine, or add it if it is not a member
+quorate member replace etcd3 --peer-urls=https://192.0.2.13:2380
+
+# Replace a member that is still running
+quorate member replace fd422379fda50e48""",
+)
+MEMBER = Command(
+    "member <subcommand>",
+    "Replace or add a member",
+    long='Change the members of a cluster safely. For the single steps, see "quorate ctl member".',
+    example="quorate member replace etcd3",
+    commands=[_REPLACE],
+)

@@ -1,0 +1,1 @@
+"""`quorate restore`: `declaration` has its flags and help, and `command` runs it."""

@@ -1,0 +1,144 @@
+"""`quorate restore`."""
+
+from __future__ import annotations
+
+import json
+import os
+from contextlib import ExitStack
+from typing import Final
+
+from quorate.cli.etcdctl.access import simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.etcdutl.compressed import SnapshotDisk
+from quorate.cli.etcdutl.snapshot import resolve_host
+from quorate.cli.framework.program import ERROR, ExitError, bad_args
+from quorate.cli.framework.terminal import clean
+from quorate.cli.quorate.shared.archive import opened, target_of, url_of, warn
+from quorate.cli.quorate.shared.hints import plural
+from quorate.errors import reason_of
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
+from quorate.ops.backup.restore import BUMP, Restored, restore_file, restore_member, restore_member_from_file
+from quorate.ops.backup.store import atomic_file
+from quorate.ops.backup.target import Target, locate
+from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.restore import RestoreOptions
+from quorate.runtime.disk import OsDisk
+
+DEFAULT_PEER_URL: Final = "http://localhost:2380"
+_MEMBER_FLAGS: Final = (
+    "wal-dir", "name", "initial-cluster", "initial-advertise-peer-urls", "initial-cluster-token", "bump-revision",
+)  # fmt: skip
+
+
+def run(context: Context) -> None:
+    """Restore a point of an archive."""
+    url, target, wants_json = url_of(context), target_of(context), simple_or_json(context)
+    output, data_dir = context.text("output"), context.text("data-dir")
+    if bool(output) == bool(data_dir):
+        raise bad_args("restore needs either --output FILE or --data-dir DIR")
+    if output == "-":
+        raise bad_args("--output needs the name of a file; a snapshot cannot be written to stdout")
+    if output and (misplaced := [name for name in _MEMBER_FLAGS if name in context.changed]):
+        raise bad_args(f"--{misplaced[0]} applies only to --data-dir; --output writes the snapshot unchanged")
+    if context.number("bump-revision") < 0:
+        raise bad_args("--bump-revision must not be negative")
+    try:
+        if os.path.isfile(url):
+            _from_snapshot_file(context, url, target, wants_json)
+            return
+        restored = _to_file(context, url, target, output) if output else _to_data_dir(context, url, target, data_dir)
+    except BackupError as error:
+        hint = "; move its content aside, or choose another directory" if "not empty" in str(error) else ""
+        raise ExitError(ERROR, clean(f"{error}{hint}")) from None
+    for text in [*[f"{error}; the restore did without it" for error in restored.damaged], *restored.warnings]:
+        warn(text)
+    context.print(_as_json(context, restored) if wants_json else _as_text(context, target, restored))
+
+
+def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
+    folder = os.path.dirname(os.path.abspath(path))
+    with opened(context, url, folder) as archive, ExitStack() as stack:
+        if os.path.lexists(path):
+            raise ArchiveError(f"{path} already exists; remove it, or choose another name")
+        try:
+            file = stack.enter_context(atomic_file(path, f"{os.path.basename(path)}.", ".part"))
+        except OSError as error:
+            raise ArchiveError(f"failed to create {path}: {reason_of(error)}") from None
+        return restore_file(archive, locate(archive, load_histories(archive.store), target), file)
+
+
+def _to_data_dir(context: Context, url: str, target: Target, data_dir: str) -> Restored:
+    beside = os.path.abspath(data_dir)
+    while not os.path.isdir(beside):
+        beside = os.path.dirname(beside)
+    bump = context.number("bump-revision") if "bump-revision" in context.changed else None
+    with opened(context, url, beside) as archive:
+        return restore_member(archive, target, OsDisk(), _options(context), bump)
+
+
+def _from_snapshot_file(context: Context, path: str, target: Target, wants_json: bool) -> None:
+    if context.text("output") or target != Target() or path.endswith(ENCRYPTED):
+        raise bad_args(
+            f"{clean(path)} is a file, not an archive; an unencrypted snapshot file can be restored with --data-dir, "
+            "to its own revision only"
+        )
+    bump = context.number("bump-revision") if "bump-revision" in context.changed else BUMP
+    with opened(context, path):
+        cluster_id = restore_member_from_file(SnapshotDisk(path, 0), _options(context, path), bump)
+    data_dir = context.text("data-dir")
+    fields = {"data_dir": data_dir, "bump_revision": bump, "cluster_id": f"{cluster_id:x}"}
+    text = f"Created {clean(data_dir)} for cluster {cluster_id:x}, with the revision raised by {bump}."
+    context.print(f"{json.dumps(fields) if wants_json else text}\n")
+
+
+def _options(context: Context, path: str = "") -> RestoreOptions:
+    """Return the member's settings. Its peer URLs and --initial-cluster each default to what the other implies."""
+    name, cluster = context.text("name"), context.text("initial-cluster")
+    listed = [url for member, _, url in (each.strip().partition("=") for each in cluster.split(",")) if member == name]
+    given = context.text("initial-advertise-peer-urls")
+    peer_urls = given.split(",") if given else listed or [DEFAULT_PEER_URL]
+    return RestoreOptions(
+        path,
+        name,
+        context.text("data-dir"),
+        context.text("wal-dir"),
+        cluster or ",".join(f"{name}={url}" for url in peer_urls),
+        context.text("initial-cluster-token"),
+        peer_urls,
+        resolve=resolve_host,
+    )
+
+
+def _as_text(context: Context, target: Target, restored: Restored) -> str:
+    content = f"{plural(restored.keys, 'key')}, {plural(restored.leases, 'lease')}"
+    lines = [f"Restored revision {restored.revision} of {show_time(restored.time_us)}: {content}."]
+    if context.text("output"):
+        return f"{lines[0]}\nWrote the snapshot {clean(context.text('output'))}.\n"
+    revision = restored.revision + restored.bump
+    data_dir = clean(context.text("data-dir"))
+    lines.append(f"Created {data_dir} for cluster {restored.cluster_id:x}, which starts at revision {revision}.")
+    if "," in context.text("initial-cluster"):
+        time_us = target.time_us
+        point = f"--revision={restored.revision}" if time_us is None else f"--to={show_time(time_us, 'microseconds')}"
+        lines.append("Restore the other members with these flags, and check that they print the same cluster:")
+        lines.append(f"  --history={restored.history} {point} --bump-revision={restored.bump}")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _as_json(context: Context, restored: Restored) -> str:
+    fields: dict[str, object] = {
+        "history": restored.history,
+        "revision": restored.revision,
+        "time": json_time(restored.time_us),
+        "keys": restored.keys,
+        "leases": restored.leases,
+        "warnings": [*map(str, restored.damaged), *restored.warnings],
+    }
+    if context.text("output"):
+        fields["output"] = context.text("output")
+    else:
+        fields |= {"data_dir": context.text("data-dir"), "bump_revision": restored.bump}
+        fields["cluster_id"] = f"{restored.cluster_id:x}"
+    return json.dumps(fields) + "\n"

@@ -1,0 +1,6 @@
+"""Code that several commands use.
+
+Reading order: `declarations` (flags and help texts), `hints` (printable keys and command lines), `interrupt` (stop
+signals), `archive` (for `backup`, `restore` and `undo`), `repair` (for `maintain` and `member`), `reports` (for
+`clients` and `slow`).
+"""

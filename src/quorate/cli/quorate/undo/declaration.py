@@ -1,0 +1,41 @@
+"""The declaration of `quorate undo`."""
+
+from __future__ import annotations
+
+from quorate.cli.framework.command import Command
+from quorate.cli.framework.flags import Flag, Kind, seconds, switch, text
+from quorate.cli.quorate.shared.declarations import HISTORY_FLAG, IDENTITY_FLAG, REVISION_FLAG, TO_FLAG, WORK_DIR_FLAG
+
+_REPEATED = Kind(" string", lambda value: [value])  # not split at commas, which a key may contain
+
+UNDO = Command(
+    "undo [options]",
+    "Put keys back as they were, while the cluster runs",
+    "undo.command:run",
+    [
+        Flag("prefix", _REPEATED, [], "undo the keys with this prefix; may be repeated"),
+        Flag("namespace", _REPEATED, [], "undo this Kubernetes namespace and all its objects; may be repeated"),
+        text("etcd-prefix", "the API server's --etcd-prefix, for --namespace", "/registry"),
+        switch("all-keys", "undo the whole keyspace"),
+        REVISION_FLAG,
+        TO_FLAG,
+        text("from", "backup archive to read if the cluster has compacted the revision"),
+        IDENTITY_FLAG,
+        HISTORY_FLAG.replace(usage="name or number of the archive's history to use, even if it is another cluster's"),
+        seconds("lease-ttl", "also put back keys whose lease has ended, with a new lease of this TTL", 0),
+        switch("dry-run", "only show the plan"),
+        switch("yes", "do not ask for confirmation"),
+        WORK_DIR_FLAG,
+    ],
+    long="Make keys equal to what they were at a revision or a time: recreate the deleted ones, reset the changed "
+    "ones, and delete those that were created since. The command shows its plan and asks first. It skips keys that "
+    "change after the plan was made, and then exits with status 1. It is safe to interrupt and to run again, and it "
+    'prints the command that reverts it.\n\nTo find the revision of a mistake, use "quorate history --prefix", and '
+    "give the revision before it.",
+    example="""\
+# Undo everything that happened under a prefix after revision 48212
+quorate undo --prefix=/config/ --revision=48212
+
+# Bring back a Kubernetes namespace, from a backup if necessary
+quorate undo --namespace=shop --to="20 minutes ago" --from=/var/backups/etcd""",
+)
