@@ -197,6 +197,7 @@ def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: R
     assert rows[-2].endswith("(other keys)")
 
 
+@pytest.mark.long
 def test_doctor_du_and_top_print_json(url: str) -> None:
     flags = [f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "-w", "json"]
     assert json.loads(run(*QUORATE, "doctor", *flags)[1])["members"] == 1
@@ -224,6 +225,7 @@ def test_certs_prints_json(tmp_path: Path) -> None:
     assert second["warnings"] == ["m1 is no longer valid for 192.0.2.1"]
 
 
+@pytest.mark.long
 def test_benchmark_prints_one_json_object(url: str) -> None:
     env = {"ETCDCTL_ENDPOINTS": url}
     result = json.loads(output("-w", "json", "benchmark", "put", "--total=20", "--check-hashkv", "--sample", env=env))
@@ -242,6 +244,7 @@ def test_benchmark_applies_a_given_command_timeout(url: str) -> None:
     assert "[2]\tcontext deadline exceeded" in text
 
 
+@pytest.mark.long
 def test_benchmark_connects_with_tls_and_password(tmp_path: Path, run_in_process: RunInProcess) -> None:
     stdout_of(run_in_process("certs", "m1"))
     url, pki = f"https://127.0.0.1:{free_port()}", tmp_path / "pki/m1"

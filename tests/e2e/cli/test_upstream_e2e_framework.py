@@ -127,6 +127,7 @@ def ctl(etcd: TerminalProcess, *words: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalProcess) -> None:
     etcd.expect(READY)
     assert ctl(etcd, "put", "key0", "value") == "OK\n"
@@ -159,6 +160,7 @@ def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd:
         assert len(fields["ts"].partition(".")[2]) == 7, line
 
 
+@pytest.mark.long
 def test_member_on_terminal_keeps_data_after_sigkill_and_restart(etcd: TerminalProcess, tmp_path: Path) -> None:
     etcd.expect(READY)
     ctl(etcd, "put", "kept", "value")

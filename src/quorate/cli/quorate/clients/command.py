@@ -19,7 +19,8 @@ LIMIT_MAX = 1000
 
 def run(context: Context) -> None:
     """List the clients of all members."""
-    wants_json, order, limit = simple_or_json(context), sort_order(context, ORDERS), context.number("limit")
+    wants_json = simple_or_json(context)
+    order, limit = sort_order(context, ORDERS), context.number("limit")
     if not 1 <= limit <= LIMIT_MAX:
         raise bad_args(f"--limit must be between 1 and {LIMIT_MAX}")
     reports = fetch_reports(context, fetch_clients(access_of(context), order, limit))

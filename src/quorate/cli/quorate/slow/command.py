@@ -21,11 +21,8 @@ PHASES = ("queue", "consensus", "fsync", "apply", "send")
 
 def run(context: Context) -> None:
     """List the recent slow requests of all members."""
-    wants_json, order, limit = (
-        simple_or_json(context),
-        sort_order(context, ("time", "duration")),
-        context.number("limit"),
-    )
+    wants_json = simple_or_json(context)
+    order, limit = sort_order(context, ("time", "duration")), context.number("limit")
     if limit < 1:
         raise bad_args("--limit must be at least 1")
     reports = fetch_reports(context, fetch_slow(access_of(context)))
