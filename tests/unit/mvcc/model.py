@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from tests.unit.mvcc.fakes import Fields
+from tests.unit.mvcc.fakes import Fields, ParsedEvent
 
 
 class Event(NamedTuple):
@@ -33,6 +33,10 @@ class Model:
         self.compact_rev = -1
         self.sub = 0  # next sub-revision of the current transaction
         self.leases: dict[bytes, int] = {}
+        self._watch_events: list[ParsedEvent] = []  # `log` as watch events, converted on demand
+
+    def get(self, key: bytes, rev: int) -> Fields | None:
+        return next((event.fields for event in reversed(self.log) if event.key == key and event.main <= rev), None)
 
     def state(self, rev: int) -> dict[bytes, Fields]:
         state: dict[bytes, Fields] = {}
@@ -58,7 +62,7 @@ class Model:
         return (found[:limit] if limit > 0 else found), len(found), self.now()
 
     def put(self, key: bytes, value: bytes, lease: int) -> Fields | None:
-        before = self.state(self.now()).get(key)
+        before = self.get(key, self.now())
         main = self.rev + 1
         create, version = (before[1], before[3] + 1) if before else (main, 1)
         self.log.append(Event(main, self.sub, key, (key, create, main, version, value, lease)))
@@ -100,16 +104,14 @@ class Model:
         }
         return [event for event in self.log if event.main > self.compact_rev or (event.main, event.sub) in kept]
 
-    def events(self, key: bytes, end: bytes, start: int) -> list[tuple[str, Fields, Fields | None]]:
+    def events(self, key: bytes, end: bytes, start: int) -> list[ParsedEvent]:
         """Return the events for a watch from revision `start`, with previous KeyValues. Compaction is ignored."""
-        seen: list[tuple[str, Fields, Fields | None]] = []
-        for event in self.log:
-            if event.main < start or not in_range(event.key, key, end):
-                continue
-            prev = self.state(event.main - 1).get(event.key)
-            if event.fields is None:
-                seen.append(("delete", (event.key, 0, event.main, 0, b"", 0), prev))
-            else:
-                created = event.fields[1] == event.main
-                seen.append(("put", event.fields, None if created else prev))
-        return seen
+        self._watch_events += map(self._watch_event, self.log[len(self._watch_events) :])
+        return [event for event in self._watch_events if event[1][2] >= start and in_range(event[1][0], key, end)]
+
+    def _watch_event(self, event: Event) -> ParsedEvent:
+        prev = self.get(event.key, event.main - 1)
+        if event.fields is None:
+            return "delete", (event.key, 0, event.main, 0, b"", 0), prev
+        created = event.fields[1] == event.main
+        return "put", event.fields, None if created else prev

@@ -6,6 +6,7 @@ Each watcher receives every event once and in order, or is canceled as compacted
 from __future__ import annotations
 
 import random
+from functools import cache
 from itertools import pairwise
 
 import pytest
@@ -45,6 +46,7 @@ class History:
         self.model = Model()
         self.clients = [Client(self.member, number) for number in range(3)]
         self.next_id = 1
+        self.parse_event = cache(parse_event)  # all events are checked again after every step
 
     def run(self) -> None:
         steps = [
@@ -142,8 +144,10 @@ class History:
     def sleep(self) -> None:
         loop = self.member.loop
         until_ns = loop.now_ns + self.rng.choice((1, 3, 61)) * SECOND
+        coarse_from_ns = loop.now_ns + 3 * SECOND
         while loop.now_ns < until_ns and loop.turn():
-            pass
+            if loop.now_ns > coarse_from_ns and not loop.calls:
+                loop.now_ns += SECOND // 2  # in a long wait, skip most of the idle polls of blocked streams
         loop.now_ns = max(loop.now_ns, until_ns)
 
     def compact(self) -> None:
@@ -157,13 +161,17 @@ class History:
             ended = dict(client.sink.ended)
             assert len(ended) == len(client.sink.ended)
             for watch_id, watched in client.watched.items():
-                got = [parse_event(event) for call in client.sink.calls if call[0] == watch_id for event in call[2]]
+                got = [
+                    self.parse_event(event) for call in client.sink.calls if call[0] == watch_id for event in call[2]
+                ]
                 wanted = watched.expected(self.model)
                 assert [event[:2] for event in got] == [event[:2] for event in wanted[: len(got)]]
                 headers = [call[1] for call in client.sink.calls if call[0] == watch_id]
                 assert not headers or all(event[1][2] > headers[-1] for event in wanted[len(got) :])
                 revs = [
-                    [parse_event(event)[1][2] for event in call[2]] for call in client.sink.calls if call[0] == watch_id
+                    [self.parse_event(event)[1][2] for event in call[2]]
+                    for call in client.sink.calls
+                    if call[0] == watch_id
                 ]
                 assert all(before[-1] < after[0] for before, after in pairwise(revs)), "a revision is never split"
                 assert all(each[-1] <= header for each, header in zip(revs, headers, strict=True))

@@ -1,5 +1,7 @@
 """Heavy but legitimate client behavior may fail individual calls, but never closes the connection."""
 
+from functools import lru_cache
+
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import FLAG_END_HEADERS, FLAG_END_STREAM
@@ -14,9 +16,13 @@ def connected_server(limits: Limits | None = None) -> Server:
     return server
 
 
+@lru_cache(maxsize=1)
+def header_block(path: str, **more: str) -> bytes:
+    return encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
+
+
 def request_headers(stream: int, path: str, **more: str) -> bytes:
-    block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(path, **more)])
-    return frames.header_frames(0, stream, block)
+    return frames.header_frames(0, stream, header_block(path, **more))
 
 
 def call(stream: int, path: str, message: bytes = b"") -> bytes:

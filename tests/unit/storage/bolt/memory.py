@@ -102,12 +102,12 @@ class Model:
 def plain(tree: Tree) -> object:
     """Return a bucket's content as nested lists, in the same format as `Model.plain`."""
     found: list[tuple[bytes, object]] = []
-    children = list(tree.buckets())
+    children = tree.buckets()  # lazy, so a bucket without nested buckets is scanned only once
     scan = Scan(tree, b"", None)
     while scan.next_leaf():
         for index, key in enumerate(scan.keys):
             if scan.flags and scan.flags[index] & 1:
-                name, child = children.pop(0)
+                name, child = next(children)
                 assert name == key
                 found.append((key, plain(child)))
             else:

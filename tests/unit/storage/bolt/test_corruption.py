@@ -161,12 +161,16 @@ def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_co
     db = open_bytes(content)
     current = plain_db(db)
     current_page = db.meta.txid % 2
+    state_by_meta: dict[bytes, object] = {}  # data pages are unchanged, so the selected meta determines the content
     for number in (0, 1):
         states = []
         for place in range(80):
             for bit in range(8):
                 db = open_bytes(flip(content, number * PAGE + place, bit), read_only=True)
-                states.append(plain_db(db))
+                meta = db.meta.page(0, db.meta.txid)
+                if meta not in state_by_meta:
+                    state_by_meta[meta] = plain_db(db)
+                states.append(state_by_meta[meta])
                 assert_clean(db)
         # The 16-byte page header is ignored. A flip in the current meta's 64 bytes selects the previous state.
         older = [state for state in states if state != current]
