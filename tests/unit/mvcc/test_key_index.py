@@ -214,6 +214,7 @@ class CountingBound(bytes):
         return bytes(self) >= other
 
 
+@pytest.mark.long
 def test_count_at_old_revision_needs_few_comparisons_despite_many_later_writes() -> None:
     index = KeyIndex()
     main = 1

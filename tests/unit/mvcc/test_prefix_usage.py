@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -64,6 +65,7 @@ def by_name(reported: list[Level] | None) -> UsageByPrefix:
     return {each.name: (each.keys, each.size, each.history, each.largest) for each in reported}
 
 
+@pytest.mark.long
 @settings(derandomize=True, max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
 def test_prefix_usage_matches_full_scan_after_random_operations(steps: list[Any]) -> None:

@@ -137,6 +137,7 @@ class StoreAndModel:
         assert index.dead.page(b"", b"", 0) == sorted(set(index.entries) - set(live))
 
 
+@pytest.mark.long
 @settings(derandomize=True, max_examples=120, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(STEP, min_size=3, max_size=40))
 def test_store_matches_model_at_every_revision(steps: list[Any]) -> None:

@@ -115,6 +115,7 @@ def hash_now(machine: Machine) -> int:
     return results[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(25))
 def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: int) -> None:
     machine = Machine(seed)

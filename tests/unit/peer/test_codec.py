@@ -100,6 +100,7 @@ def pieces(data: bytes, sizes: list[int]) -> list[bytes]:
     return [*found, data]
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(appends(), st.lists(st.integers(1, 30), max_size=60))
 def test_appends_round_trip_with_any_chunking(messages: list[Message], sizes: list[int]) -> None:

@@ -525,6 +525,7 @@ def test_stalled_stream_is_closed_after_write_timeout_and_reconnects(cluster: Wo
     cluster.wait(cluster.put(stalled, b"again"))
 
 
+@pytest.mark.long
 def test_send_queue_to_stalled_follower_does_not_overflow(cluster: World) -> None:
     leader = cluster.leader()
     slow = next(name for name in NAMES if name != leader)
@@ -567,6 +568,7 @@ def burst(cluster: World, requester: Server) -> list[Answer]:
     return first + more
 
 
+@pytest.mark.long
 def test_writes_through_a_follower_wait_for_queue_capacity(cluster: World) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]

@@ -578,6 +578,7 @@ def test_backend_matches_dict_model_after_random_operations(run: list[tuple]) ->
 # ------------------------------------------------------------------------------------------------ crashes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
 def test_after_a_power_cut_the_file_is_one_of_the_committed_states(seed: int) -> None:
     """After a power failure during commits or defragmentation, the file is intact and has all acknowledged writes."""

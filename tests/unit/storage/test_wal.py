@@ -762,6 +762,7 @@ def test_opening_the_wal_makes_unsynced_entries_durable(end: str, seed: int) -> 
     assert contents.hard_state.term == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(150))
 def test_acknowledged_entries_survive_power_cuts(seed: int) -> None:
     rng = random.Random(seed)

@@ -2,6 +2,7 @@
 
 import os
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -60,6 +61,7 @@ def close_and_check_for_leaks(conn):
     assert conn.streams == {}
 
 
+@pytest.mark.long
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_server_survives_random_frames(pieces, step):
@@ -79,6 +81,7 @@ def test_server_survives_random_frames(pieces, step):
         assert method.started == sum(method.handled), path
 
 
+@pytest.mark.long
 @given(st.lists(FRAMES, max_size=14), st.integers(1, 200))
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_client_survives_random_frames(pieces, step):

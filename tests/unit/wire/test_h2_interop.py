@@ -11,6 +11,7 @@ import h2.connection
 import h2.events
 import h2.exceptions
 import h2.settings
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -178,6 +179,7 @@ SERVER_STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @given(SERVER_STEPS)
 @settings(max_examples=EXAMPLES, deadline=None)
 def test_client_handles_random_traffic_from_h2_server(steps):

@@ -113,6 +113,7 @@ def flip(content: bytes, byte: int, bit: int) -> bytes:
     return bytes(corrupt)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["branch", "leaf"])
 def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str) -> None:
     content = sample()
@@ -143,6 +144,7 @@ def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str)
     assert found > 20
 
 
+@pytest.mark.long
 def test_flipped_bits_in_page_data_raise_only_corrupt_error() -> None:
     content = sample()
     rng = random.Random(4)
@@ -156,6 +158,7 @@ def test_flipped_bits_in_page_data_raise_only_corrupt_error() -> None:
                     rewrite(corrupt)
 
 
+@pytest.mark.long
 def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_corrupt() -> None:
     content = sample()
     db = open_bytes(content)
@@ -181,6 +184,7 @@ def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_co
         open_bytes(both)
 
 
+@pytest.mark.long
 def test_random_corruption_raises_no_unexpected_exception() -> None:
     content = sample()
     rng = random.Random(9)

@@ -144,6 +144,7 @@ class Run:
         assert_clean(self.db)
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 30), st.sampled_from([1024, 1024, 4096]), st.integers(1, 12))
 def test_random_transactions_match_model(seed: int, page_size: int, count: int) -> None:
