@@ -37,7 +37,7 @@ def put(node: Node, done: Answer) -> None:
 
 
 def physical_compaction(node: Node, done: Answer) -> None:
-    request = CompactionRequest(revision=node.server.store.current_rev, physical_compaction=True)
+    request = CompactionRequest(revision=node.server.store.current_rev, physical=True)
     node.server.proposer.submit(COMPACTION, request, request.SerializeToString(), done)
 
 
