@@ -127,15 +127,6 @@ class Member:
         return Snapshot(b"state", self.applied, self.applied_term, self.conf_state)
 
 
-class Violation(AssertionError):  # noqa: N818 - the standard term
-    """An invariant does not hold."""
-
-
-def require(condition: bool, text: str) -> None:
-    if not condition:
-        raise Violation(text)
-
-
 class Simulation:
     """A Raft group with its network and invariant checks."""
 
@@ -224,7 +215,7 @@ class Simulation:
         member.append_work = []
         member.apply_work = []
         member.running = True
-        require(state.term >= member.seen_term or state.term == disk.state.term, "term lost")
+        assert state.term >= member.seen_term or state.term == disk.state.term, "term lost"
         member.seen_term = state.term
         member.seen_commit = state.commit
 
@@ -251,12 +242,12 @@ class Simulation:
     # -- network
 
     def send(self, sender: Member, message: Message) -> None:
-        require(message.to != sender.id or self.is_async, f"message to itself: {message!r}")
+        assert message.to != sender.id or self.is_async, f"message to itself: {message!r}"
         if message.type == MSG_VOTE_RESP and not message.reject:
             # A member may grant only one vote per term, and must fsync it before sending it.
             key = (sender.id, message.term)
-            require(self.votes.setdefault(key, message.to) == message.to, f"two votes {key}")
-            require(sender.disk.state.term >= message.term, f"vote {key} left before it was synced")
+            assert self.votes.setdefault(key, message.to) == message.to, f"two votes {key}"
+            assert sender.disk.state.term >= message.term, f"vote {key} left before it was synced"
         local = message.to == sender.id
         self._queue(sender, message, local)
         if not local and self.rng.random() < self.duplication:
@@ -404,21 +395,22 @@ class Simulation:
             previous = log.term(entry.index - 1)
             known = self.entries.setdefault((entry.index, entry.term), (entry.type, entry.data, previous))
             same = known[:2] == (entry.type, entry.data) and (previous < 0 or known[2] in (previous, -1))
-            require(same, f"log matching: {entry!r} after {previous}, but {known}")
+            assert same, f"log matching: {entry!r} after {previous}, but {known}"
         for state in ready.read_states:
             required = self.reads.pop(state.context, None)
             if required is not None:
                 self.answered_reads += 1
-                require(state.index >= required, f"stale read at {state.index}, {required} was committed")
+                assert state.index >= required, f"stale read at {state.index}, {required} was committed"
 
     def _apply(self, member: Member, entries: list[Entry]) -> None:
         for entry in entries:
             if entry.index <= member.applied:
                 continue
-            require(entry.index == member.applied + 1, f"{member.id} applies {entry.index} after {member.applied}")
-            require(self.committed.get(entry.index) == entry.term, f"applied {entry!r}, not committed")
+            assert entry.index == member.applied + 1, f"{member.id} applies {entry.index} after {member.applied}"
+            assert self.committed.get(entry.index) == entry.term, f"applied {entry!r}, not committed"
             known = self.entries.get((entry.index, entry.term))
-            require(known is not None and known[:2] == (entry.type, entry.data), f"applied {entry!r}, not {known}")
+            assert known is not None, f"applied unknown entry {entry!r}"
+            assert known[:2] == (entry.type, entry.data), f"applied {entry!r}, not {known}"
             member.applied = entry.index
             member.applied_term = entry.term
             data = entry.data or b""
@@ -429,21 +421,22 @@ class Simulation:
             else:
                 continue
             agreed = self.configurations.setdefault(entry.index, member.conf_state)
-            require(agreed.same(member.conf_state), f"configurations differ at {entry.index}")
+            assert agreed.same(member.conf_state), f"configurations differ at {entry.index}"
 
     # -- checks
 
     def check(self, member: Member) -> None:
         raft = member.node.raft
         log = raft.log
-        require(raft.term >= member.seen_term, f"{member.id}: term went back")
-        require(log.committed >= member.seen_commit, f"{member.id}: commit went back")
-        require(log.applied <= log.applying <= log.committed <= log.last_index(), log.describe())
+        last_index = log.last_index()
+        assert raft.term >= member.seen_term, f"{member.id}: term went back"
+        assert log.committed >= member.seen_commit, f"{member.id}: commit went back"
+        assert log.applied <= log.applying <= log.committed <= last_index, log.describe()
         member.seen_term = raft.term
         if raft.role == LEADER and member.was_leader_of != raft.term:
             member.was_leader_of = raft.term
             self.elections += 1
-            require(self.leaders.setdefault(raft.term, member.id) == member.id, f"two leaders in {raft.term}")
+            assert self.leaders.setdefault(raft.term, member.id) == member.id, f"two leaders in {raft.term}"
             self._check_complete(member)
         for index in range(member.seen_commit + 1, log.committed + 1):
             term = log.term(index)
@@ -451,19 +444,19 @@ class Simulation:
                 continue
             if index not in self.committed and raft.role == LEADER:
                 self._check_quorum_has(member, index, term)
-            require(self.committed.setdefault(index, term) == term, f"{index} committed in two terms")
+            assert self.committed.setdefault(index, term) == term, f"{index} committed in two terms"
         member.seen_commit = log.committed
         self.commit_max = max(self.commit_max, log.committed)
         if raft.role == LEADER:
             for id, progress in raft.tracker.progress.items():
-                require(progress.match < progress.next, f"{id}: {progress.describe()}")
-                require(progress.match <= log.last_index(), f"{id}: {progress.describe()}")
+                assert progress.match < progress.next, f"{id}: {progress.describe()}"
+                assert progress.match <= last_index, f"{id}: {progress.describe()}"
 
     def _check_complete(self, member: Member) -> None:
         log = member.node.raft.log
         for index in range(max(log.first_index() - 1, 1), self.commit_max + 1):
             term = self.committed.get(index)
-            require(term is None or log.term(index) == term, f"leader {member.id} lacks committed {index}/{term}")
+            assert term is None or log.term(index) == term, f"leader {member.id} lacks committed {index}/{term}"
 
     def _check_quorum_has(self, leader: Member, index: int, term: int) -> None:
         # A quorum must have the entry on disk before it is committed.
@@ -476,7 +469,7 @@ class Simulation:
             else:
                 have[member.id] = position < len(disk.entries) and disk.entries[position].term >= term
         config = leader.node.raft.tracker.config
-        require(joint_vote(config.voters, config.outgoing, have) == VOTE_WON, f"{index}/{term} committed unsynced")
+        assert joint_vote(config.voters, config.outgoing, have) == VOTE_WON, f"{index}/{term} committed unsynced"
 
     # -- clients and faults
 
@@ -646,7 +639,9 @@ class Simulation:
                 goal = 0
         texts = {member.node.raft.tracker.config.describe() for member in self.members.values() if member.running}
         if len(texts) == 1:
-            raise Violation(f"no progress after healing: {[m.node.raft.log.describe() for m in self.members.values()]}")
+            raise AssertionError(
+                f"no progress after healing: {[m.node.raft.log.describe() for m in self.members.values()]}"
+            )
         self.stuck = True
 
     def _quiet_step(self) -> None:
@@ -691,7 +686,7 @@ class Simulation:
 
 
 def run(seed: int, steps: int, thrifty: bool = False) -> Simulation:
-    """Run the simulation for one seed. Raises Violation if an invariant fails."""
+    """Run the simulation for one seed. Raises AssertionError if an invariant fails."""
     simulation = Simulation(seed, thrifty)
     simulation.chaos(steps)
     simulation.heal()

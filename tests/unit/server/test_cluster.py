@@ -738,6 +738,7 @@ def test_downgrade_lowers_cluster_and_storage_version_on_all_members(cluster: Si
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.usefixtures("small_wal_segments")
 def test_power_loss_during_first_start_never_leaves_partial_bootstrap_entries(seed: int) -> None:
     urls = {f"m{number}": [f"http://127.0.0.1:{12380 + number}"] for number in range(5)}
     config = ServerConfig(name="m1", data_dir="d")

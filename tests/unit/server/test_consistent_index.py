@@ -47,6 +47,8 @@ from tests.support.fakes.disk import SimDisk
 from tests.unit.server import world
 from tests.unit.server.world import SECOND, Answer, Node, new_disk
 
+pytestmark = pytest.mark.usefixtures("small_wal_segments")
+
 PUTS = 6
 SNAP, WAL = "d/member/snap", "d/member/wal"
 

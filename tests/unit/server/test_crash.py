@@ -8,6 +8,7 @@ including its leases. That revision must be at least the last acknowledged one.
 from __future__ import annotations
 
 import random
+from functools import cache
 
 import pytest
 
@@ -29,6 +30,8 @@ from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, LEASE_GRANT, L
 from quorate.storage.bolt import Db
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.unit.server.world import MS, SECOND, Answer, FakeLoop, Node, new_disk
+
+pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 BATCH = 3
 CUTS = 12  # Power failures per test case. Each case starts at a different disk operation.
@@ -122,6 +125,7 @@ def reference() -> dict[int, set[tuple[bytes, tuple[bytes, ...]]]]:
     return run.states
 
 
+@cache
 def operations(inline: bool) -> int:
     disk = new_disk(0)
     before = disk.operations
@@ -224,6 +228,7 @@ def first_start_operations() -> int:
     return disk.operations
 
 
+@pytest.mark.long
 def test_member_recovers_from_power_loss_at_any_point_of_its_first_run(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
 ) -> None:
@@ -239,6 +244,7 @@ def test_member_recovers_from_power_loss_at_any_point_of_its_first_run(
         check(reference, run, disk, cut)
 
 
+@pytest.mark.long
 def test_writes_survive_power_loss_after_a_killed_first_start(
     reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]],
 ) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import random
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -24,6 +24,8 @@ from quorate.storage.snapfile import SaveTimes, snap_db_name
 from quorate.storage.wal import Wal, has_segments
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.unit.server.world import SECOND, Node, new_disk
+
+pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 PEER = "http://127.0.0.1:2380"
 DB = "d/member/snap/db"
@@ -81,6 +83,12 @@ def test_the_wal_directory_is_used_in_place(tmp_path: Path) -> None:
     assert has_segments(OsDisk(), str(target))
 
 
+def database(disk: SimDisk, path: str) -> bytes:
+    """Return a small database without the megabytes of preallocated space at the end of its file."""
+    with closing(disk.open(path, read_only=True)) as file:
+        return file.read_at(256 << 10, 0)
+
+
 def used(disk: SimDisk, snapshot_count: int = 10_000) -> SimDisk:
     """Run a member, and leave a copy of its database in the file `backup`."""
     node = Node(disk, ServerConfig(snapshot_count=snapshot_count)).start()
@@ -88,13 +96,18 @@ def used(disk: SimDisk, snapshot_count: int = 10_000) -> SimDisk:
         node.put(b"k%d" % number, b"v")
     node.loop.advance(SECOND)
     node.stop()
-    disk.write("backup", disk.content(DB))
+    disk.write("backup", database(disk, DB))
     return disk
 
 
 def restore_to(disk: SimDisk, data_dir: str, cluster: str = f"m1={PEER}", token: str = "t", bump: int = 0) -> None:
     options = RestoreOptions("backup", "m1", data_dir, "", cluster, token, [PEER], True, bump, bump > 0)
     restore(disk, options, NullLog())
+    # Drop most of the preallocated space, as `small_wal_segments` does for a member.
+    segment = disk.open(f"{data_dir}/member/wal/{0:016x}-{0:016x}.wal")
+    segment.truncate(512 << 10)
+    segment.sync()
+    segment.close()
 
 
 def reports_old_wal(disk: SimDisk) -> bool:
@@ -123,13 +136,13 @@ def restored(bump: int = 0) -> SimDisk:
 @pytest.mark.parametrize("old_wal_dir", [False, True])
 def test_a_restored_database_refuses_the_old_wal(cluster: str, snapshot_count: int, old_wal_dir: bool) -> None:
     disk = used(new_disk(), snapshot_count)
-    original = disk.content(DB)
+    original = database(disk, DB)
     restore_to(disk, "new", cluster)
     if old_wal_dir:
         disk.rename("d/member/snap", "old")
         disk.rename("new/member/snap", "d/member/snap")
     else:
-        disk.write(DB, disk.content("new/member/snap/db"))
+        disk.write(DB, database(disk, "new/member/snap/db"))
     with pytest.raises(OldWalError, match="restored from a snapshot, but the WAL in d/member/wal was not written"):
         Node(disk)
     assert reports_old_wal(disk)
@@ -142,11 +155,12 @@ def test_a_restored_database_refuses_the_old_wal(cluster: str, snapshot_count: i
 def test_the_wal_of_an_earlier_restore_is_refused(token: str, snapshot_count: int) -> None:
     disk = used(restored(), snapshot_count)
     restore_to(disk, "new", token=token)
-    disk.write(DB, disk.content("new/member/snap/db"))
+    disk.write(DB, database(disk, "new/member/snap/db"))
     with pytest.raises(OldWalError):
         Node(disk)
 
 
+@pytest.mark.long
 def test_a_restored_member_starts_after_a_power_cut_at_any_point() -> None:
     def live(disk: SimDisk) -> Node:
         node = Node(disk, ServerConfig(snapshot_count=3)).start()

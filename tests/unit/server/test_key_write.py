@@ -225,6 +225,7 @@ class Member(Audited):
             server.alarms.activate(NOSPACE if condition == "no space" else CORRUPT, 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("auth", [False, True])
 def test_fast_and_general_write_paths_have_the_same_effects(tmp_path: Path, auth: bool) -> None:
     rng = random.Random(auth)

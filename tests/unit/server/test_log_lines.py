@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.long  # The fixture parses the whole source tree.
+
 SOURCE = Path(__file__).resolve().parents[3] / "src" / "quorate"
 LEVELS = {"debug", "info", "warn", "error", "fatal"}
 
@@ -32,13 +34,14 @@ ETCD_3_5_FILES = "etcdutl/backup_command.go v2discovery/discovery.go"
 
 @pytest.fixture(scope="module")
 def nodes() -> list[tuple[str, ast.Constant | ast.Call]]:
-    """Return every constant and call in the source, with its location."""
+    """Return the constants that may be paths and the log calls in the source, with their locations."""
     return [
         (f"{path.relative_to(SOURCE)}:{node.lineno}", node)
         for path in sorted(SOURCE.rglob("*.py"))
         if path.parent.name != "proto"
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Constant | ast.Call)
+        if (isinstance(node, ast.Constant) and "/" in str(node.value))
+        or (isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in LEVELS)
     ]
 
 
@@ -69,7 +72,7 @@ def test_log_calls_use_repr_only_for_errors(nodes: list[tuple[str, ast.Constant 
     """The repr of a compiled object is an internal class name and an address."""
     found = []
     for place, node in nodes:
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and node.func.attr in LEVELS:
+        if isinstance(node, ast.Call):
             shown = re.findall(r"repr\(([^)]*)\)|\{([^{}]*)!r\}", ast.unparse(node))
             found += [(place, call or field) for call, field in shown if (call or field) != "error"]
     assert found == []

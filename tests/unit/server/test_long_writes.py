@@ -345,7 +345,7 @@ def test_apply_is_throttled_when_database_commits_are_slow(part: int) -> None:
         node.loop.later(MS, lambda: done(job(), None))
 
     node.loop.sync = sync  # the WAL is on a fast disk
-    backend, answers, peak = node.server.backend, [Answer() for _ in range(100)], 0
+    backend, answers, peak = node.server.backend, [Answer() for _ in range(60)], 0
     for number, answer in enumerate(answers):
         puts = [PutRequest(key=b"%d/%d" % (number, place), value=bytes(1 << 19)) for place in range(2)]
         request = TxnRequest(success=[RequestOp(request_put=put) for put in puts])

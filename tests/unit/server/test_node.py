@@ -591,6 +591,7 @@ def test_received_databases_that_were_never_installed_are_removed_at_the_start()
     assert node.disk.list_dir("d/member/snap") == ["db"]
 
 
+@pytest.mark.usefixtures("small_wal_segments")
 def test_partly_installed_snapshot_is_used_once_its_index_is_committed() -> None:
     node = Node().start()
     node.put(b"k", b"early")

@@ -28,6 +28,8 @@ from tests.unit.server.test_entry import deep_txn
 from tests.unit.server.test_slow import Lines
 from tests.unit.server.world import SECOND, Answer, FakeLoop, Node
 
+pytestmark = pytest.mark.usefixtures("small_wal_segments")
+
 
 def entries_of_a_run() -> tuple[list[Entry], Node]:
     node = Node().start()
