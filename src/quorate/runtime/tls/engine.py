@@ -127,6 +127,8 @@ class Engine:
             context.set_timeout(TICKET_LIFETIME_S)
         if server and info.verifies_clients:
             context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, _accept)
+            # `_accept` overrules "unknown CA", so OpenSSL would go on to check the whole chain, which can take seconds.
+            context.set_verify_depth(0)
         if not server or info.verifies_clients:
             context.set_keylog_callback(_keep_secret)
 
