@@ -148,11 +148,32 @@ def test_interrupted_prune_leaves_only_recorded_deletions(steps, first, second, 
     assert not any(after.horizon.expires(item) for item in [*after.snapshots, *after.segments])
 
 
-def test_policy_spellings():
+def test_default_policy_keeps_the_state_of_a_quiet_week_before_a_mistake():
+    finish = [("changes", 3 * 3600, 1), ("snapshot", 1, 0)]  # revision 2, on the day of the first snapshot
+    mistake = [("changes", 7 * 86400, 1), ("snapshot", 1, 0)]
+    store, time_us, _ = build([*finish, *mistake])
+    prune(Archive(store), HISTORY, parse_policy(DEFAULT_POLICY), time_us=time_us + 72 * HOUR_US)
+    assert restorable(load_history(store, HISTORY), set()) == {2, 3}
+
+
+@seed(41)
+@given(steps, st.lists(st.integers(0, 400), min_size=1, max_size=4))
+def test_repeated_prunes_keep_the_snapshot_that_was_newest_at_each_midnight(steps, pauses_h):
+    store, now_us, _ = build([step for step in steps if step[0] != "corrupt snapshot"])
+    snapshots, day_us = load_history(store, HISTORY).snapshots, 24 * HOUR_US
+    for pause_h in pauses_h:
+        now_us += pause_h * HOUR_US
+        prune(Archive(store), HISTORY, parse_policy("daily:30d"), time_us=now_us)
+        for days_ago in range(30):
+            earlier = [each for each in snapshots if each.time_us < (now_us // day_us - days_ago) * day_us]
+            assert not earlier or earlier[-1].name in store.objects
+
+
+def test_policy_ignores_case_spaces_and_a_trailing_comma():
     assert parse_policy(" ALL: 2d, Hourly:7D ,daily:30 d,monthly:1y,") == parse_policy(DEFAULT_POLICY)
 
 
 @pytest.mark.parametrize("text", ["", "2d", "all", "all:2", "all:-1d", "all:1d,all:2d", "daily:7m", "all:6M", "day:1d"])
-def test_invalid_policy(text):
+def test_invalid_policy_is_refused(text):
     with pytest.raises(ArchiveError, match="invalid retention rule"):
         parse_policy(text)

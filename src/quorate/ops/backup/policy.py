@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 from quorate.ops.backup.errors import ArchiveError
@@ -50,7 +51,8 @@ def horizon_for(snapshots: Sequence[Snapshot], policy: Policy, now_us: int) -> H
     """Return what to keep of sorted snapshots, of which the last is always kept.
 
     `all` keeps everything from the last snapshot that is older than its age, so that every point within the age stays
-    restorable. Each other rule keeps the first snapshot of each of its periods, in UTC.
+    restorable. For each of its periods that began within its age, each other rule keeps the last snapshot before that
+    period. That snapshot may be much older than the age, because a quiet cluster gets no new ones. Periods are in UTC.
     """
     base = 0
     while base + 1 < len(snapshots) and snapshots[base + 1].time_us <= now_us - policy.get(ALL, 0):
@@ -58,6 +60,9 @@ def horizon_for(snapshots: Sequence[Snapshot], policy: Policy, now_us: int) -> H
     kept = set()
     for rule, pattern in _PERIODS.items():
         if rule in policy:
-            young = [each for each in reversed(snapshots[:base]) if each.time_us >= now_us - policy[rule]]
-            kept |= set({to_datetime(each.time_us).strftime(pattern): each.name for each in young}.values())
+            oldest = to_datetime(max(0, now_us - policy[rule])).strftime(pattern)
+            periods = [to_datetime(each.time_us).strftime(pattern) for each in snapshots[: base + 1]]
+            for index, (own, following) in enumerate(pairwise(periods)):
+                if own != following and max(own, following) > oldest:
+                    kept.add(snapshots[index].name)
     return Horizon(snapshots[base].name, sorted(kept))
