@@ -126,7 +126,7 @@ def test_a_log_that_needs_several_database_commits_is_kept() -> None:
 
 
 @pytest.mark.parametrize("bump", [0, DEFAULT_BUMP])
-def test_revision_bump(bump: int) -> None:
+def test_recovery_raises_the_revision_by_the_bump(bump: int) -> None:
     disk = SimDisk()
     create(disk, [put("1"), put("2")], 1)
     run(disk, Options(bump, []))
@@ -291,6 +291,18 @@ def test_a_log_that_lacks_committed_entries_is_not_chosen() -> None:
     """The leader of term 4 has committed entries of term 2, and replaced those of term 3."""
     catching_up = replace(survivor(1, 2, 90), term=4, commit_index=90)
     assert make_plan([survivor(2, 3, 10), catching_up]).best == catching_up
+
+
+def test_emptied_members_with_a_higher_term_are_not_chosen_over_committed_data() -> None:
+    with_data = replace(survivor(1, 2, 208, voters=3), commit_index=208)
+    emptied = [replace(survivor(each, 3, 10, voters=3), commit_index=10) for each in (2, 3)]
+    with pytest.raises(BackupError, match=r"different histories: host1:/data has committed 208 .* host2:/data"):
+        make_plan([*emptied, with_data])
+
+
+def test_a_member_with_only_bootstrap_entries_does_not_prove_that_no_write_is_lost() -> None:
+    plan = make_plan([survivor(1, 2, 90, voters=3), survivor(2, 1, 3, voters=3)])
+    assert (plan.best.member_id, plan.may_lose_writes, plan.has_quorum) == (1, True, False)
 
 
 def test_mixed_clusters_are_refused() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Final
 
 from quorate.membership.member import Member, hex_id
@@ -36,8 +37,11 @@ class Plan:
 
     @property
     def missing_voters(self) -> set[int]:
-        """The IDs of the voters that were not inspected."""
-        return self.best.voters - {each.member_id for each in self.survivors if each.last_index}
+        """The IDs of the voters that were not inspected, or that may have been emptied.
+
+        A member that starts on an empty disk gets its old ID, and writes the entries of term 1 without any leader.
+        """
+        return self.best.voters - {each.member_id for each in self.survivors if each.last_term > 1}
 
     @property
     def has_quorum(self) -> bool:
@@ -66,22 +70,43 @@ class Plan:
 
 
 def make_plan(survivors: list[Survivor]) -> Plan:
-    """Rank survivors as a Raft election does. Raises BackupError if they are of different clusters or have no data.
+    """Rank survivors as a Raft election does. Raises BackupError if they cannot be compared or have no data.
 
     Equal logs are ranked the same way on every machine. Otherwise two machines could each choose their own member.
     Copies of one member's directory keep their order.
     """
-    places = {each.cluster_id: f"{each.host}:{each.data_dir}" for each in survivors}
+    places = {each.cluster_id: _place(each) for each in survivors}
     if len(places) > 1:
         named = ", ".join(f"{hex_id(cluster_id)} ({place})" for cluster_id, place in places.items())
         raise BackupError(f"the survivors belong to different clusters: {named}; pass those of one cluster only")
+    _check_one_history(survivors)
 
     def rank(one: Survivor) -> tuple[bool, int, int, bool, int]:
         # A deposed leader's last term can be the highest, although a later leader has committed a longer log.
-        is_superseded = any(each.commit_index > one.last_index and each.term > one.last_term for each in survivors)
+        is_superseded = any(each.commit_index > one.last_index for each in survivors)
         return is_superseded, -one.last_term, -one.last_index, one.member_id not in one.voters, one.member_id
 
     ranked = sorted(survivors, key=rank)
     if not ranked[0].members:
         raise BackupError("no survivor has any data; restore a backup instead (see `quorate restore --help`)")
     return Plan(ranked)
+
+
+def _check_one_history(survivors: list[Survivor]) -> None:
+    """Raise BackupError if a log of a later term ends before the entries that were committed in earlier terms.
+
+    Raft's leader completeness rules that out within one cluster. Positions cannot show which side has the wanted data.
+    """
+    for old, new in permutations(survivors, 2):
+        if new.last_term > old.term and new.last_index < old.commit_index:
+            raise BackupError(
+                f"the survivors have different histories: {_place(old)} has committed {old.commit_index} entries by "
+                f"term {old.term}, but the log of {_place(new)} ends at index {new.last_index} in term "
+                f"{new.last_term}. One of them was probably emptied, restored or already recovered. Nothing was "
+                "changed. Compare their keys with `quorate utl snapshot status -w table DATA_DIR/member/snap/db`, "
+                "and pass only the survivors that have your data"
+            )
+
+
+def _place(survivor: Survivor) -> str:
+    return f"{survivor.host}:{survivor.data_dir}"
