@@ -35,6 +35,9 @@ class Pin:
         """Called when a compaction stops waiting for this pin."""
         self.lost = True
 
+    def on_restored(self) -> None:
+        """Called when a snapshot from the leader replaces the history and the key index."""
+
     def deleted(self, rows: list[ScannedRevision]) -> None:
         """Called with the revisions that a compaction has just deleted."""
 
@@ -66,6 +69,11 @@ class Pins:
         """Notify the pins of the revisions that a compaction has deleted."""
         for pin in self._pins:
             pin.deleted(rows)
+
+    def restored(self) -> None:
+        """Notify the pins that a snapshot replaces the store. A pin may remove itself."""
+        for pin in list(self._pins):
+            pin.on_restored()
 
     def has(self, pin: Pin) -> bool:
         return pin in self._pins

@@ -104,6 +104,10 @@ class _Follower(Pin):
         """A compaction waits."""
         self._usage.on_compaction_waiting()
 
+    def on_restored(self) -> None:
+        """Discard the statistics, which describe the old history."""
+        self._usage.let_go()
+
     def deleted(self, rows: list[ScannedRevision]) -> None:
         """A compaction has deleted some revisions."""
         self._usage.deleted(rows)
@@ -116,7 +120,6 @@ class PrefixUsage:
         self._store = store
         self._levels_max = levels_max
         self._followed_max = followed_max
-        self._index = store.index
         self._top = Level(b"", None, 0)
         self._levels: dict[bytes, Level] = {}  # by name; parents precede their children
         self._depth_max = DEPTH_MAX  # the deepest level that is tracked separately
@@ -150,7 +153,7 @@ class PrefixUsage:
 
     def _read(self, limit: int) -> bool:
         store = self._store
-        if self._pin is None or self._pin.lost or store.index is not self._index:
+        if self._pin is None or self._pin.lost:
             self._begin()
         pin, now = self._pin, store.current_rev
         assert pin is not None
@@ -243,13 +246,10 @@ class PrefixUsage:
 
     def on_compaction_waiting(self) -> None:
         """Catch up quickly because a compaction is waiting, or discard the statistics."""
-        if self._store.index is not self._index:  # a snapshot has replaced the store, and the old index is being freed
-            self.let_go()
-            return
         if self._catching_up:
             return
         alone = self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS
-        near = not self._building() and self._lag() * REBUILD_RATIO < self._index.live.count(b"", b"")
+        near = not self._building() and self._lag() * REBUILD_RATIO < self._store.index.live.count(b"", b"")
         if (alone and self._busy and not near) or self._lag() > self._followed_max:
             self.let_go()
         else:
@@ -286,7 +286,6 @@ class PrefixUsage:
         """Start over from the current revision."""
         self.let_go()
         store = self._store
-        self._index = store.index
         self._top = Level(b"", None, 0)
         self._levels = {b"": self._top}
         self._depth_max = DEPTH_MAX
@@ -297,7 +296,7 @@ class PrefixUsage:
 
     def _add(self, cursor: Cursor) -> bytes:
         """Count what is there at the base revision. Return the key to resume at."""
-        index, base = self._index, self._base
+        index, base = self._store.index, self._base
         while cursor.next():
             revision = cursor.key()
             key, value = key_and_value_length_in(cursor.data, cursor.value_at, cursor.end_at)
@@ -321,7 +320,7 @@ class PrefixUsage:
             if left <= 0:
                 return revision
             key, value = key_and_value_length_in(cursor.data, cursor.value_at, cursor.end_at)
-            main, sub = self._index.before(key, main_of(revision), sub_of(revision))
+            main, sub = self._store.index.before(key, main_of(revision), sub_of(revision))
             old, history = _ABSENT, len(key) if is_tombstone(revision) else 0
             if main:
                 old = key_and_value_length(self._store.stored(main, sub))[1]
@@ -333,10 +332,9 @@ class PrefixUsage:
 
     def deleted(self, rows: list[ScannedRevision]) -> None:
         """Subtract revisions that a compaction has deleted. None of them is a key's current revision."""
-        if self._store.index is self._index:
-            for row in rows:
-                if row.revision < self._next:
-                    self._change(row.key, _ABSENT, _ABSENT, -len(row.key) - row.value_length)
+        for row in rows:
+            if row.revision < self._next:
+                self._change(row.key, _ABSENT, _ABSENT, -len(row.key) - row.value_length)
 
     def _change(self, key: bytes, old: int, new: int, history: int) -> None:
         """Count a value whose size changed from `old` to `new`, and `history` more bytes of history."""

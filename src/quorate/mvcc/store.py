@@ -77,6 +77,7 @@ class Store(StoreReader):
         """
         seen, old = self.current_rev, self.index
         self.compactor.abandon()
+        self.pins.restored()
         self.backend = backend
         self.cache = ValueCache(self.options.cache_bytes)
         self.compact_rev = -1
