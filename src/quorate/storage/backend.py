@@ -118,8 +118,8 @@ class Backend(BatchedDb):
         self._held = False
         self.adopting = False
         done()
-        if self._again or self._waiters or self._views:
-            self._again = False
+        if self._postponed or self._waiters or self._views:
+            self._postponed = False
             self._request()
 
     # -- closing

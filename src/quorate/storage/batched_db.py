@@ -9,6 +9,19 @@ index, which is therefore in the same transaction as the effects of its entries.
 time slices if there are many, and written in the storage thread. Reads see the frozen batch until its commit has
 finished. Only one commit runs at a time; requests that arrive meanwhile join the next one.
 
+    state (attributes)                   event                              next state
+    -----------------------------------  ---------------------------------  -----------------------------------------
+    idle                                 `_begin`, with changes             building
+                                         `_begin`, without changes          idle; the callbacks are called
+                                         `_begin`, while blocked            idle; sets `_postponed`
+    building (`_in_flight`, `_builder`)  the last page is built             writing
+    writing (`_in_flight`, `_commit`)    `_written`                         idle; the callbacks are called
+    building or writing                  `_begin`                           unchanged; sets `_postponed`
+    any                                  `fail` or `Backend.close`          stopped (`_stopped`), which is final
+
+Three independent flags block new commits: `_suspended`, `_held` and `adopting`. A postponed commit is requested again
+when one of them is cleared, or when the commit in flight ends.
+
 A failed commit is fatal (`loop.fatal`) and is never retried, because the state of the disk is unknown until the next
 start. Corruption in the file is fatal too. Nothing is committed after a fatal error.
 """
@@ -78,7 +91,7 @@ class BatchedDb:
         self.before_commit: Callable[[], None] | None = None
         self.on_freeze: Callable[[Batch], None] | None = None  # called with the batch of each commit
         self.path: str = path
-        self.adopting: bool = False  # a received database is replacing this one
+        self.adopting: bool = False  # a received database is replacing this one: `Backend.adopt` to `adopted`
         self.commits: int = 0
         self.commit_seconds: Histogram = Histogram(DISK_SECONDS)
         self.rebalance_seconds: Histogram = Histogram(DISK_SECONDS)
@@ -97,12 +110,12 @@ class BatchedDb:
         self._pending: int = 0  # changes in the open batch
         self._wake_at: int = 1  # at this many changes, `_wake` sets the timer or requests a commit
         self._timer: Timer | None = None
-        self._scheduled: bool = False
-        self._again: bool = False
-        self._held: bool = False
-        self._suspended: bool = False
-        self._stopped: bool = False
-        self._closing: bool = False
+        self._scheduled: bool = False  # from `_request` until `_begin`
+        self._postponed: bool = False  # `_begin` could not start a commit
+        self._held: bool = False  # a defragmentation is replacing the file: `hold` to `release`, and only when idle
+        self._suspended: bool = False  # a large transaction is partly written: `suspend` to `resume`
+        self._stopped: bool = False  # set by `fail` and `Backend.close`
+        self._closing: bool = False  # set by `Backend.close`; a write in flight closes the files when it ends
         self._waiters: list[Callable[[], None]] = []
         self._views: list[Callable[[ReadView], None]] = []
         self._builder: CommitBuilder | None = None  # builds the pages of the batch in flight
@@ -273,8 +286,8 @@ class BatchedDb:
     def resume(self) -> None:
         """Let commits begin again."""
         self._suspended = False
-        if self._again:
-            self._again = False
+        if self._postponed:
+            self._postponed = False
             self._request()
 
     def commit_blocking(self) -> None:
@@ -305,7 +318,7 @@ class BatchedDb:
         if self._stopped:
             return
         if self._in_flight is not None or self._held or self._suspended or self.adopting:
-            self._again = True
+            self._postponed = True
             return
         try:
             if self.before_commit is not None:
@@ -410,8 +423,8 @@ class BatchedDb:
         except CorruptError as error:
             self.fail(error)
             return
-        if self._again and not self._held and not self._suspended:
-            self._again = False
+        if self._postponed and not self._held and not self._suspended:
+            self._postponed = False
             self._request()
 
     def _renew_read(self) -> None:
@@ -433,8 +446,8 @@ class BatchedDb:
     def release(self) -> None:
         """Let commits begin again."""
         self._held = False
-        if self._again:
-            self._again = False
+        if self._postponed:
+            self._postponed = False
             self._request()
 
     def replace(self, db: Db) -> None:

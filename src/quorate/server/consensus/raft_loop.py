@@ -28,6 +28,31 @@ A snapshot from the leader replaces the log and the state (see `snapshots`). Onc
 are durable, Raft continues: it stores entries, votes, responds to the leader, and accepts another snapshot. Committed
 entries wait until the latest snapshot is installed.
 
+The loop is in one state of each of these four groups.
+
+    state (attribute)               event                                       next state
+    ------------------------------  ------------------------------------------  ------------------------------
+    idle                            a Ready needs no fsync, or an inline one    idle
+                                    a Ready needs an fsync in the WAL thread    syncing
+                                    a Ready has a snapshot                      storing, and restoring
+    syncing (`_in_flight`)          `_sync_done`                                idle
+    storing (`_in_flight`)          `snapshot_stored`                           idle
+    ------------------------------  ------------------------------------------  ------------------------------
+    applying                        entries outlast a time slice                backlogged
+    backlogged (in `Applier`)       `_resume` applies the last one              applying
+                                    Raft has a snapshot                         backlogged; no Ready is taken
+    restoring (`_restoring`)        `snapshot_installed`                        applying
+    ------------------------------  ------------------------------------------  ------------------------------
+    not leading                     a Ready names this member as the leader     elected
+    elected (`leading`)             an entry of this term is applied            established
+    established (and `term_begun`)  a Ready has a new term, and this leader     elected
+    elected or established          a Ready names another leader, or none       not leading
+    ------------------------------  ------------------------------------------  ------------------------------
+    serving                         `Server.stop` or `Server.leave`             draining
+    draining (`stopping`)           requests have finished, or time is up       halted
+    halted (and `halted`)           `idle()` holds, and the server calls close  dead
+    any                             an error                                    dead (`dead`), which is final
+
 Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.go.
 """
 
@@ -48,7 +73,7 @@ from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.durable_log import DurableLog
 from quorate.server.consensus.periods import Periods
 from quorate.server.consensus.read_index import Read, ReadIndex
-from quorate.server.consensus.snapshots import Snapshots
+from quorate.server.consensus.snapshots import SnapshotEvents, Snapshots
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.timeouts import Timeouts
@@ -85,7 +110,7 @@ class RaftEvents:
         raise NotImplementedError
 
 
-class RaftLoop:
+class RaftLoop(SnapshotEvents):
     """Drives the Raft node and tracks the leader. Other classes only read the public attributes, except as noted."""
 
     def __init__(
@@ -110,11 +135,11 @@ class RaftLoop:
         self._led_since_tick = 0  # when the current leader was elected
         self.term = 0
         self.leader = 0  # 0: no known leader
-        self.leading = False
+        self.leading = False  # as of the last Ready; see `leads_now`
         self.committed_index = parts.raft_storage.snapshot().index
-        self.sole_voter = False
-        self.term_begun = False
-        self.can_read_locally = False
+        self.sole_voter = False  # in the applied configuration; updated by `_configure`
+        self.term_begun = False  # set by `_note_applied`, cleared by `_forget_term`; implies `leading`
+        self.can_read_locally = False  # `sole_voter` and `term_begun`
         self._timeout_ticks = config.request_timeout_ticks
         self._transport = parts.transport
         self._stats = parts.stats
@@ -131,23 +156,19 @@ class RaftLoop:
         self.apply_backlogs = Periods()  # when committed entries were waiting to be applied
         self.stopping = False  # new requests are refused; set by the server
         self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
-        self.dead = False
-        self._ask_again = False
-        self._held = False  # proposing is paused by a backlog of unapplied or unforwarded entries
+        self.dead = False  # set by `close`; every later event is ignored
+        self._ask_again = False  # a new leader or term makes the next `_ask_reads` repeat its ReadIndex request
+        self._proposing_paused = False  # `_propose` found too many unapplied or unforwarded entries
         self._dropped = False  # Raft drops proposals until the next tick or leader change
-        self._scheduled = False
-        self._running = False
+        self._scheduled = False  # from `schedule` until `run`
+        self._running = False  # a method of this class is driving Raft, so a nested `run` does nothing
         self._request_ns = 0  # when this member, as the leader, last handled a write or a read
         self._deferring = False  # a timer will send Raft's deferred messages
         self._snapshot_record: WalSnapshot | None = None
         self._in_flight: Ready | None = None  # waits for its fsync, or for its snapshot to be stored
         self._restoring = False  # the state is being replaced by a snapshot
         self._late: list[Entry] = []  # committed entries to apply after the fsync in flight
-        snapshots.on_written = self.record_snapshot
-        snapshots.on_stored = self._snapshot_stored
-        snapshots.on_loaded = durable_log.stay_on_loop  # no Ready may be in flight when the state is replaced
-        snapshots.on_adopted = durable_log.may_leave_loop
-        snapshots.on_installed = self._snapshot_installed
+        snapshots.events = self
 
     # -- Running
 
@@ -182,7 +203,7 @@ class RaftLoop:
         node = self._node
         end_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
         while node.has_ready() and not self.halted and not self._must_wait():
-            if not self._take(node.ready()):
+            if not self._process_ready(node.ready()):
                 break
             if self._loop.monotonic_ns() > end_ns:
                 self.schedule()
@@ -191,7 +212,7 @@ class RaftLoop:
         if node.raft.deferred and not self._deferring:
             self._deferring = True
             self._loop.later(DEFER_NS, self._send_deferred)
-        waits = self._dropped or self._held or self.leader == 0
+        waits = self._dropped or self._proposing_paused or self.leader == 0
         if self.proposals.queue and not waits and self._in_flight is None:
             self.schedule()
 
@@ -220,8 +241,10 @@ class RaftLoop:
             proposals.offer_leading(self._node, self.leads_now())
         if not proposals.queue or self.leader == 0:
             return
-        self._held = self.committed_index > self._applier.applied_index + BACKLOG_MAX or not self._can_forward()
-        if self._held:
+        self._proposing_paused = (
+            self.committed_index > self._applier.applied_index + BACKLOG_MAX or not self._can_forward()
+        )
+        if self._proposing_paused:
             return
         self._dropped = not proposals.offer(self._node)
 
@@ -232,7 +255,7 @@ class RaftLoop:
 
     # -- One Ready
 
-    def _take(self, ready: Ready) -> bool:
+    def _process_ready(self, ready: Ready) -> bool:
         """Process a Ready. Returns False if it continues in another thread."""
         state = ready.hard_state
         if state is not None:
@@ -287,40 +310,6 @@ class RaftLoop:
             late = self._late
             self._late = []
             self._finish(ready, late)
-        except Exception as trouble:
-            self._die(trouble)
-        self._running = False
-        self.run()
-
-    def _snapshot_stored(self) -> None:
-        """Let Raft continue, except for applying, now that a received snapshot is durable."""
-        ready = self._in_flight
-        if ready is None or ready.snapshot is None or self.dead:
-            return
-        self._in_flight = None
-        self._running = True
-        try:
-            self._durable_log.begin_behind(ready.snapshot, ready.hard_state, ready.entries)
-            self.committed_index = max(self.committed_index, ready.snapshot.index)
-            self._node.restoring(True)
-            self._transport.send(ready.messages)
-            self._node.advance(ready)
-        except Exception as trouble:
-            self._die(trouble)
-        self._running = False
-        self.run()
-
-    def _snapshot_installed(self) -> None:
-        """Resume applying, now that the snapshot has replaced the state."""
-        if self.dead:
-            return
-        self._restoring = False
-        self._running = True
-        try:
-            self._node.restoring(False)
-            self._note_applied()
-            self._events.restored()
-            self._events.applied()
         except Exception as trouble:
             self._die(trouble)
         self._running = False
@@ -404,6 +393,54 @@ class RaftLoop:
         else:
             self._loop.soon(self._resume)
 
+    # -- SnapshotEvents
+
+    def snapshot_written(self, record: WalSnapshot) -> None:
+        """Write a snapshot record to the WAL in the next run, when no other thread is using the WAL."""
+        self._snapshot_record = record
+        self.schedule()
+
+    def snapshot_stored(self) -> None:
+        """Let Raft continue, except for applying, now that a received snapshot is durable."""
+        ready = self._in_flight
+        if ready is None or ready.snapshot is None or self.dead:
+            return
+        self._in_flight = None
+        self._running = True
+        try:
+            self._durable_log.begin_behind(ready.snapshot, ready.hard_state, ready.entries)
+            self.committed_index = max(self.committed_index, ready.snapshot.index)
+            self._node.restoring(True)
+            self._transport.send(ready.messages)
+            self._node.advance(ready)
+        except Exception as trouble:
+            self._die(trouble)
+        self._running = False
+        self.run()
+
+    def snapshot_loaded(self, adopt: Callable[[], None]) -> None:
+        """Keep fsyncs on the event loop, because no Ready may be in flight when the state is replaced."""
+        self._durable_log.stay_on_loop(adopt)
+
+    def snapshot_adopted(self) -> None:
+        self._durable_log.may_leave_loop()
+
+    def snapshot_installed(self) -> None:
+        """Resume applying, now that the snapshot has replaced the state."""
+        if self.dead:
+            return
+        self._restoring = False
+        self._running = True
+        try:
+            self._node.restoring(False)
+            self._note_applied()
+            self._events.restored()
+            self._events.applied()
+        except Exception as trouble:
+            self._die(trouble)
+        self._running = False
+        self.run()
+
     # -- Leadership
 
     def leads_now(self) -> bool:
@@ -448,7 +485,7 @@ class RaftLoop:
     def _note_leader(self, leader: int) -> None:
         if leader == self.leader:
             return
-        self._dropped = self._held = False
+        self._dropped = self._proposing_paused = False
         self._follow(leader)
         if self.leading:
             self._durable_log.check_end(self._applier.consistent_index)
@@ -559,11 +596,6 @@ class RaftLoop:
 
     def transfer_leader(self, to: int) -> None:
         self._call_raft(lambda: self._node.transfer_leader(to))
-
-    def record_snapshot(self, record: WalSnapshot) -> None:
-        """Write a snapshot record to the WAL in the next run, when no other thread is using the WAL."""
-        self._snapshot_record = record
-        self.schedule()
 
     def close(self) -> None:
         """Stop the loop permanently."""

@@ -50,24 +50,34 @@ _ENTRY_BYTES: Final = 256  # the memory of an entry in addition to its data
 BuiltCallback = Callable[[Snapshot, ReadView], None]
 
 
+class SnapshotEvents:
+    """The events that `Snapshots` reports to the Raft loop."""
+
+    def snapshot_written(self, record: WalSnapshot) -> None:
+        """A local snapshot is on disk. The receiver writes its WAL record and then calls `Snapshots.recorded`."""
+        raise NotImplementedError
+
+    def snapshot_stored(self) -> None:
+        """The latest snapshot from the leader is durable, so Raft can continue."""
+        raise NotImplementedError
+
+    def snapshot_loaded(self, adopt: Callable[[], None]) -> None:
+        """A snapshot is loaded. The receiver calls `adopt`, which replaces the database, when that is safe."""
+        raise NotImplementedError
+
+    def snapshot_adopted(self) -> None:
+        """The database has been replaced."""
+        raise NotImplementedError
+
+    def snapshot_installed(self) -> None:
+        """The state is that of the latest snapshot from the leader."""
+        raise NotImplementedError
+
+
 class Snapshots:
     """Takes and installs snapshots, and purges old files."""
 
-    on_written: Callable[[WalSnapshot], None]
-    """Called when a local snapshot is on disk. The callee writes its WAL record and then calls `recorded`."""
-
-    on_stored: Callable[[], None]
-    """Called when the latest snapshot from the leader is durable, so that Raft can continue."""
-
-    on_loaded: Callable[[Callable[[], None]], None]
-    """Called when a snapshot is loaded. The callee calls the argument, which replaces the database, when that is safe.
-    """
-
-    on_adopted: Callable[[], None]
-    """Called when the database has been replaced."""
-
-    on_installed: Callable[[], None]
-    """Called when the state is that of the latest snapshot from the leader."""
+    events: SnapshotEvents  # set by the Raft loop, which is created later
 
     def __init__(self, parts: ServerParts, applier: Applier) -> None:
         self._parts = parts
@@ -139,7 +149,7 @@ class Snapshots:
         if error is not None:
             self._loop.fatal(error)
         else:
-            self.on_written(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
+            self.events.snapshot_written(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
 
     def recorded(self, record: WalSnapshot) -> None:
         """Release the WAL segments and Raft entries that the snapshot replaces."""
@@ -246,10 +256,10 @@ class Snapshots:
         """Continue after the latest snapshot has become durable."""
         if len(self._received) == 1:
             self._received[0].load()
-        self.on_stored()  # last, because Raft may have the next snapshot ready
+        self.events.snapshot_stored()  # last, because Raft may have the next snapshot ready
 
     def _loaded(self, path: str) -> None:
-        self.on_loaded(partial(self._backend.adopt, path, self._adopted))
+        self.events.snapshot_loaded(partial(self._backend.adopt, path, self._adopted))
 
     def _adopted(self) -> None:
         """Switch to the loaded state, now that the backend uses the received database."""
@@ -259,10 +269,10 @@ class Snapshots:
         except Exception as error:
             self._loop.fatal(error)
             return
-        self.on_adopted()
+        self.events.snapshot_adopted()
         self._received = self._received[1:][-1:]  # keep only the newest of those that arrived meanwhile
         if not self._received:
-            self.on_installed()
+            self.events.snapshot_installed()
         elif self._received[0].durable:
             self._received[0].load()
 
