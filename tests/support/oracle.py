@@ -32,7 +32,7 @@ ROOT = Path(__file__).resolve().parents[2]
 KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # how reports print a member's kind
 _ports = random.Random(os.getpid() ^ time.time_ns())
 _taken: set[int] = set()
-_claims: list[int] = []  # the descriptor of the file whose bytes stand for ports
+_claims: list[int] = []  # the descriptor of a lock file: a lock on byte N reserves port N
 
 
 REFERENCE = "3.7"  # the version of etcd that Quorate implements
@@ -81,18 +81,18 @@ def upstream_release(version: str, name: str) -> str:
 
 
 def quorate_command() -> list[str]:
-    """Return the command that starts our server: $QUORATE_ETCD, or this source tree, interpreted."""
+    """Return the command that starts a Quorate member: $QUORATE_ETCD, or this source tree, interpreted."""
     chosen = os.environ.get("QUORATE_ETCD")
     return [chosen] if chosen else [sys.executable, "-m", "quorate.cli.etcd"]
 
 
 def quorate_path() -> str:
-    """Return the PYTHONPATH for our command: $QUORATE_PATH, nothing for an installed command, or this source tree."""
+    """Return the PYTHONPATH for that command: $QUORATE_PATH, nothing if it is installed, or this source tree."""
     return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else str(ROOT / "src"))
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return this process's variables without etcd's settings, with our source on the path, and with `more`."""
+    """Return the environment without etcd's settings, with the source tree on PYTHONPATH, and with `more`."""
     foreign = ("ETCD", "NOTIFY_SOCKET", "QUORATE_NAMESERVER")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
     return {**kept, "PYTHONPATH": str(ROOT / "src"), **(more or {})}
@@ -103,17 +103,17 @@ QUORATE_ETCDUTL = (sys.executable, "-m", "quorate.cli.etcdutl.main")
 
 
 def run(*words: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
-    """Run a command that ends by itself; it may fail."""
+    """Run a command to completion and capture its output. A nonzero exit status is not an error."""
     return subprocess.run(words, capture_output=True, text=True, timeout=timeout, check=False, env=environment())
 
 
-LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")  # for etcdctl on a machine that does much else
+LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")  # for etcdctl on a busy machine
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on, below the range from which the kernel picks ports for clients.
+    """Return an unused port below the kernel's ephemeral range.
 
-    It stays this process's until that ends: test runs beside each other get different ones.
+    The port stays reserved until this process exits, so concurrent test runs get different ports.
     """
     if not _claims:
         path = f"{tempfile.gettempdir()}/quorate-test-ports-{os.getuid()}"
@@ -138,7 +138,7 @@ def free_port() -> int:
 class Member:
     """A server process. `kind` is "quorate", "upstream", or an upstream version from "3.4" to "3.7".
 
-    It is a cluster of its own unless `initial_cluster` is set.
+    It forms a one-member cluster unless `initial_cluster` is set.
     """
 
     def __init__(
@@ -156,7 +156,7 @@ class Member:
         self.health_path = "/health"
         self.client_port = free_port()
         self.peer_port = free_port()
-        self.peer_listen_port = 0  # another one than peer_port when something stands between the members
+        self.peer_listen_port = 0  # set if a proxy listens on peer_port
         self.log_path = f"{self.owned}/log"
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -201,7 +201,7 @@ class Member:
         return self
 
     def wait_healthy(self, timeout: float = 30) -> None:
-        """Wait until `health_path` says true. Raises RuntimeError when the process ends."""
+        """Wait until `health_path` reports healthy. Raises RuntimeError if the process exits."""
 
         def healthy() -> bool:
             assert self.process is not None
@@ -215,7 +215,7 @@ class Member:
         until(healthy, timeout, lambda: f"{self.kind} etcd is not healthy: {self.log_tail()}")
 
     def get(self, path: str, timeout: float = 20) -> bytes:
-        """Return what is at a path of the client port. Raises OSError."""
+        """Return the body of an HTTP GET on the client port. Raises OSError."""
         with urllib.request.urlopen(f"{self.url}{path}", timeout=timeout) as answer:
             return bytes(answer.read())
 
@@ -230,7 +230,7 @@ class Member:
         return Path(self.log_path).read_text(errors="replace")[-size:]
 
     def stop(self, sig: int = signal.SIGTERM, timeout: float = 20) -> int:
-        """Send the signal, wait for the end, and return the exit status."""
+        """Send the signal, wait for the process to exit, and return the exit status."""
         if self.process is None:
             return 0
         process, self.process = self.process, None
@@ -244,7 +244,7 @@ class Member:
             raise
 
     def kill(self) -> None:
-        """SIGKILL."""
+        """Stop the process with SIGKILL."""
         self.stop(signal.SIGKILL)
 
     def watchers(self) -> int:
@@ -268,7 +268,7 @@ class Member:
     def etcdctl(
         self, *args: str, stdin: str | None = None, timeout: float = 30, env: dict[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """Run the real etcdctl against this member."""
+        """Run upstream's etcdctl against this member."""
         return subprocess.run(
             [upstream_binary("etcdctl"), f"--endpoints={self.endpoint}", *LONG_TIMEOUT_FLAGS, *args],
             input=stdin,
@@ -283,7 +283,7 @@ class Member:
 
 @contextmanager
 def running(kind: str, data_dir: str | None = None, flags: list[str] | None = None) -> Iterator[Member]:
-    """Run a member for the length of a with block."""
+    """Run a member for the duration of a `with` block."""
     member = Member(kind, data_dir, flags)
     try:
         yield member.start()

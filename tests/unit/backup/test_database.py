@@ -41,7 +41,7 @@ def history(rng):
 
 
 @pytest.mark.parametrize("keys_in_memory", [100, 10**6])
-def test_live_records(keys_in_memory, tmp_path, monkeypatch):
+def test_live_records_match_the_model(keys_in_memory, tmp_path, monkeypatch):
     monkeypatch.setattr(database, "KEYS_IN_MEMORY", keys_in_memory)
     batches, live = history(random.Random(1))
     for revision in (2, 71, 72, 1500, REVISIONS):

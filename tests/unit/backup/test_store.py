@@ -34,7 +34,7 @@ def _no_cloud_settings(monkeypatch: pytest.MonkeyPatch) -> None:
         ("~/a", os.path.expanduser("~/a")),
     ],
 )
-def test_directory_url(url: str, path: str) -> None:
+def test_paths_and_file_urls_name_a_directory(url: str, path: str) -> None:
     assert open_store(url).url == path
 
 

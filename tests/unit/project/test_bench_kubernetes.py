@@ -49,14 +49,8 @@ def test_numbers_have_three_significant_digits(value: float, text: str) -> None:
 
 
 def test_servers_alternate_in_going_first() -> None:
-    assert [server for _, server in rows.turns(3)] == [
-        "quorate",
-        "upstream",
-        "upstream",
-        "quorate",
-        "quorate",
-        "upstream",
-    ]
+    order = [server for _, server in rows.turns(3)]
+    assert order == ["quorate", "upstream", "upstream", "quorate", "quorate", "upstream"]
 
 
 def test_selection_matches_whole_parts_of_names() -> None:

@@ -35,7 +35,7 @@ def compiled_modules() -> list[str]:
 
 
 def inside(scope: ast.AST) -> Iterator[ast.AST]:
-    """Everything in a function, without the functions in it."""
+    """Yield the nodes of a function, without those of nested functions and classes."""
     for node in ast.iter_child_nodes(scope):
         yield node
         if not isinstance(node, SCOPES):
@@ -46,8 +46,8 @@ def functions(tree: ast.AST) -> Iterator[ast.FunctionDef]:
     return (node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef))
 
 
-def one_name_for_two_kinds_of_exceptions(tree: ast.AST) -> Found:
-    """The name has the type of the first clause: another exception there becomes a TypeError."""
+def exception_name_reused_for_another_type(tree: ast.AST) -> Found:
+    """mypyc gives the name the type of its first `except` clause, so another exception type causes a TypeError."""
     for function in functions(tree):
         kinds: dict[str, str] = {}
         for node in inside(function):
@@ -57,28 +57,28 @@ def one_name_for_two_kinds_of_exceptions(tree: ast.AST) -> Found:
                     yield node.lineno, f"`{node.name}` is {kinds[node.name]} before and {kind} here"
 
 
-def a_loop_over_what_its_body_replaces(tree: ast.AST) -> Found:
-    """`for` looks its list, or the end of its range, up again each time round."""
+def loop_reassigns_its_iterable(tree: ast.AST) -> Found:
+    """A compiled `for` loop reads the variable with its list, or the end of its range, again in each iteration."""
     for loop in ast.walk(tree):
         if isinstance(loop, ast.For):
             names = {node.id for node in ast.walk(loop.iter) if isinstance(node, ast.Name)}
             for node in (node for statement in loop.body for node in ast.walk(statement)):
                 if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store) and node.id in names:
-                    yield node.lineno, f"`{node.id}` is what the loop goes over"
+                    yield node.lineno, f"`{node.id}` is reassigned in the loop over it"
 
 
-def a_generator_that_has_to_clean_up(tree: ast.AST) -> Found:
-    """One that is dropped before its end never runs its `finally`, and one that is thrown into may crash."""
+def yield_inside_try_or_with(tree: ast.AST) -> Found:
+    """A compiled generator skips its `finally` if it is dropped early, and may crash on `throw()`."""
     for function in functions(tree):
         for node in inside(function):
             if isinstance(node, (ast.Try, ast.With)) and any(
                 isinstance(part, (ast.Yield, ast.YieldFrom)) for part in inside(node)
             ):
-                yield node.lineno, f"`{function.name}` yields from within"
+                yield node.lineno, f"`{function.name}` yields inside try or with"
 
 
-def numbers_that_overflow(tree: ast.AST) -> Found:
-    """The native integers wrap around."""
+def fixed_width_integer(tree: ast.AST) -> Found:
+    """mypyc's fixed-width integers wrap around on overflow."""
     for node in ast.walk(tree):
         if isinstance(node, ast.ImportFrom) and node.module == "mypy_extensions":
             for name in node.names:
@@ -87,15 +87,15 @@ def numbers_that_overflow(tree: ast.AST) -> Found:
 
 
 RULES = [
-    one_name_for_two_kinds_of_exceptions,
-    a_loop_over_what_its_body_replaces,
-    a_generator_that_has_to_clean_up,
-    numbers_that_overflow,
+    exception_name_reused_for_another_type,
+    loop_reassigns_its_iterable,
+    yield_inside_try_or_with,
+    fixed_width_integer,
 ]
 
 
 @pytest.mark.parametrize("rule", RULES)
-def test_compiled_modules_have_none_of(rule: Callable[[ast.AST], Found]) -> None:
+def test_compiled_modules_avoid_miscompiled_constructs(rule: Callable[[ast.AST], Found]) -> None:
     found = []
     names = compiled_modules()
     assert "quorate.server.consensus.raft_loop" in names
@@ -117,7 +117,7 @@ def test_compiled_modules_have_none_of(rule: Callable[[ast.AST], Found]) -> None
         (RULES[3], "from mypy_extensions import i64"),
     ],
 )
-def test_the_rules_see_it(rule: Callable[[ast.AST], Found], source: str) -> None:
+def test_each_rule_detects_its_construct(rule: Callable[[ast.AST], Found], source: str) -> None:
     body = "def function():\n" + "".join(f"  {line}\n" for line in source.splitlines())
     assert list(rule(ast.parse(body)))
 

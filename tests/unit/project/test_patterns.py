@@ -15,13 +15,13 @@ import pytest
 
 SOURCES = Path(__file__).parents[3] / "src"
 USERS = [path for path in sorted(SOURCES.rglob("*.py")) if "\nimport re\n" in path.read_text()]
-GOES_BACK = (_constants.MAX_REPEAT, _constants.MIN_REPEAT)
+BACKTRACKING = (_constants.MAX_REPEAT, _constants.MIN_REPEAT)
 
 
 def is_nested(parsed: Any, inside: bool = False) -> bool:
-    """Tell whether an endless repeat is within another, and both may give back what they took."""
+    """Return whether one unbounded repetition contains another, and both can backtrack."""
     for code, arguments in parsed:
-        if code in GOES_BACK:
+        if code in BACKTRACKING:
             endless = arguments[1] == _constants.MAXREPEAT
             if (endless and inside) or is_nested(arguments[2], inside or endless):
                 return True
@@ -34,7 +34,7 @@ def is_nested(parsed: Any, inside: bool = False) -> bool:
         elif code is _constants.BRANCH:
             if any(is_nested(branch, inside) for branch in arguments[1]):
                 return True
-        elif isinstance(arguments, tuple):  # groups, and what is looked for ahead and behind
+        elif isinstance(arguments, tuple):  # groups, lookaheads and lookbehinds
             within = [part for part in arguments if isinstance(part, _parser.SubPattern)]
             if any(is_nested(part, inside) for part in within):
                 return True
@@ -42,7 +42,7 @@ def is_nested(parsed: Any, inside: bool = False) -> bool:
 
 
 def patterns(path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str | bytes]:
-    """Yield what a module compiles when it is imported, and what else it hands to `re` as plain text."""
+    """Yield the patterns that a module compiles at import, and the literal patterns in its other `re` calls."""
     name = ".".join(path.relative_to(SOURCES).with_suffix("").parts)
     compile_it, seen = re.compile, []
 
@@ -61,17 +61,17 @@ def patterns(path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str | byte
 
 
 @pytest.mark.parametrize("path", USERS, ids=lambda path: path.stem)
-def test_no_repeat_is_within_a_repeat(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_source_patterns_have_no_nested_repetition(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert [pattern for pattern in patterns(path, monkeypatch) if is_nested(_parser.parse(pattern))] == []
 
 
 @pytest.mark.parametrize(
     "pattern", ["(a+)+", '"(?:[^"]+|x)*"', "(?:(?:a*b)?c)*", "(a|b*?)+", "(?=(a+)+)", "(x(?>(a+)+))"]
 )
-def test_the_search_finds_them(pattern: str) -> None:
+def test_nested_repetition_is_detected(pattern: str) -> None:
     assert is_nested(_parser.parse(pattern))
 
 
 @pytest.mark.parametrize("pattern", ["(?:a++|b)*", "(?:a+)*+", "(?:_?[0-9])+", "a+b*", "(?:a{1,3},)*", "(?:(?>a+)b)*"])
-def test_the_search_lets_others_pass(pattern: str) -> None:
+def test_possessive_atomic_and_bounded_repetition_is_accepted(pattern: str) -> None:
     assert not is_nested(_parser.parse(pattern))
