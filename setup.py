@@ -2,9 +2,14 @@
 
 With QUORATE_PURE=1 nothing is compiled and the package runs interpreted. QUORATE_OPT sets the C optimization level for
 all modules. By default only the hot modules are fully optimized, which halves the build time.
+
+A build reuses what an earlier one has left in build/. mypyc translates a library again only if one of its modules has
+changed, or a type or constant that they import. A C file is compiled again only if its text, headers or flags differ.
 """
 
+import hashlib
 import os
+import re
 import shutil
 import sys
 import zlib
@@ -21,9 +26,16 @@ sys.path.insert(0, str(ROOT / "tools"))
 from compiled import client_modules, compiled_modules, hot_modules  # noqa: E402
 
 CORES = os.cpu_count() or 1
-TARGET = Path("build/c")
-UNITS = 8  # C files per kind (hot and cold); each costs the compiler a second for 900 kB of declarations
+TARGET = Path(f"build/c-{sys.implementation.cache_tag}")
+UNITS = 8  # C files per kind (hot and cold); the compiler reads 2 MB of declarations for each
 LEVELS = {"hot": "-O2", "runtime": "-O2", "cold": "-Og"}  # -Og compiles almost as fast as -O0, into 40% less code
+C_FLAGS = [
+    "-fcommon",  # every C file defines the table of its imports
+    "-w",  # this and the next: the analyses behind warnings are wasted on generated code
+    "-Wno-all",
+    "--param=ggc-min-heapsize=500000",  # in kB; GCC collects garbage less often, and Clang ignores it
+]
+TOP_LEVEL = re.compile(r"^char CPyDef_\w+___top_level__\(void\)", re.MULTILINE)
 
 # The parts of Python.h that a shim needs. Parsing the full header would take longer than compiling all shims.
 SHIM_HEADER = """
@@ -41,9 +53,9 @@ PyObject *PyObject_GetAttrString(PyObject *, const char *);
 
 
 def extensions() -> list[Extension]:
-    """Return the libraries that hold the modules' code, and a shim for each module, which takes it from there.
+    """Return the libraries that hold the modules' code, and a shim for each module, which imports it from there.
 
-    What clients need is apart, since `etcdctl` would spend a tenth of its time on loading the rest.
+    The clients' modules have their own library, because `etcdctl` would spend a tenth of its time on loading the rest.
     """
     from mypyc.build import include_dir, mypycify
 
@@ -57,20 +69,21 @@ def extensions() -> list[Extension]:
             ("native", [name for name in compiled_modules(ROOT) if name not in client]),
         )
     ]
+    options = ["--follow-imports=silent", "--explicit-package-bases", f"--cache-dir={TARGET}/mypy"]
     made = mypycify(
-        ["--follow-imports=silent", "--explicit-package-bases", *(file for files, _ in groups for file in files)],
+        [*options, *(file for files, _ in groups for file in files)],
         debug_level="0",
         multi_file=True,
         separate=groups,
         target_dir=str(TARGET),
     )
-    # Use the same paths in every build, wherever mypyc is installed, so that ccache gets hits.
+    # Use the same paths in every build, wherever mypyc is installed, so that object files can be reused.
     shutil.copytree(include_dir(), TARGET / "runtime", dirs_exist_ok=True)
     for extension in made:
         if extension.name.endswith("__mypyc"):
             extension.include_dirs = [str(TARGET / name) for name in ("runtime", "runtime/strings", ".", "quorate")]
             extension.sources = joined(extension)
-            extension.extra_compile_args.append("-fcommon")  # every C file defines the table of its imports
+            extension.extra_compile_args = [*extension.extra_compile_args, *C_FLAGS]
         else:
             path = Path(extension.sources[0])
             path.write_text(path.read_text().replace("#include <Python.h>", SHIM_HEADER))
@@ -78,7 +91,7 @@ def extensions() -> list[Extension]:
 
 
 def joined(library: Extension) -> list[str]:
-    """Write a few C files that together include all of the library's sources, and return them."""
+    """Write a few C files that together hold all of the library's sources, and return them."""
     title = library.name.removeprefix("quorate.").removesuffix("__mypyc")
     hot = {f"__native_{name.replace('.', '___')}.c" for name in hot_modules(ROOT)}
     units: dict[str, list[str]] = {}
@@ -89,10 +102,19 @@ def joined(library: Extension) -> list[str]:
             kind = "hot"
         elif not name.startswith("__native_quorate___"):
             kind, number = "runtime", 0
-        units.setdefault(f"{kind}_{title}_{number}.c", []).append(name)
-    for unit, names in units.items():
-        (TARGET / unit).write_text("".join(f'#include "{name}"\n' for name in names))
+        units.setdefault(f"{kind}_{title}_{number}.c", []).append(Path(source).read_text())
+    for unit, texts in units.items():
+        # A module's top level is a seventh of the code, and runs only once.
+        (TARGET / unit).write_text(TOP_LEVEL.sub(r'__attribute__((cold, optimize("Og"))) \g<0>', "\n".join(texts)))
     return [str(TARGET / unit) for unit in units]
+
+
+def digest(command: object, paths: list[str]) -> str:
+    """Return a hash of a compiler command and the contents of the files that it reads."""
+    found = hashlib.sha256(repr((sys.version, command)).encode())
+    for path in paths:
+        found.update(Path(path).read_bytes())
+    return found.hexdigest()
 
 
 class ParallelBuild(build_ext):
@@ -102,17 +124,27 @@ class ParallelBuild(build_ext):
         """Build the extensions in parallel."""
         super().finalize_options()
         self.parallel = CORES
+        self.force = True  # `compile_one` compares contents, where setuptools would compare modification times
 
     def build_extensions(self) -> None:
         """Compile and link."""
         compile_some = self.compiler.compile
         pool = ThreadPoolExecutor(CORES)
+        runtime = digest(self.compiler.compiler_so, sorted(map(str, TARGET.glob("runtime/**/*.[ch]"))))
 
         def compile_one(source: str, options: dict[str, Any]) -> list[str]:
             kind = Path(source).name.partition("_")[0]
             level = f"-O{os.environ['QUORATE_OPT']}" if "QUORATE_OPT" in os.environ else LEVELS.get(kind, "-O1")
             options["extra_postargs"] = [*options["extra_postargs"], level]
-            objects: list[str] = compile_some([source], **options)
+            objects: list[str] = self.compiler.object_filenames([source], output_dir=options["output_dir"])
+            stamp = Path(objects[0]).with_suffix(".sha256")
+            generated_headers = [path for path in options["depends"] if "__native" in path]
+            inputs = digest((runtime, options["extra_postargs"], options["macros"]), [source, *generated_headers])
+            if stamp.exists() and stamp.read_text() == inputs:
+                return objects
+            stamp.unlink(missing_ok=True)
+            compile_some([source], **options)
+            stamp.write_text(inputs)
             if kind in LEVELS:
                 print(f"quorate: compiled {Path(source).name}", flush=True)
             return objects

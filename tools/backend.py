@@ -22,7 +22,7 @@ __all__ = [
 
 
 def get_requires_for_build_wheel(config_settings: dict[str, Any] | None = None) -> list[str]:  # noqa: ARG001
-    """Return what a wheel wants besides setuptools: nothing with QUORATE_PURE=1."""
+    """Return the requirements of a wheel build besides setuptools: none with QUORATE_PURE=1."""
     if os.environ.get("QUORATE_PURE") == "1":
         return []
     project = tomllib.loads((Path(__file__).resolve().parent.parent / "pyproject.toml").read_text())

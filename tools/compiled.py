@@ -6,6 +6,7 @@ Both lists come from the patterns under [tool.quorate] in pyproject.toml.
 from __future__ import annotations
 
 import fnmatch
+import functools
 import tomllib
 from pathlib import Path
 
@@ -22,21 +23,22 @@ def compiled_modules(root: Path) -> list[str]:
 
 
 def client_modules(root: Path) -> list[str]:
-    """Return those that clients need, too: they make a library of their own."""
+    """Return the compiled modules that clients need too. They form a separate library."""
     return [name for name in compiled_modules(root) if matches(root, "client", name)]
 
 
 def hot_modules(root: Path) -> list[str]:
-    """Return those in which a busy member spends its time."""
+    """Return the compiled modules in which a busy member spends its time."""
     return [name for name in compiled_modules(root) if matches(root, "hot", name)]
 
 
 def matches(root: Path, key: str, name: str) -> bool:
-    """Whether a pattern of that key stands for the module."""
+    """Return whether one of the patterns under `key` matches the module."""
     patterns = settings(root)[key]
     return any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)
 
 
+@functools.cache
 def settings(root: Path) -> dict[str, list[str]]:
     """Return the table of patterns."""
     table: dict[str, list[str]] = tomllib.loads((root / "pyproject.toml").read_text())["tool"]["quorate"]
