@@ -4,6 +4,8 @@ With QUORATE_REPEATABLE=1, as in CI, Hypothesis tries the same examples in every
 machine may be busy.
 """
 
+import fcntl
+import gc
 import os
 import signal
 from collections.abc import Iterator
@@ -32,12 +34,15 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell starts background jobs with SIGINT ignored, and the commands that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.register_profile("repeatable", settings.get_profile("patient"), derandomize=True)
-settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1" else "patient")
+settings.register_profile("no-deadline", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("repeatable", settings.get_profile("no-deadline"), derandomize=True)
+settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1" else "no-deadline")
 
 
-@pytest.fixture(scope="module", params=["quorate", pytest.param("upstream", marks=pytest.mark.oracle)])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param("quorate", marks=pytest.mark.process), pytest.param("upstream", marks=pytest.mark.oracle)],
+)
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
     """A member for one module, whose tests run once with Quorate and once with upstream etcd."""
     with running(request.param) as member:
@@ -52,12 +57,35 @@ def client(member: Member) -> Iterator[BlockingClient]:
         yield client
 
 
+def _below_tests(path: Path) -> str:
+    return path.as_posix().removeprefix(f"{Path(__file__).parent}/")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import the long suites if they are deselected anyway."""
+    return (config.option.markexpr == "not long" and f"{_below_tests(collection_path)}/" in LONG) or None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Let one worker at a time import a module, so that the others find its bytecode in the cache."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as source:
+        fcntl.flock(source, fcntl.LOCK_EX)
+        return (yield)
+
+
+def pytest_collection_finish() -> None:
+    """Spare every later garbage collection the thousands of collected tests and modules."""
+    gc.freeze()
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what is long, and skip what takes minutes, unless QUORATE_SLOW=1."""
-    tests = Path(__file__).parent
+    """Mark the long tests, and skip the slow ones unless QUORATE_SLOW=1."""
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
-        path = item.path.relative_to(tests).as_posix() if item.path.is_relative_to(tests) else ""
+        path = _below_tests(item.path)
         if path.startswith("unit/") and (item.get_closest_marker("oracle") or item.get_closest_marker("process")):
             raise pytest.UsageError(f"{item.nodeid} starts a server process: move it to tests/e2e or tests/compat")
         if path.startswith(LONG) or item.get_closest_marker("oracle"):

@@ -18,7 +18,7 @@ ETCD = str(Path(sys.executable).parent / "etcd")
 def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Install the package uncompiled first, so that the commands are available immediately.
-    subprocess.run([sys.executable, "tools/install.py"], cwd=ROOT, env=os.environ | {"QUORATE_PURE": "1"}, check=True)
+    subprocess.run(["make", "build", "QUORATE_PURE=1"], cwd=ROOT, check=True)
     log("starting an interpreted member; it restarts in a few minutes, when the package is compiled")
     member = subprocess.Popen([ETCD], env=os.environ | {"PYTHONPATH": str(ROOT / "src")}, process_group=0)
     try:

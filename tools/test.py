@@ -1,8 +1,10 @@
-"""Run the test suite. Tests import the interpreted source tree, but server subprocesses use the compiled build.
+"""Run the test suites on all cores. Further arguments are passed to pytest.
 
-python tools/test.py [PYTEST ARGUMENT ...]      `make test`: all but the long tests
-python tools/test.py --long                     `make check`: the long tests, then the core packages' tests
-                                                again with the compiled modules
+python tools/test.py            `make test`: the quick tests. Everything runs from the source tree, interpreted.
+python tools/test.py --long     `make check`: the long tests and all that start a member, with compiled members.
+                                Then the tests in COMPILED, which import the compiled modules themselves.
+
+If the arguments name paths, all tests there run, whether they are quick or long.
 """
 
 from __future__ import annotations
@@ -13,28 +15,36 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-BIN = ROOT / ".venv" / "bin"
-CORES = ["wire", "raft", "storage", "mvcc", "lease", "auth", "server"]
-WORKERS = (os.cpu_count() or 1) + 1  # many tests wait for timeouts, so one worker per core leaves cores idle
+COMPILED = (
+    "tests/sim",
+    *(f"tests/unit/{package}" for package in ("server", "storage", "mvcc", "raft", "wire", "lease", "auth")),
+)
+CORES = os.cpu_count() or 1
+IMPORT_INSTALLED = ("-o", "pythonpath=.")
 
 
 def main() -> int:
-    words = sys.argv[1:]
-    if words != ["--long"]:
-        return pytest("-m", "not long", *words)
-    failed = pytest("-m", "long")
-    if os.environ.get("QUORATE_PURE") != "1":
-        print("Running the core packages' tests with the compiled modules:", flush=True)
-        paths = [f"tests/unit/{package}" for package in CORES]
-        failed |= pytest("-o", "pythonpath=.", *paths)
-    return failed
+    arguments = sys.argv[1:]
+    paths = [os.path.relpath(each, ROOT) for each in arguments if Path(each.partition("::")[0]).exists()]
+    if arguments[:1] != ["--long"]:
+        os.environ.pop("QUORATE_ETCD", None)
+        os.environ["PYTHONPATH"] = str(ROOT / "src")  # also for the installed commands
+        return pytest(CORES + 1, *([] if paths else ["-m", "not long"]), *arguments)
+    del arguments[0]
+    os.environ["QUORATE_ETCD"] = str(Path(sys.executable).with_name("etcd"))
+    if paths:
+        options = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
+        return pytest(CORES + 1, *options, *arguments)
+    # These tests often wait for timeouts, so one worker per core would leave the cores idle.
+    failed = pytest(CORES + 3, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
+    print("Running the core packages' tests with the compiled modules:", flush=True)
+    return failed | pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
 
 
-def pytest(*words: str) -> int:
-    """Run pytest on all cores; return its status."""
-    command = [str(BIN / "python"), "-m", "pytest", "-n", str(WORKERS), "--dist", "loadfile", *words]
-    env = {**os.environ, "QUORATE_ETCD": str(BIN / "etcd"), "PYTHONHASHSEED": "random"}
-    return subprocess.run(command, cwd=ROOT, env=env, check=False).returncode
+def pytest(workers: int, *arguments: str) -> int:
+    """Run pytest, and return its exit status."""
+    command = [sys.executable, "-m", "pytest", f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", *arguments]
+    return subprocess.run(command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "random"}, check=False).returncode
 
 
 if __name__ == "__main__":
