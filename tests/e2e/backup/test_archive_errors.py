@@ -19,6 +19,7 @@ import pytest
 from quorate.cli.quorate.backup import common
 from quorate.client import BlockingClient
 from quorate.ops.backup import codec
+from quorate.ops.backup.agent.maintenance import Job, run_job
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, show_time
@@ -144,6 +145,25 @@ def test_corrupt_archive_fails_verify_and_restore_leaves_no_files(recorded, tmp_
         assert f"{last.name} is corrupt" in error
         assert f"the nearest restorable point is --revision {recorded.states[-2][1].revision} " in error
     assert os.listdir(tmp_path) == ["archive"]
+
+
+def test_agent_verification_does_not_report_a_concurrent_auth_snapshot_as_missing(tmp_path):
+    path = tmp_path / "archive"
+    with (
+        running("quorate") as member,
+        BlockingClient(member.endpoint) as client,
+        backing_up(path, member.endpoint) as agent,
+    ):
+        agent.settle()
+        client.role_add("reader")
+        agent.wait(lambda history: history.snapshots[-1].reason == "auth")
+        revision = client.put("key", "value").header.revision
+        agent.settle()
+        hashed = client.hash_kv(revision)
+    (history,) = load_histories(open_archive(path).store)
+    first = history.snapshots[0].name
+    job = Job(str(path), str(tmp_path), "all:1d", history.name, first, 0, revision, hashed.hash, -1)
+    assert run_job(job).error == ""
 
 
 def test_encrypted_archive_contains_no_plaintext_key_value_or_user(recorded):

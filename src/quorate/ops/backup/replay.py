@@ -161,7 +161,9 @@ class State:
             if isinstance(item, Segment):
                 if item.follows(self.base):
                     self._lost(item, MissingError(item.name))
-            elif item > self.base and item.revision <= point.revision and item.time_us <= point.limit_us:
+                continue
+            is_needed = item > self.base and item.revision <= point.revision and item.time_us <= point.limit_us
+            if is_needed and not self.archive.store.exists(item.name):  # a test restore leaves out newer snapshots
                 self.damaged[item.name] = MissingError(item.name)
 
     def _observe(self, frame: Frame) -> None:
