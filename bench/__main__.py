@@ -28,7 +28,7 @@ from bench import load
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsMember, peer_tls_cluster, tls_member
+from tests.e2e.tls.members import TlsMember, peer_tls_cluster, tls_member
 from tests.support.oracle import Member, running
 
 PUT = "/etcdserverpb.KV/Put"

@@ -22,7 +22,7 @@ LONG = (
     "e2e/attacks/", "e2e/audit/", "e2e/backup/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/",
     "e2e/deploy/", "e2e/operators/", "e2e/packaging/", "e2e/proxy/", "e2e/repair/", "e2e/tls/",
     "compat/differential/", "compat/etcdctl/", "compat/etcdutl/", "compat/gateway/", "compat/interchange/",
-    "compat/parity/", "compat/python_clients/", "mutation/", "sim/",
+    "compat/python_clients/", "mutation/", "sim/",
 )  # fmt: skip
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]

@@ -53,6 +53,12 @@ The file is YAML or JSON, and is read as etcd reads it.
 - Keys are case-insensitive. A key without a value keeps its default.
 - An unknown key is ignored. A warning names it and suggests the nearest known key.
 
+## HTTP proxies
+
+For peer traffic, a member uses `HTTP_PROXY` with `http://` peer URLs and `HTTPS_PROXY` with `https://` ones. The proxy
+URL can be `http://` or `socks5://`, but not `https://`. `NO_PROXY` and the other rules are those of
+[the client](client.md#http-proxies).
+
 ## Removed settings
 
 The settings that etcd 3.7 has removed (`--experimental-*`, `--discovery`) still work, with a warning. A removed setting

@@ -40,7 +40,7 @@ from pathlib import Path
 
 from bench.kubernetes import rows
 from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
-from bench.kubernetes.results import Results
+from bench.kubernetes.results import Results, cpu_model
 from bench.kubernetes.tables import Terminal
 from tests.support.oracle import has_upstream, quorate_command
 
@@ -104,11 +104,13 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     about = {
         "date": time.strftime("%FT%TZ", time.gmtime()),
         "platform": platform.platform(),
+        "cpu": cpu_model(),
         "cores": len(os.sched_getaffinity(0)),
         "quorate": " ".join(quorate_command()),
         "options": {name: value for name, value in vars(args).items() if name != "json"},
     }
     results, terminal, succeeded = Results(about), Terminal(), True
+    print(f"Running on {about['cores']} cores of {about['cpu']}.")
     print(
         f"Quorate is {about['quorate']}.\nA cell is the median (min-max) of the rounds. A ratio above 1 favors Quorate."
     )

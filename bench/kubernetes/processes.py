@@ -19,7 +19,7 @@ import psutil
 
 from bench.kubernetes.results import Sample
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsCluster
+from tests.e2e.tls.members import TlsCluster
 from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 

@@ -23,7 +23,7 @@ CLUSTER: Final = (
     Fault(
         "own-write-twice",
         "A member applies its own proposals again although its database already contains them.",
-        Suite("tests/unit/server/test_behind.py -k own_proposal"),
+        Suite("tests/unit/server/test_consistent_index.py -k own_proposal"),
         (
             Edit("server/apply/applier.py", "elif data and index > consistent:", "elif data:"),
             Edit(
@@ -36,19 +36,19 @@ CLUSTER: Final = (
     Fault(
         "snapshot-while-behind",
         "A member that replays its log takes snapshots: an old index and configuration with a newer database.",
-        Suite("tests/unit/server/test_behind.py -k one_state"),
+        Suite("tests/unit/server/test_consistent_index.py -k one_state"),
         (Edit("server/apply/applier.py", "return self.applied_index < self.consistent_index", "return False"),),
     ),
     Fault(
         "old-change-over-new-snapshot",
         "A configuration change that is queued after a long write is applied on top of a newer snapshot.",
-        Suite("tests/unit/server/test_behind.py -k outlive_a_newer_snapshot"),
+        Suite("tests/unit/server/test_consistent_index.py -k outlive_a_newer_snapshot"),
         (Edit("raft/node.py", "late = raft.log.snapshot is not None", "late = False"),),
     ),
     Fault(
         "commit-forgotten",
         "A restarted member does not count applied entries as committed, and may never become leader again.",
-        Suite("tests/unit/server/test_behind.py"),
+        Suite("tests/unit/server/test_consistent_index.py"),
         (
             Edit(
                 "server/boot/bootstrap.py",
@@ -73,7 +73,7 @@ CLUSTER: Final = (
     Fault(
         "log-without-its-end-leads",
         "A member with a truncated WAL becomes leader, and reuses the indexes of applied entries.",
-        Suite("tests/unit/server/test_behind.py -k lost_its_end"),
+        Suite("tests/unit/server/test_consistent_index.py -k lost_its_end"),
         (Edit("server/consensus/durable_log.py", "if last < seen:", "if False:"),),
     ),
     Fault(
@@ -126,7 +126,7 @@ CLUSTER: Final = (
     Fault(
         "entries-while-installing",
         "A member applies entries while a snapshot is replacing its state.",
-        Suite("tests/unit/peer/test_network.py -k counts_while"),
+        Suite("tests/unit/peer/test_network.py -k quorum_while_installing"),
         (Edit("server/consensus/raft_loop.py", "self._node.restoring(True)", "self._node.restoring(False)"),),
     ),
     Fault(
@@ -153,7 +153,7 @@ DISK: Final = (
     Fault(
         "replaced-tail-comes-back",
         "After a restart, the log has entries after its snapshot that a newer leader had overwritten.",
-        Suite("tests/unit/storage/test_wal.py -k ends_the_old_log"),
+        Suite("tests/unit/storage/test_wal.py -k discards_later_entries"),
         (
             Edit(
                 "storage/wal_reader.py",
@@ -165,7 +165,7 @@ DISK: Final = (
     Fault(
         "snapshot-keeps-the-old-log",
         "After a restart, the log has entries that a snapshot from the leader had discarded.",
-        Suite("tests/unit/storage/test_wal.py -k leaders_snapshot_ends"),
+        Suite("tests/unit/storage/test_wal.py -k discards_conflicting_entries"),
         (Edit("storage/wal_reader.py", "if self._start_term not in (0, start.term):", "if False:"),),
     ),
     Fault(
@@ -183,19 +183,19 @@ DISK: Final = (
     Fault(
         "database-believed-from-the-cache",
         "After a failed fsync, a restart trusts a database commit that is only in the page cache.",
-        Suite("tests/unit/storage/test_backend.py -k never_synced"),
+        Suite("tests/unit/storage/test_backend.py -k unsynced_commit_durable"),
         (Edit("storage/bolt/db.py", "                _make_durable(file, meta)", "                pass"),),
     ),
     Fault(
         "backups-cut-off",
         "Freeing the space of an old file empties backups that are hard links to it.",
-        Suite("tests/unit/storage/test_purge.py -k links_or_reads"),
+        Suite("tests/unit/storage/test_purge.py -k hard_linked_or_open"),
         (Edit("storage/purge.py", " and self._file.unshared()", ""),),
     ),
     Fault(
         "received-file-stays-open",
         "Each snapshot that cannot be received because the disk is full leaks a file descriptor.",
-        Suite("tests/unit/peer/test_network.py -k disk_refuses"),
+        Suite("tests/unit/peer/test_network.py -k disk_error_while_receiving"),
         (
             Edit(
                 "peer/snapreceive.py",
@@ -234,7 +234,7 @@ UNTRUSTED_INPUT: Final = (
     Fault(
         "callbacks-end-the-member",
         "An exception while a response is delivered to a client crashes the member.",
-        Suite("tests/unit/server/test_giving.py"),
+        Suite("tests/unit/server/test_response_errors.py"),
         (
             Edit(
                 "interfaces.py",
@@ -375,7 +375,7 @@ HISTORY: Final = (
     Fault(
         "users-not-reloaded",
         "A member keeps its old users when it installs a snapshot (etcd's issue 14571).",
-        Suite("tests/unit/peer/test_network.py -k comes_back_by"),
+        Suite("tests/unit/peer/test_network.py -k partitioned_member_catches_up"),
         (
             Edit(
                 "server/apply/applier.py",
@@ -387,7 +387,7 @@ HISTORY: Final = (
     Fault(
         "defragmented-beside-a-snapshot",
         "A defragmentation requested during a snapshot install brings back the old database (etcd's issue 20271).",
-        Suite("tests/unit/storage/test_defrag.py -k put_in_place"),
+        Suite("tests/unit/storage/test_defrag.py -k during_snapshot_install"),
         (
             Edit(
                 "storage/backend.py",
@@ -497,7 +497,7 @@ HISTORY: Final = (
     Fault(
         "transaction-half-done",
         "A transaction whose later operation fails leaves the earlier ones behind (etcd's issue 18799).",
-        Suite("tests/unit/server/test_txn.py -k what_fails"),
+        Suite("tests/unit/server/test_txn.py -k failed_txn"),
         (
             Edit(
                 "server/kv/txn.py",

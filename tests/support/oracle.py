@@ -54,18 +54,6 @@ def has_upstream() -> bool:
     return (_folder(REFERENCE) / "etcd").exists()
 
 
-def real_version() -> str:
-    return REFERENCE
-
-
-def old_real() -> bool:
-    return False
-
-
-def today_only(reason: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(not has_upstream(), reason=reason)
-
-
 def upstream_binary(name: str) -> str:
     """Return the path of the reference `etcd`, `etcdctl` or `etcdutl`. Skips the test if it is not installed."""
     return upstream_release(REFERENCE, name)

@@ -18,11 +18,11 @@ ALLOWED = [
     # These run in the interpreted pass, and are skipped in the compiled one.
     ("tests/", "which compiled classes do not permit"),
     # Upstream cannot do this over HTTP/1.1; the test still runs against Quorate.
-    ("tests/compat/gateway/test_streams.py", "real etcd answers before the body has ended over HTTP/2 alone"),
+    ("tests/compat/gateway/test_streams.py", "upstream streams in both directions only over HTTP/2"),
     # The test machines have their own /tmp, so they cannot see a checkout that is there.
     ("tests/e2e/deploy/", "the environment that would be installed is in /tmp"),
     # It tests a machine without journald, and cannot stop a running one.
-    ("tests/compat/etcd/test_log_lines.py", "there is a journal here"),
+    ("tests/compat/etcd/test_log_lines.py", "journald is running"),
     # Completion is always tested with bash; zsh, fish and PowerShell are optional.
     ("tests/e2e/cli/test_completion.py", "is not installed"),
 ]

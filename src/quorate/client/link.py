@@ -259,7 +259,7 @@ class Stream:
         self._sent: asyncio.Event | None = None
         self._call: ClientCall = link.http.call(path, headers, None, self._message, self._end)
         if max_receive_bytes is not None:
-            self._call._max_message_bytes = max_receive_bytes
+            self._call.max_message_bytes = max_receive_bytes
 
     @property
     def unprocessed(self) -> bool:

@@ -28,7 +28,7 @@ class GrpcStream(Stream):
         super().__init__(stream_id, conn.limits.stream_window, conn.peer_window)
         self.conn = conn
         self.gzip = False  # whether compressed messages are gzip; if not, they are an error
-        self._max_message_bytes = max_message_bytes
+        self.max_message_bytes = max_message_bytes
         self._buffer: bytearray | None = None
         self._need = PREFIX_BYTES
 
@@ -49,7 +49,7 @@ class GrpcStream(Stream):
         if self._buffer is None and end - start >= PREFIX_BYTES and data[start] == 0:
             size = data[start + 1] << 24 | data[start + 2] << 16 | data[start + 3] << 8 | data[start + 4]
             body = start + PREFIX_BYTES
-            if body + size == end and size <= self._max_message_bytes:
+            if body + size == end and size <= self.max_message_bytes:
                 self.message(data[body:end])
                 if ended and not self.done and not self.paused:
                     self.half_closed()
@@ -146,7 +146,7 @@ class GrpcStream(Stream):
             message = data[start:at]
             if flag:
                 try:
-                    message = grpc.gunzip(message, self._max_message_bytes)
+                    message = grpc.gunzip(message, self.max_message_bytes)
                 except RpcError as bad:
                     self.broken(bad)
                     return -1
@@ -158,8 +158,8 @@ class GrpcStream(Stream):
         return at
 
     def _refusal(self, flag: int, length: int) -> RpcError | None:
-        if length > self._max_message_bytes:
-            return grpc.too_large(length, self._max_message_bytes)
+        if length > self.max_message_bytes:
+            return grpc.too_large(length, self.max_message_bytes)
         if flag > 1:
             return grpc.bad_flag(flag)
         if flag == 1 and not self.gzip:

@@ -9,7 +9,6 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.test_directories import DENIED, Client, set_up, view, write_as_users
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.e2e.cluster.test_mixed import lead
 from tests.support.oracle import running
 from tests.support.waiting import until
 
@@ -68,7 +67,7 @@ def test_raft_snapshot_transfers_users_to_lagging_member(kinds: list[str]) -> No
             member.flags = [*member.flags, "--snapshot-catchup-entries=5"]
     try:
         members.start()
-        lead(members, members.members[0])
+        members.move_leader(members.members[0])
         lagging = members.members[2]
         lagging.stop()
         with Client(members.members[0]) as client:

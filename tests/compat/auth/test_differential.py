@@ -4,7 +4,7 @@ A seeded random walk manages users and roles, enables and disables authenticatio
 users, without a token and with invalid tokens.
 
 The walk avoids cases that etcd 3.5.1 allows and 3.7.4 restricts. Quorate follows 3.7.4, and
-tests/unit/auth/test_levels.py covers them:
+tests/unit/auth/test_permissions.py covers them:
 
 - nested transactions, and puts with prev_kv or a lease in a transaction, by ordinary users;
 - watches from a key onward;

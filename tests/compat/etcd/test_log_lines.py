@@ -163,7 +163,7 @@ def test_invalid_log_outputs_fail_as_in_upstream(flags: list[str], tmp_path: Pat
     assert len(logged[0]) == 1
 
 
-@pytest.mark.skipif(Path("/run/systemd/journal/socket").exists(), reason="there is a journal here")
+@pytest.mark.skipif(Path("/run/systemd/journal/socket").exists(), reason="journald is running")
 def test_journal_output_without_journald_fails_as_in_upstream(tmp_path: Path) -> None:
     test_invalid_log_outputs_fail_as_in_upstream(["--log-outputs=systemd/journal"], tmp_path)
 

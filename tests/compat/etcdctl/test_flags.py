@@ -13,7 +13,7 @@ import pytest
 
 from tests.compat.etcdctl.comparison import ClientComparison, Job
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsMember
+from tests.e2e.tls.members import TlsMember
 from tests.support.fakes.dns_server import DnsServer
 from tests.support.waiting import until
 

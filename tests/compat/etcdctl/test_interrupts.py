@@ -13,7 +13,7 @@ from quorate.cli.etcdctl.main import run
 from quorate.cli.framework.command import Command
 from quorate.client import BlockingClient
 from tests.compat.members import running_single
-from tests.e2e.client.moments import Moments
+from tests.e2e.client.interrupts import SignalInjector
 from tests.support.oracle import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -47,7 +47,7 @@ def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]
         for at in count(step=29):
             signal.signal(signal.SIGINT, signal.default_int_handler)
             try:
-                with Moments(at, interrupt):
+                with SignalInjector(at, interrupt):
                     status = run([f"--endpoints={member.endpoint}", "lock", "moment"])
             except KeyboardInterrupt:  # The interrupt came before the lock key was created.
                 assert not is_queued

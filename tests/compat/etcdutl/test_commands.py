@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorate.version import VERSION
-from tests.compat.etcdutl.side import Pair, quorate, run, upstream
+from tests.compat.etcdutl.comparison import Pair, quorate, run, upstream
 from tests.compat.interchange.visible import Client
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import records

@@ -18,7 +18,7 @@ from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.runtime.disk import OsDisk
 from quorate.server.boot.url_compare import difference, no_address
-from tests.compat.etcdutl.side import Pair, quorate
+from tests.compat.etcdutl.comparison import Pair, quorate
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

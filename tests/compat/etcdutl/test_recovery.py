@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.etcdutl.side import OURS, Outcome, quorate, run
+from tests.compat.etcdutl.comparison import ETCDUTL, Outcome, quorate, run
 from tests.compat.interchange.visible import Client, View
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
@@ -268,7 +268,7 @@ def test_defrag_waits_for_locked_database_and_verify_refuses_it(member: Member) 
     assert refused.code == 1
     assert refused.errors.endswith("the file is locked by another process)")
     process = subprocess.Popen(
-        [*OURS, "--timeout=0", "defrag", f"--data-dir={member.data_dir}"], env={"PYTHONPATH": str(ROOT / "src")}
+        [*ETCDUTL, "--timeout=0", "defrag", f"--data-dir={member.data_dir}"], env={"PYTHONPATH": str(ROOT / "src")}
     )
     try:
         with pytest.raises(subprocess.TimeoutExpired):

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.storage.bolt.page import PAGE_HEADER_SIZE, Meta, parse_meta
-from tests.compat.etcdutl.side import Pair, quorate
+from tests.compat.etcdutl.comparison import Pair, quorate
 from tests.compat.interchange.visible import Client
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved

@@ -34,7 +34,7 @@ from quorate.sched.budget import Budgets
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
-from tests.unit.server.world import MS, SECOND, FakeLoop, Node
+from tests.unit.server.harness import MS, SECOND, FakeLoop, Node
 
 
 class Reply(HttpReply):

@@ -15,7 +15,7 @@ from quorate.sched.budget import Budgets
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import HttpRequest
 from tests.compat.gateway.test_call import Reply
-from tests.unit.server.world import FakeLoop
+from tests.unit.server.harness import FakeLoop
 
 WORK_NS = 20_000
 

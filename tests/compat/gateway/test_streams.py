@@ -76,7 +76,7 @@ def test_watch_of_compacted_revision_gets_cancel_response(gateway: GatewayClient
 
 def test_watch_accepts_request_chunks_while_it_sends_events(gateway: GatewayClient) -> None:
     if gateway.member.kind != "quorate":
-        pytest.skip("real etcd answers before the body has ended over HTTP/2 alone")
+        pytest.skip("upstream streams in both directions only over HTTP/2")
     watch = ChunkedRequest(gateway, "/v3/watch")
     for piece in (b'{"create_requ', b'est":{"key":"cA=', b'=","watch_id":"3"}}', b' {"create_request":{"key":"cQ=="'):
         watch.send(piece)

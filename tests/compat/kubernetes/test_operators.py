@@ -20,7 +20,7 @@ from quorate.ops.probe.metrics import Metrics
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.compat.kubernetes.record import OBJECTS
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsCluster, client_context, https_get, tls_cluster
+from tests.e2e.tls.members import TlsCluster, client_context, https_get, tls_cluster
 from tests.support.oracle import Member, environment, upstream_release
 from tests.support.waiting import until as until_soon
 

@@ -1,7 +1,7 @@
 """The public surface: Python names and parameters, keywords of EmbeddedMember, fixtures, commands and flags.
 
     python -m tests.compat.released.surface            print it
-    python -m tests.compat.released.surface --write    update surface.txt (`make surface`); refuses breaking changes
+    python -m tests.compat.released.surface --write    update surface.txt (`make api-listing`); refuses breaking changes
 
 A line is `NAME: WORD ...`. The words of a function are its parameters: `name=` has a default, and those after `*` are
 keyword-only. Only what Quorate's own source defines is listed, so the result is the same on every Python version. Run

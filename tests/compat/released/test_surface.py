@@ -24,7 +24,7 @@ def test_no_released_name_or_parameter_was_removed(current: Surface) -> None:
 
 def test_surface_txt_lists_every_public_name(current: Surface) -> None:
     listed = parse(LISTING.read_text())
-    assert [name for name, words in current.items() if listed.get(name) != words] == [], "run make surface"
+    assert [name for name, words in current.items() if listed.get(name) != words] == [], "run make api-listing"
 
 
 @pytest.mark.parametrize(

@@ -22,56 +22,56 @@ from quorate.proto.insight_pb2 import (
 )
 from quorate.server.maintenance.revision_times import APART_NS, RevisionTimes
 from tests.support.oracle import free_port, running
-from tests.unit.api.fakes import Bench
+from tests.unit.api.fakes import ApiHarness
 
 INSIGHT = "/quorate.Insight/"
 
 
 def test_space_reports_key_count_and_size_by_prefix() -> None:
-    bench = Bench()
+    api = ApiHarness()
     for key, value in ((b"a/b/1", b"x"), (b"a/b/2", b"xyz"), (b"a/c", b""), (b"d", b"1234")):
-        bench.put(key, value)
+        api.put(key, value)
 
     def space(prefix: bytes, depth: int) -> list[tuple[bytes, int, int, int]]:
-        call = bench.call(INSIGHT + "Space", SpaceRequest(prefix=prefix, depth=depth))
-        bench.turns()
+        call = api.call(INSIGHT + "Space", SpaceRequest(prefix=prefix, depth=depth))
+        api.turns()
         found = SpaceResponse.FromString(call.messages[0])
-        assert found.header.revision == bench.server.store.current_rev
+        assert found.header.revision == api.server.store.current_rev
         return [(each.name, each.keys, each.size, each.largest) for each in found.levels]
 
     assert space(b"", 1) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3)]
     assert space(b"", 2) == [(b"", 4, 22, 4), (b"a/", 3, 17, 3), (b"a/b/", 2, 14, 3)]
     assert space(b"x/", 1) == [(b"x/", 0, 0, 0)]
-    bench.delete(b"a/b/2")
+    api.delete(b"a/b/2")
     assert space(b"a/", 1) == [(b"a/", 2, 9, 1), (b"a/b/", 1, 6, 1)]
-    assert bench.error(INSIGHT + "Space", SpaceRequest(prefix=b"a"))[0] == errors.INVALID_ARGUMENT
+    assert api.error(INSIGHT + "Space", SpaceRequest(prefix=b"a"))[0] == errors.INVALID_ARGUMENT
 
 
 def test_space_returns_only_the_total_if_there_are_too_many_prefixes() -> None:
-    bench = Bench()
+    api = ApiHarness()
     for number in range(10_001):
-        bench.put(b"%05d/x" % number, b"")
-    call = bench.call(INSIGHT + "Space", SpaceRequest(depth=3))
-    bench.turns(1000)
+        api.put(b"%05d/x" % number, b"")
+    call = api.call(INSIGHT + "Space", SpaceRequest(depth=3))
+    api.turns(1000)
     assert [(each.name, each.keys) for each in SpaceResponse.FromString(call.messages[0]).levels] == [(b"", 10_001)]
 
 
 def test_space_returns_only_the_total_if_prefix_names_are_too_large() -> None:
-    bench = Bench()
+    api = ApiHarness()
     for number in range(2500):
-        bench.put(b"%04d" % number + b"x" * 1000 + b"/", b"")
-    call = bench.call(INSIGHT + "Space", SpaceRequest(depth=3))
-    bench.turns(1000)
+        api.put(b"%04d" % number + b"x" * 1000 + b"/", b"")
+    call = api.call(INSIGHT + "Space", SpaceRequest(depth=3))
+    api.turns(1000)
     assert [(each.name, each.keys) for each in SpaceResponse.FromString(call.messages[0]).levels] == [(b"", 2500)]
 
 
 def test_revision_at_and_times_of_map_between_times_and_revisions() -> None:
-    bench = Bench()
-    bench.server.times.note(5 * APART_NS, 7)
-    found = bench.answer(INSIGHT + "RevisionAt", RevisionAtRequest(unix_nanos=7 * APART_NS), RevisionAtResponse)
+    api = ApiHarness()
+    api.server.times.note(5 * APART_NS, 7)
+    found = api.answer(INSIGHT + "RevisionAt", RevisionAtRequest(unix_nanos=7 * APART_NS), RevisionAtResponse)
     assert (found.revision, found.noted_nanos) == (7, 5 * APART_NS)
-    bench.server.times.note(8 * APART_NS, 9)
-    times = bench.answer(INSIGHT + "TimesOf", TimesOfRequest(revisions=[7, 8, 9, 10]), TimesOfResponse)
+    api.server.times.note(8 * APART_NS, 9)
+    times = api.answer(INSIGHT + "TimesOf", TimesOfRequest(revisions=[7, 8, 9, 10]), TimesOfResponse)
     assert list(times.unix_nanos) == [0, 8 * APART_NS, 8 * APART_NS, 0]
 
 
@@ -81,16 +81,16 @@ def test_revision_times_are_converted_to_the_clock_of_the_client(
     ahead_s: int, login_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The member's clock may be skewed. The time spent connecting and logging in must not count as skew."""
-    bench = Bench()
-    member_ns = bench.server.loop.time_ns()
+    api = ApiHarness()
+    member_ns = api.server.loop.time_ns()
     for second in (5, 8):
-        bench.server.times.note(member_ns + second * APART_NS, second)
+        api.server.times.note(member_ns + second * APART_NS, second)
     client_clock = SimpleNamespace(now_ns=member_ns - (ahead_s + login_s) * APART_NS)
     begun_ns = member_ns - ahead_s * APART_NS
 
     async def unary(method: Method[Message], request: Message, *_: object) -> Message:
         client_clock.now_ns = begun_ns
-        return method.decode(bench.call(method.path.decode(), request).messages[0])
+        return method.decode(api.call(method.path.decode(), request).messages[0])
 
     async def work() -> None:
         async with Client(f"127.0.0.1:{free_port()}") as client:

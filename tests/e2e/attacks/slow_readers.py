@@ -1,4 +1,4 @@
-"""Rows of `make attacks`: another client's latency while slow or stalled watchers receive one 150 MB revision.
+"""Rows of `make bench-attacks`: another client's latency while slow or stalled watchers receive one 150 MB revision.
 
 Each row starts a new member and deletes a prefix with 150 values of 1 MB. The readers watch the prefix with `prev_kv`,
 each on its own connection. Half of them watch live, and the others start from the revision of the delete. Half of

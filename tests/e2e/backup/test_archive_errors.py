@@ -16,7 +16,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorate.cli.quorate.backup import common
+from quorate.cli.quorate.shared import archive as archive_cli
 from quorate.client import BlockingClient
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent.maintenance import Job, run_job
@@ -200,7 +200,7 @@ def test_restore_to_a_relative_time_prints_the_time_it_used_for_the_other_member
     used = show_time(time_us, "microseconds")
     # The clock advances each time it is read, so evaluating --to again would give a later time.
     clock = (datetime.fromisoformat(used) + timedelta(minutes=minutes) for minutes in count(10))
-    monkeypatch.setattr(common, "datetime", Mock(now=lambda: next(clock)))
+    monkeypatch.setattr(archive_cli, "datetime", Mock(now=lambda: next(clock)))
     flags = [f"--identity={recorded.identity}", f"--data-dir={tmp_path}/data", "--name=a"]
     flags.append("--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2")
     output = succeeds("restore", recorded.archive, "--to=10 minutes ago", *flags)

@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorate.client import BlockingClient, Client, ClosedError, EtcdError, link
-from tests.e2e.client.moments import Moments, canceled_at, interrupt
+from tests.e2e.client.interrupts import SignalInjector, canceled_at, interrupt
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
@@ -57,43 +57,43 @@ def client(empty_member: Member) -> Iterator[BlockingClient]:
         yield client
 
 
-def each_signal_check(handler: Callable[[], object]) -> Iterator[Moments]:
+def each_signal_check(handler: Callable[[], object]) -> Iterator[SignalInjector]:
     """Yield an injector for each successive signal check, until the code under test ends before reaching it."""
     for at in count():
-        moment = Moments(at, handler)
-        yield moment
-        if not moment.has_come:
+        injector = SignalInjector(at, handler)
+        yield injector
+        if not injector.fired:
             assert at > 20
             return
 
 
 ACQUISITIONS: dict[str, Callable[[BlockingClient], object]] = {
-    "acquire": lambda client: client.lock("moment", ttl_s=TTL_S).acquire(),
-    "with lock": lambda client: client.lock("moment", ttl_s=TTL_S).__enter__(),
-    "campaign": lambda client: client.election("moment", ttl_s=TTL_S).campaign("me"),
-    "with lead": lambda client: client.lead("moment", "me", ttl_s=TTL_S).__enter__(),
+    "acquire": lambda client: client.lock("interrupted", ttl_s=TTL_S).acquire(),
+    "with lock": lambda client: client.lock("interrupted", ttl_s=TTL_S).__enter__(),
+    "campaign": lambda client: client.election("interrupted", ttl_s=TTL_S).campaign("me"),
+    "with lead": lambda client: client.lead("interrupted", "me", ttl_s=TTL_S).__enter__(),
     "lease": lambda client: client.lease(TTL_S),  # closing the client does not revoke this lease
 }
 
 
 @pytest.mark.parametrize("what", ACQUISITIONS)
 def test_interrupted_lock_campaign_or_grant_leaves_no_key_or_lease(client: BlockingClient, what: str) -> None:
-    for moment in each_signal_check(interrupt):
-        with suppress(KeyboardInterrupt), moment:
+    for injector in each_signal_check(interrupt):
+        with suppress(KeyboardInterrupt), injector:
             ACQUISITIONS[what](client)
-        if moment.has_come:
+        if injector.fired:
             assert_no_keys_or_leases(client)
 
 
 @pytest.mark.parametrize("block", [False, True])
 def test_interrupted_lock_release_can_be_retried(client: BlockingClient, block: bool) -> None:
-    for moment in each_signal_check(interrupt):
-        lock = client.lock("moment", ttl_s=TTL_S)
+    for injector in each_signal_check(interrupt):
+        lock = client.lock("interrupted", ttl_s=TTL_S)
         if block:
             lock.__enter__()
         else:
             lock.acquire()
-        with suppress(KeyboardInterrupt), moment:
+        with suppress(KeyboardInterrupt), injector:
             if block:
                 lock.__exit__(None, None, None)
             else:
@@ -107,12 +107,12 @@ def test_client_can_be_closed_from_signal_handler(empty_member: Member) -> None:
     for at in count():
         client = BlockingClient(empty_member.endpoint)
         client.get("k")
-        moment = Moments(at, client.close)
-        with suppress(EtcdError, RuntimeError), moment:
-            client.lock("moment", ttl_s=TTL_S).acquire()
+        injector = SignalInjector(at, client.close)
+        with suppress(EtcdError, RuntimeError), injector:
+            client.lock("interrupted", ttl_s=TTL_S).acquire()
         client.close()
         assert threads.issuperset(threading.enumerate())
-        if not moment.has_come:
+        if not injector.fired:
             break
     with BlockingClient(empty_member.endpoint) as client:
         assert_no_keys_or_leases(client)
@@ -223,9 +223,9 @@ def test_mirror_is_closed_even_if_its_exit_is_cancelled(empty_member: Member) ->
 
 def test_interrupted_watch_read_loses_no_events(client: BlockingClient) -> None:
     with client.watch("watched") as watcher:
-        for moment in each_signal_check(interrupt):
+        for injector in each_signal_check(interrupt):
             client.put("watched", "x")
-            with suppress(KeyboardInterrupt), moment:
+            with suppress(KeyboardInterrupt), injector:
                 watcher.next(LIMIT_S)
-            if moment.has_come:
+            if injector.fired:
                 assert watcher.next(LIMIT_S) is not None

@@ -12,7 +12,7 @@ from quorate.storage.schema import KEY
 from tests.e2e.cluster.harness import CommandError, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import until
-from tests.unit.server.world import FakeLoop
+from tests.unit.server.harness import FakeLoop
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 

@@ -28,11 +28,6 @@ def single_puts(made: Cluster, member: Member, count: int, prefix: str) -> None:
     made.puts(member, [f"{prefix}{number}" for number in range(count)])
 
 
-def lead(made: Cluster, member: Member) -> None:
-    """Make this member the leader."""
-    made.move_leader(member)
-
-
 @pytest.mark.parametrize("kinds", [["upstream", "upstream", "quorate"], ["quorate", "quorate", "upstream"]])
 def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(kinds: list[str]) -> None:
     with cluster(kinds) as made:

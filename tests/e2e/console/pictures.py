@@ -1,4 +1,4 @@
-"""Takes the console screenshots in docs/pictures (`make pictures`), on three members with sample Kubernetes data.
+"""Takes the console screenshots in docs/pictures (`make screenshots`), on three members with sample Kubernetes data.
 
 A workload runs for some minutes first, so that the charts have data.
 """

@@ -33,7 +33,7 @@ from quorate.storage.bolt.reach import Reach
 from tests.compat.interchange.visible import Client
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.oracle import Member
-from tests.unit.server.world import MS, SECOND, Answer, Node
+from tests.unit.server.harness import MS, SECOND, Answer, Node
 
 Files = dict[str, bytes]
 Dump = dict[str, list[tuple[bytes, bytes]]]

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.cli.certs.command import make, parse
-from tests.compat.parity.pair import level
+from tests.compat.etcdctl.output import as_printed_by_3_5
 from tests.support.oracle import (
     QUORATE_ETCDCTL,
     QUORATE_ETCDUTL,
@@ -187,7 +187,7 @@ class Site:
         """Run a script that must succeed and return its output."""
         done = self.shell(tool, script, stdin, env)
         assert done.code == 0, done.stderr + done.stdout
-        return level(done.stdout)
+        return as_printed_by_3_5(done.stdout)
 
     def prompted(self, tool: str, script: str, answers: list[str]) -> ScriptResult:
         """Run a script on a terminal, and type one of `answers` at each prompt."""

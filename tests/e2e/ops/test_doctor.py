@@ -18,7 +18,7 @@ from unittest.mock import patch
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from quorate.cli.quorate.doctor import as_text
+from quorate.cli.quorate.doctor.command import as_text
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import TlsOptions
 from quorate.errors import INVALID_ARGUMENT
@@ -39,7 +39,7 @@ from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.ops.commands import etcdctl
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsMember, tls_cluster
+from tests.e2e.tls.members import TlsMember, tls_cluster
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
 from tests.support.waiting import until
 
@@ -1015,7 +1015,7 @@ def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
         made.retry(made.leader(), "put", "a", "b")
         member = made.members[0]
         assert isinstance(member, TlsMember)
-        assert checks_of(doctor(member, *member.tls_errors, "-w", "json")) == BASELINE_FINDINGS.get(kind, [])
+        assert checks_of(doctor(member, *member.etcdctl_tls_flags, "-w", "json")) == BASELINE_FINDINGS.get(kind, [])
 
 
 @pytest.mark.process
@@ -1095,7 +1095,7 @@ def test_endpoints_of_two_clusters_are_reported(tmp_path: Path) -> None:
     ):
         first, second = one.members[0], two.members[0]
         assert isinstance(first, TlsMember)
-        args = [*first.tls_errors, "--insecure-skip-tls-verify", "-w", "json"]
+        args = [*first.etcdctl_tls_flags, "--insecure-skip-tls-verify", "-w", "json"]
         assert checks_of(doctor(first, *args)) == ["member-certificate"]
         both = doctor(first, *args, f"--endpoints={first.url},{second.url}")
         assert checks_of(both) == ["clusters-differ", "member-certificate"]

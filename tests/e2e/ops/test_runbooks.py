@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from quorate.cli.framework.program import ExitError
-from quorate.cli.quorate.doctor import TOPICS, as_text, explain
+from quorate.cli.quorate.doctor.command import TOPICS, as_text, explain
 from quorate.http.collect import FAMILIES
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor.checks import CHECKS, check_id, run_checks

@@ -13,7 +13,7 @@ import pytest
 from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
 from quorate.proxy.kv import RANGE_STREAM
-from tests.compat.parity.pair import Pair, Side
+from tests.compat.etcdctl.comparison import ServerComparison, Setup
 from tests.e2e.proxy.commands import Proxy
 from tests.support.oracle import Member, free_port, running
 
@@ -46,13 +46,11 @@ class ProxiedMember(Member):
         super().close()
 
 
-class ProxyPair(Pair):
+class ProxyPair(ServerComparison):
     """Upstream's proxy and Quorate's proxy, each with its own member."""
 
     def __init__(self, *args: str) -> None:
-        self.upstream, self.quorate = Side(ProxiedMember("upstream", *args)), Side(ProxiedMember("quorate", *args))
-        self.sides = (self.upstream, self.quorate)
-        self.jobs = []
+        super().__init__(ProxiedMember("upstream", *args), ProxiedMember("quorate", *args))
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +63,7 @@ def pair() -> Iterator[ProxyPair]:
         both.close()
 
 
-def http_request(side: Side, path: str, method: str = "GET") -> tuple[int, str, str]:
+def http_request(side: Setup, path: str, method: str = "GET") -> tuple[int, str, str]:
     """Return status, content type and body of an HTTP request to the proxy."""
     request = urllib.request.Request(f"http://{side.member.endpoint}{path}", method=method)
     try:
@@ -148,7 +146,7 @@ def test_member_and_maintenance_commands_match_upstream_proxy(pair: ProxyPair) -
     pair.run("member", "add", "x", "--peer-urls=nonsense")
     pair.run("member", "remove", "1234")
     pair.run("member", "update", "1234", "--peer-urls=http://127.0.0.1:9")
-    for side in pair.sides:
+    for side in pair.setups:
         saved = side.member.etcdctl("snapshot", "save", f"{side.member.owned}/saved")
         assert saved.returncode == 0, saved
 
@@ -211,14 +209,14 @@ def test_http_endpoints_match_upstream_proxy(pair: ProxyPair) -> None:
         ("GET", "/nowhere"),
         ("GET", "/version"),
     ):
-        upstream, quorate = (http_request(side, path, method) for side in pair.sides)
+        upstream, quorate = (http_request(side, path, method) for side in pair.setups)
         assert quorate == upstream, path
     for path in ("/metrics", "/proxy/metrics"):
-        upstream, quorate = (http_request(side, path) for side in pair.sides)
+        upstream, quorate = (http_request(side, path) for side in pair.setups)
         assert quorate[0] == upstream[0]
         assert quorate[1] == upstream[1]
     names = [sorted(line.split()[0] for line in text.splitlines() if line.startswith("etcd_grpc_proxy"))
-             for _, _, text in (http_request(side, "/proxy/metrics") for side in pair.sides)]  # fmt: skip
+             for _, _, text in (http_request(side, "/proxy/metrics") for side in pair.setups)]  # fmt: skip
     assert names[1] == names[0]
     assert len(names[0]) == 5
     assert "etcd_server_has_leader 1" in http_request(pair.quorate, "/metrics")[2]
@@ -226,7 +224,7 @@ def test_http_endpoints_match_upstream_proxy(pair: ProxyPair) -> None:
 
 def test_oversized_request_is_rejected_like_upstream_proxy(pair: ProxyPair) -> None:
     texts = []
-    for side in pair.sides:
+    for side in pair.setups:
         with open(f"{side.member.owned}/large", "w") as file:
             file.write("x" * 1_600_000)
         with open(f"{side.member.owned}/large") as file:
@@ -241,9 +239,9 @@ def test_health_and_metrics_fail_when_member_is_down() -> None:
     both = ProxyPair()
     try:
         both.start()
-        for side in both.sides:
+        for side in both.setups:
             side.member.stop()
-        answers = [http_request(side, path) for path in ("/health", "/metrics") for side in both.sides]
+        answers = [http_request(side, path) for path in ("/health", "/metrics") for side in both.setups]
     finally:
         both.close()
     assert [answer[0] for answer in answers] == [503, 503, 500, 500]

@@ -19,7 +19,7 @@ from quorate.client.blocking import BlockingWatcher
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.proxy.commands import Proxy, etcdctl
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import tls_member
+from tests.e2e.tls.members import tls_member
 from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 

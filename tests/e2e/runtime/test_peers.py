@@ -27,7 +27,7 @@ from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.boot.join import join
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import embedded
+from tests.e2e.tls.members import embedded
 from tests.unit.storage.loop import Lines
 
 SECOND = 10**9

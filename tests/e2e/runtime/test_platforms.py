@@ -19,7 +19,7 @@ import pytest
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.process import raise_descriptor_limit
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsMember
+from tests.e2e.tls.members import TlsMember
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     QUORATE_ETCDCTL,
@@ -110,7 +110,7 @@ def test_mutual_tls_works_on_simulated_macos(machine: Machine, tmp_path: Path) -
     with closing(TlsMember("quorate", authority, flags, client=pair)) as member:
         member.env = machine.env
         member.start()
-        assert machine.etcdctl(member.url, *member.tls_errors, "put", "k", "v") == "OK\n"
+        assert machine.etcdctl(member.url, *member.etcdctl_tls_flags, "put", "k", "v") == "OK\n"
 
 
 def test_f_fullfsync_io_error_does_not_fall_back_to_fsync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ import pytest
 
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.world import TlsMember, client_context, tls_cluster, tls_member
+from tests.e2e.tls.members import TlsMember, client_context, tls_cluster, tls_member
 from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -116,7 +116,7 @@ def gateway(member: TlsMember, context: object) -> tuple[int, bytes]:
 def etcdctl_in_terminal(member: TlsMember, args: list[str], answers: list[str]) -> tuple[int, str]:
     """Run upstream etcdctl in a terminal, and type an answer at each prompt. Return its exit status and output."""
     main, side = pty.openpty()
-    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.tls_errors, *args]
+    command = [upstream_binary("etcdctl"), f"--endpoints={member.endpoint}", *member.etcdctl_tls_flags, *args]
     process = subprocess.Popen(command, stdin=side, stdout=side, stderr=side, close_fds=True, start_new_session=True)
     os.close(side)
     shown, asked, end = "", 0, time.monotonic() + 30

@@ -15,7 +15,7 @@ import pytest
 from quorate.client import BlockingClient, EtcdError, TlsOptions
 from quorate.proto.rpc_pb2 import RangeRequest
 from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.world import TlsMember, client_context, https_get, served, tls_member
+from tests.e2e.tls.members import TlsMember, client_context, https_get, served, tls_member
 from tests.support.oracle import (
     QUORATE_ETCDCTL,
     environment,

@@ -27,8 +27,8 @@ from quorate.tls.pem import revoked_serials
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Pki, san
+from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served, tls_member
 from tests.e2e.tls.test_gate import ResumingClient, info
-from tests.e2e.tls.world import client_context, embedded, https_get, lines_of, raw, served, tls_member
 
 FORMS = {
     "CRLF": lambda text: text.replace(b"\n", b"\r\n"),

@@ -22,7 +22,7 @@ from OpenSSL import SSL
 from quorate.runtime.tls import pipe
 from quorate.runtime.tls.info import TlsInfo
 from tests.e2e.tls.certs import Authority, Pair
-from tests.e2e.tls.world import client_context, embedded, https_get, lines_of, raw, served
+from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
 from tests.support.waiting import until
 
 CLIENTS = "rejected connection on client endpoint"

@@ -22,7 +22,7 @@ from quorate.tls import TlsError
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Case, cases
-from tests.e2e.tls.world import raw, tls_member
+from tests.e2e.tls.members import raw, tls_member
 from tests.support.oracle import upstream_release
 from tests.support.waiting import until
 

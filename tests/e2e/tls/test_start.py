@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.world import TlsMember, client_context, https_get, served
+from tests.e2e.tls.members import TlsMember, client_context, https_get, served
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     environment,

@@ -23,9 +23,9 @@ from quorate.tls.pem import KeyPair
 from quorate.tls.verify import CertPool, parse_peer, verify_client
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.matrix import Pki, cases
+from tests.e2e.tls.members import client_context, embedded, raw, served
 from tests.e2e.tls.test_files import http
 from tests.e2e.tls.test_gate import ResumingClient, info
-from tests.e2e.tls.world import client_context, embedded, raw, served
 
 
 @pytest.fixture

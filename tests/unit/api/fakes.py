@@ -419,7 +419,7 @@ class FakeServer(Server):
         return self.has_capacity(cost_of_txn(request))
 
 
-class Bench:
+class ApiHarness:
     """A fake server with all gRPC services, and helpers to call them."""
 
     def __init__(self, config: ServerConfig | None = None, watch_progress_ns: int = 1_000_000_000) -> None:
@@ -487,7 +487,7 @@ class Bench:
 
 
 def text_of(error: RpcError) -> tuple[int, str]:
-    """Return an error's code and text, for comparison with the result of `Bench.error`."""
+    """Return an error's code and text, for comparison with the result of `ApiHarness.error`."""
     return error.code, error.text
 
 

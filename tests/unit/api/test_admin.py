@@ -9,51 +9,51 @@ from quorate.api.snapshot import BLOB_BYTES, MAX_WAIT_NS
 from quorate.membership.version import Downgrade
 from quorate.proto import health_pb2
 from quorate.proto import rpc_pb2 as pb
-from tests.unit.api.fakes import CONNECTION_BYTES, Bench, text_of
+from tests.unit.api.fakes import CONNECTION_BYTES, ApiHarness, text_of
 
 CLUSTER, MAINTENANCE = "/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/"
 AUTH, HEALTH = "/etcdserverpb.Auth/", "/grpc.health.v1.Health/"
 
 
 @pytest.fixture
-def bench():
-    return Bench()
+def api():
+    return ApiHarness()
 
 
 # Cluster
 
 
-def test_member_list_returns_members_and_needs_quorum_only_if_linearizable(bench):
-    response = bench.answer(CLUSTER + "MemberList", pb.MemberListRequest(linearizable=True), pb.MemberListResponse)
+def test_member_list_returns_members_and_needs_quorum_only_if_linearizable(api):
+    response = api.answer(CLUSTER + "MemberList", pb.MemberListRequest(linearizable=True), pb.MemberListResponse)
     assert (response.header.cluster_id, response.header.member_id, response.header.revision) == (99, 7, 0)
     (member,) = response.members
     assert (member.ID, member.name, member.isLearner) == (7, "m1", False)
     assert (list(member.peerURLs), list(member.clientURLs)) == (["http://p:1"], ["http://c:1"])
-    bench.server.read_error = errors.TIMEOUT
-    assert bench.error(CLUSTER + "MemberList", pb.MemberListRequest(linearizable=True)) == text_of(errors.TIMEOUT)
-    assert bench.call(CLUSTER + "MemberList", pb.MemberListRequest()).error is None
+    api.server.read_error = errors.TIMEOUT
+    assert api.error(CLUSTER + "MemberList", pb.MemberListRequest(linearizable=True)) == text_of(errors.TIMEOUT)
+    assert api.call(CLUSTER + "MemberList", pb.MemberListRequest()).error is None
 
 
-def test_member_add_sorts_peer_urls_and_returns_the_new_member(bench):
+def test_member_add_sorts_peer_urls_and_returns_the_new_member(api):
     request = pb.MemberAddRequest(peerURLs=["http://b:1", "http://a:1"], isLearner=True)
-    response = bench.answer(CLUSTER + "MemberAdd", request, pb.MemberAddResponse)
-    assert bench.server.cluster_requests == [("add", ["http://a:1", "http://b:1"], True)]
+    response = api.answer(CLUSTER + "MemberAdd", request, pb.MemberAddResponse)
+    assert api.server.cluster_requests == [("add", ["http://a:1", "http://b:1"], True)]
     assert (response.member.ID, list(response.member.peerURLs)) == (8, ["http://a:1", "http://b:1"])
     assert response.member.isLearner
     assert [member.ID for member in response.members] == [7, 8]
-    bench.server.outcome = errors.TOO_MANY_LEARNERS
-    assert bench.error(CLUSTER + "MemberAdd", request) == text_of(errors.TOO_MANY_LEARNERS)
+    api.server.outcome = errors.TOO_MANY_LEARNERS
+    assert api.error(CLUSTER + "MemberAdd", request) == text_of(errors.TOO_MANY_LEARNERS)
 
 
 LONG_URL = "http://a:1?" + 10_000 * "x"
 
 
 @pytest.mark.parametrize("urls", [[], [""], ["http://a:1/x"], ["a:1"], ["http://a"], 1000 * ["http://a:1"], [LONG_URL]])
-def test_member_add_and_update_reject_invalid_peer_urls(bench, urls):
-    assert bench.error(CLUSTER + "MemberAdd", pb.MemberAddRequest(peerURLs=urls)) == text_of(errors.MEMBER_BAD_URLS)
+def test_member_add_and_update_reject_invalid_peer_urls(api, urls):
+    assert api.error(CLUSTER + "MemberAdd", pb.MemberAddRequest(peerURLs=urls)) == text_of(errors.MEMBER_BAD_URLS)
     update = pb.MemberUpdateRequest(ID=7, peerURLs=urls)
-    assert bench.error(CLUSTER + "MemberUpdate", update) == text_of(errors.MEMBER_BAD_URLS)
-    assert bench.server.cluster_requests == []
+    assert api.error(CLUSTER + "MemberUpdate", update) == text_of(errors.MEMBER_BAD_URLS)
+    assert api.server.cluster_requests == []
 
 
 @pytest.mark.parametrize(
@@ -68,20 +68,20 @@ def test_member_add_and_update_reject_invalid_peer_urls(bench, urls):
         ("MemberPromote", pb.MemberPromoteRequest(ID=7), ("promote", 7)),
     ],
 )
-def test_member_remove_update_and_promote_return_member_list_or_error(bench, name, request_, expected):
-    response = bench.answer(CLUSTER + name, request_, pb.MemberListResponse)
+def test_member_remove_update_and_promote_return_member_list_or_error(api, name, request_, expected):
+    response = api.answer(CLUSTER + name, request_, pb.MemberListResponse)
     assert [member.ID for member in response.members] == [7]
-    assert bench.server.cluster_requests == [expected]
-    bench.server.outcome = errors.MEMBER_NOT_FOUND
-    assert bench.error(CLUSTER + name, request_) == text_of(errors.MEMBER_NOT_FOUND)
+    assert api.server.cluster_requests == [expected]
+    api.server.outcome = errors.MEMBER_NOT_FOUND
+    assert api.error(CLUSTER + name, request_) == text_of(errors.MEMBER_NOT_FOUND)
 
 
 # Maintenance
 
 
-def test_status_reports_versions_raft_indexes_and_database_sizes(bench):
-    bench.server.backend.put(b"meta", b"storageVersion", b"3.6.0")
-    response = bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse)
+def test_status_reports_versions_raft_indexes_and_database_sizes(api):
+    api.server.backend.put(b"meta", b"storageVersion", b"3.6.0")
+    response = api.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse)
     assert (response.version, response.storageVersion, response.leader) == ("3.7.4", "3.6.0", 7)
     assert (response.raftIndex, response.raftTerm, response.raftAppliedIndex) == (12, 2, 11)
     assert (response.dbSize, response.dbSizeInUse, response.dbSizeQuota) == (20480, 16384, 2147483648)
@@ -90,85 +90,85 @@ def test_status_reports_versions_raft_indexes_and_database_sizes(bench):
     assert (response.header.revision, list(response.errors)) == (1, [])
 
 
-def test_status_infers_storage_version_if_database_does_not_record_it(bench):
-    assert bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == ""
-    bench.server.backend.put(b"meta", b"term", bytes(7) + b"\2")
-    assert bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == "3.5.0"
+def test_status_infers_storage_version_if_database_does_not_record_it(api):
+    assert api.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == ""
+    api.server.backend.put(b"meta", b"term", bytes(7) + b"\2")
+    assert api.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse).storageVersion == "3.5.0"
 
 
-def test_status_reports_missing_leader_alarms_and_downgrade(bench):
-    bench.server.lead = 0
-    bench.server.alarms.activate(2, 77)
-    bench.server.alarms.activate(1, 0)
-    bench.server.cluster.downgrade = Downgrade(True, "3.5.0")
-    response = bench.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse)
+def test_status_reports_missing_leader_alarms_and_downgrade(api):
+    api.server.lead = 0
+    api.server.alarms.activate(2, 77)
+    api.server.alarms.activate(1, 0)
+    api.server.cluster.downgrade = Downgrade(True, "3.5.0")
+    response = api.answer(MAINTENANCE + "Status", pb.StatusRequest(), pb.StatusResponse)
     assert list(response.errors) == ["etcdserver: no leader", "alarm:NOSPACE", "memberID:77 alarm:CORRUPT"]
     assert (response.downgradeInfo.enabled, response.downgradeInfo.targetVersion) == (True, "3.5.0")
 
 
-def test_alarm_is_activated_and_invalid_alarm_requests_are_rejected(bench):
+def test_alarm_is_activated_and_invalid_alarm_requests_are_rejected(api):
     activate = pb.AlarmRequest(action=1, memberID=77, alarm=1)
-    response = bench.answer(MAINTENANCE + "Alarm", activate, pb.AlarmResponse)
+    response = api.answer(MAINTENANCE + "Alarm", activate, pb.AlarmResponse)
     assert [(alarm.memberID, alarm.alarm) for alarm in response.alarms] == [(77, 1)]
     for request in (pb.AlarmRequest(action=7), pb.AlarmRequest(action=1, alarm=9), pb.AlarmRequest(action=-1)):
-        assert bench.error(MAINTENANCE + "Alarm", request)[0] == errors.INVALID_ARGUMENT
-    assert len(bench.server.logged) == 1
+        assert api.error(MAINTENANCE + "Alarm", request)[0] == errors.INVALID_ARGUMENT
+    assert len(api.server.logged) == 1
 
 
-def test_hash_and_hashkv_return_hash_and_revision(bench):
-    call = bench.call(MAINTENANCE + "Hash", pb.HashRequest())
-    bench.turns()
+def test_hash_and_hashkv_return_hash_and_revision(api):
+    call = api.call(MAINTENANCE + "Hash", pb.HashRequest())
+    api.turns()
     (response,) = call.take(pb.HashResponse)
     assert (response.hash, response.header.revision) == (4242, 1)
-    bench.put(b"k")
-    call = bench.call(MAINTENANCE + "HashKV", pb.HashKVRequest())
-    bench.turns()
+    api.put(b"k")
+    call = api.call(MAINTENANCE + "HashKV", pb.HashKVRequest())
+    api.turns()
     (response,) = call.take(pb.HashKVResponse)
     assert (response.hash_revision, response.compact_revision, response.header.revision) == (2, -1, 2)
     assert response.hash != 0
-    assert bench.error(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=9)) == text_of(errors.FUTURE_REV)
+    assert api.error(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=9)) == text_of(errors.FUTURE_REV)
 
 
-def test_defragment_responds_when_finished_and_reports_disk_errors(bench):
-    call = bench.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())
+def test_defragment_responds_when_finished_and_reports_disk_errors(api):
+    call = api.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())
     assert not call.ended
-    bench.turns()
+    api.turns()
     assert call.messages == [b""]
-    bench.server.backend.defragmentation = OSError("no space left on device")
-    call = bench.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())
-    bench.turns()
+    api.server.backend.defragmentation = OSError("no space left on device")
+    call = api.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())
+    api.turns()
     assert (call.error.code, call.error.text) == (errors.UNKNOWN, "no space left on device")
 
 
-def test_move_leader_fails_on_follower_or_with_invalid_target(bench):
+def test_move_leader_fails_on_follower_or_with_invalid_target(api):
     request = pb.MoveLeaderRequest(targetID=8)
-    bench.server.outcome = errors.BAD_LEADER_TRANSFEREE
-    assert bench.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.BAD_LEADER_TRANSFEREE)
-    bench.server.outcome = None
-    assert bench.call(MAINTENANCE + "MoveLeader", request).messages == [b""]
-    bench.server.lead = 8
-    assert bench.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.NOT_LEADER)
+    api.server.outcome = errors.BAD_LEADER_TRANSFEREE
+    assert api.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.BAD_LEADER_TRANSFEREE)
+    api.server.outcome = None
+    assert api.call(MAINTENANCE + "MoveLeader", request).messages == [b""]
+    api.server.lead = 8
+    assert api.error(MAINTENANCE + "MoveLeader", request) == text_of(errors.NOT_LEADER)
 
 
-def test_downgrade_normalizes_version_and_rejects_invalid_requests(bench):
+def test_downgrade_normalizes_version_and_rejects_invalid_requests(api):
     for version in ("3.5", "3.5.0", "3.5.7"):
         request = pb.DowngradeRequest(action=0, version=version)
-        assert bench.answer(MAINTENANCE + "Downgrade", request, pb.DowngradeResponse).version == "3.6"
-    assert bench.server.cluster_requests == [("downgrade", 0, "3.5.0")] * 3
-    assert bench.answer(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=2), pb.DowngradeResponse).version == "3.6"
+        assert api.answer(MAINTENANCE + "Downgrade", request, pb.DowngradeResponse).version == "3.6"
+    assert api.server.cluster_requests == [("downgrade", 0, "3.5.0")] * 3
+    assert api.answer(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=2), pb.DowngradeResponse).version == "3.6"
     wrong = text_of(errors.WRONG_DOWNGRADE_VERSION_FORMAT)
-    assert bench.error(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=1, version="x")) == wrong
-    assert bench.error(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=9)) == text_of(errors.UNKNOWN_METHOD)
-    bench.server.outcome = errors.DOWNGRADE_IN_PROCESS
+    assert api.error(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=1, version="x")) == wrong
+    assert api.error(MAINTENANCE + "Downgrade", pb.DowngradeRequest(action=9)) == text_of(errors.UNKNOWN_METHOD)
+    api.server.outcome = errors.DOWNGRADE_IN_PROCESS
     request = pb.DowngradeRequest(action=1, version="3.5")
-    assert bench.error(MAINTENANCE + "Downgrade", request) == text_of(errors.DOWNGRADE_IN_PROCESS)
+    assert api.error(MAINTENANCE + "Downgrade", request) == text_of(errors.DOWNGRADE_IN_PROCESS)
 
 
 @pytest.fixture
-def snapshots(bench):
-    bench.server.backend.put(b"meta", b"storageVersion", b"3.6.0")
-    bench.server.backend.snapshot_view = bench.server.backend.file_view
-    return bench
+def snapshots(api):
+    api.server.backend.put(b"meta", b"storageVersion", b"3.6.0")
+    api.server.backend.snapshot_view = api.server.backend.file_view
+    return api
 
 
 @pytest.mark.parametrize("size", [1, BLOB_BYTES, 8 * BLOB_BYTES, 20 * BLOB_BYTES + 4096])
@@ -256,18 +256,18 @@ def test_snapshot_fails_if_database_file_cannot_be_read(snapshots):
     assert call.error.code == errors.UNKNOWN
 
 
-def test_auth_service_responds_while_authentication_is_disabled(bench):
-    response = bench.answer(AUTH + "AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
+def test_auth_service_responds_while_authentication_is_disabled(api):
+    response = api.answer(AUTH + "AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse)
     assert (response.enabled, response.authRevision, response.header.revision) == (False, 1, 1)
     request = pb.AuthenticateRequest(name="root", password="x")
-    assert bench.error(AUTH + "Authenticate", request) == text_of(errors.AUTH_NOT_ENABLED)
-    assert bench.answer(AUTH + "AuthDisable", b"", pb.AuthDisableResponse).header.revision == 1
-    bench.server.read_error = errors.TIMEOUT
+    assert api.error(AUTH + "Authenticate", request) == text_of(errors.AUTH_NOT_ENABLED)
+    assert api.answer(AUTH + "AuthDisable", b"", pb.AuthDisableResponse).header.revision == 1
+    api.server.read_error = errors.TIMEOUT
     for name in ("AuthStatus", "Authenticate", "UserList"):
-        assert bench.error(AUTH + name, b"") == text_of(errors.TIMEOUT)
+        assert api.error(AUTH + name, b"") == text_of(errors.TIMEOUT)
 
 
-def test_all_etcd_and_quorate_rpcs_are_registered(bench):
+def test_all_etcd_and_quorate_rpcs_are_registered(api):
     services = {
         "etcdserverpb.KV": ["Range", "RangeStream", "Put", "DeleteRange", "Txn", "Compact"],
         "etcdserverpb.Watch": ["Watch"],
@@ -290,22 +290,22 @@ def test_all_etcd_and_quorate_rpcs_are_registered(bench):
         "quorate.Clients": ["List", "Slow"],
     }  # fmt: skip
     expected = {f"/{service}/{method}".encode() for service, methods in services.items() for method in methods}
-    assert set(bench.router.methods) == expected
+    assert set(api.router.methods) == expected
 
 
 # Health
 
 
-def test_health_service_reports_serving_and_rejects_unknown_service(bench):
+def test_health_service_reports_serving_and_rejects_unknown_service(api):
     serving = health_pb2.HealthCheckResponse
-    assert bench.answer(HEALTH + "Check", b"", serving).status == 1
+    assert api.answer(HEALTH + "Check", b"", serving).status == 1
     request = health_pb2.HealthCheckRequest(service="x")
-    assert bench.error(HEALTH + "Check", request) == (errors.NOT_FOUND, "unknown service")
-    known = bench.answer(HEALTH + "List", b"", health_pb2.HealthListResponse).statuses
+    assert api.error(HEALTH + "Check", request) == (errors.NOT_FOUND, "unknown service")
+    known = api.answer(HEALTH + "List", b"", health_pb2.HealthListResponse).statuses
     assert {name: response.status for name, response in known.items()} == {"": 1}
-    call = bench.stream(HEALTH + "Watch", b"")
+    call = api.stream(HEALTH + "Watch", b"")
     assert [response.status for response in call.take(serving)] == [1]
     call.half_close()
     assert not call.ended
-    call = bench.stream(HEALTH + "Watch", request)
+    call = api.stream(HEALTH + "Watch", request)
     assert [response.status for response in call.take(serving)] == [3]

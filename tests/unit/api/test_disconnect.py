@@ -15,7 +15,7 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.rpc import ServerCall
 from quorate.wire.server import ServerConnection
-from tests.unit.api.fakes import Bench
+from tests.unit.api.fakes import ApiHarness
 from tests.unit.wire.rig import Clock, grpc_message, request_fields
 
 KINDS = (ServerConnection, ServerCall, _WatchCall, Watcher, NextEvent, Task)
@@ -44,11 +44,11 @@ STREAMS_OF_REQUESTS = ("/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKe
 
 @pytest.mark.parametrize("path", CALLS)
 def test_calls_of_disconnected_client_are_freed_without_garbage_collection(path):
-    bench = Bench()
+    api = ApiHarness()
     for lease in (7, 8):
-        bench.call("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
-    lock = bench.call("/v3lockpb.Lock/Lock", v3lock_pb2.LockRequest(name=b"n", lease=7))
-    bench.turns()
+        api.call("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
+    lock = api.call("/v3lockpb.Lock/Lock", v3lock_pb2.LockRequest(name=b"n", lease=7))
+    api.turns()
     assert lock.finished
     del lock
     fields = request_fields(path)
@@ -61,21 +61,21 @@ def test_calls_of_disconnected_client_are_freed_without_garbage_collection(path)
     try:
         before = alive()
         for _ in range(70):
-            conn = ServerConnection(bench.router, Limits(), Clock(), "10.0.0.1:5", TransportStats())
+            conn = ServerConnection(api.router, Limits(), Clock(), "10.0.0.1:5", TransportStats())
             conn.receive(frames.PREFACE + frames.settings_frame([]) + request)
-            bench.turns()
+            api.turns()
             conn.take_output()
             assert conn.streams
             conn.lost()
             del conn
-            bench.turns()
+            api.turns()
         assert alive() == before
     finally:
         gc.enable()
 
 
 def test_canceled_require_leader_watches_are_released_promptly():
-    bench = Bench()
+    api = ApiHarness()
     for _ in range(100):
-        bench.stream("/etcdserverpb.Watch/Watch", create(), metadata={b"hasleader": b"true"}).reset()
-    assert len(bench.services.guard._needing_leader) <= 8
+        api.stream("/etcdserverpb.Watch/Watch", create(), metadata={b"hasleader": b"true"}).reset()
+    assert len(api.services.guard._needing_leader) <= 8

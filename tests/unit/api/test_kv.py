@@ -5,7 +5,7 @@ import pytest
 from quorate import errors
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.shared.config import ServerConfig
-from tests.unit.api.fakes import Bench, text_of
+from tests.unit.api.fakes import ApiHarness, text_of
 
 RANGE, PUT, DELETE = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange"
 TXN, COMPACT = "/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Compact"
@@ -38,52 +38,52 @@ def put_op(key=b"k", **fields):
     ],
 )
 def test_invalid_kv_requests_fail_with_etcd_errors(path, request_, error):
-    bench = Bench()
-    assert bench.error(path, request_) == text_of(error)
+    api = ApiHarness()
+    assert api.error(path, request_) == text_of(error)
 
 
 def test_nospace_is_checked_before_validation_and_only_for_puts():
-    bench = Bench()
-    bench.server.has_space = False
+    api = ApiHarness()
+    api.server.has_space = False
     full = text_of(errors.NO_SPACE)
-    assert bench.error(PUT, pb.PutRequest()) == full
-    assert bench.error(TXN, pb.TxnRequest(success=[put_op(b"")])) == full
-    assert bench.call(TXN, pb.TxnRequest()).error is None
-    assert bench.call(DELETE, pb.DeleteRangeRequest(key=b"k")).error is None
-    assert bench.call(RANGE, pb.RangeRequest(key=b"k")).error is None
+    assert api.error(PUT, pb.PutRequest()) == full
+    assert api.error(TXN, pb.TxnRequest(success=[put_op(b"")])) == full
+    assert api.call(TXN, pb.TxnRequest()).error is None
+    assert api.call(DELETE, pb.DeleteRangeRequest(key=b"k")).error is None
+    assert api.call(RANGE, pb.RangeRequest(key=b"k")).error is None
 
 
 def test_put_responds_only_after_it_is_applied():
-    bench = Bench()
-    bench.server.hold = True
-    call = bench.call(PUT, pb.PutRequest(key=b"k", value=b"v", prev_kv=True))
+    api = ApiHarness()
+    api.server.hold = True
+    call = api.call(PUT, pb.PutRequest(key=b"k", value=b"v", prev_kv=True))
     assert not call.ended
-    bench.server.release()
+    api.server.release()
     response = call.take(pb.PutResponse)[0]
     assert (response.header.revision, response.header.raft_term, response.HasField("prev_kv")) == (2, 2, False)
 
 
 def test_put_delete_range_compact_and_txn_succeed():
-    bench = Bench()
-    assert [bench.put(b"a"), bench.put(b"b"), bench.put(b"c")] == [2, 3, 4]
-    assert bench.delete(b"b") == 5
-    found = bench.answer(RANGE, pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse)
+    api = ApiHarness()
+    assert [api.put(b"a"), api.put(b"b"), api.put(b"c")] == [2, 3, 4]
+    assert api.delete(b"b") == 5
+    found = api.answer(RANGE, pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse)
     assert [kv.key for kv in found.kvs] == [b"a", b"c"]
-    assert bench.answer(COMPACT, pb.CompactionRequest(revision=4), pb.CompactionResponse).header.revision == 5
-    response = bench.answer(TXN, pb.TxnRequest(success=[put_op(b"d")]), pb.TxnResponse)
+    assert api.answer(COMPACT, pb.CompactionRequest(revision=4), pb.CompactionResponse).header.revision == 5
+    response = api.answer(TXN, pb.TxnRequest(success=[put_op(b"d")]), pb.TxnResponse)
     assert response.succeeded
     assert response.responses[0].response_put.header.revision == 6
 
 
 def test_explicitly_empty_range_end_selects_a_single_key():
     """etcd 3.5.1 differs: it treats an explicitly empty range_end as "all keys from this key on"."""
-    bench = Bench()
+    api = ApiHarness()
     for key in (b"a", b"b", b"c"):
-        bench.put(key)
-    assert pb.RangeResponse.FromString(bench.call(RANGE, b"\x0a\x01b\x12\x00").messages[0]).count == 1
-    assert pb.RangeResponse.FromString(bench.call(RANGE, b"\x0a\x01b\x12\x01c\x12\x00").messages[0]).count == 1
-    assert pb.RangeResponse.FromString(bench.call(RANGE, b"\x0a\x02\x12\x00").messages[0]).count == 0
-    assert pb.DeleteRangeResponse.FromString(bench.call(DELETE, b"\x0a\x01b\x12\x00").messages[0]).deleted == 1
+        api.put(key)
+    assert pb.RangeResponse.FromString(api.call(RANGE, b"\x0a\x01b\x12\x00").messages[0]).count == 1
+    assert pb.RangeResponse.FromString(api.call(RANGE, b"\x0a\x01b\x12\x01c\x12\x00").messages[0]).count == 1
+    assert pb.RangeResponse.FromString(api.call(RANGE, b"\x0a\x02\x12\x00").messages[0]).count == 0
+    assert pb.DeleteRangeResponse.FromString(api.call(DELETE, b"\x0a\x01b\x12\x00").messages[0]).deleted == 1
 
 
 def test_max_txn_ops_and_quota_apply_to_fast_path_transactions():
@@ -92,9 +92,9 @@ def test_max_txn_ops_and_quota_apply_to_fast_path_transactions():
         get = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
         return pb.TxnRequest(compare=[compare], success=[then], failure=[get])
 
-    assert Bench(ServerConfig(max_txn_ops=0)).call(TXN, guarded(put_op())).error is errors.TOO_MANY_OPS
-    bench = Bench()
-    bench.server.has_space = False
-    assert bench.call(TXN, guarded(put_op())).error is errors.NO_SPACE
+    assert ApiHarness(ServerConfig(max_txn_ops=0)).call(TXN, guarded(put_op())).error is errors.TOO_MANY_OPS
+    api = ApiHarness()
+    api.server.has_space = False
+    assert api.call(TXN, guarded(put_op())).error is errors.NO_SPACE
     delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k"))
-    assert bench.call(TXN, guarded(delete)).error is None
+    assert api.call(TXN, guarded(delete)).error is None

@@ -6,20 +6,20 @@ from quorate import errors
 from quorate.lease.lessor import Lease
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.shared.lease_lists import key_fields
-from tests.unit.api.fakes import Bench, text_of
+from tests.unit.api.fakes import ApiHarness, text_of
 
 PREFIX = "/etcdserverpb.Lease/"
 KEEP_ALIVE = PREFIX + "LeaseKeepAlive"
 
 
 @pytest.fixture
-def bench():
-    return Bench()
+def api():
+    return ApiHarness()
 
 
-def grant(bench, lease_id=5, ttl=60):
+def grant(api, lease_id=5, ttl=60):
     request = pb.LeaseGrantRequest(ID=lease_id, TTL=ttl)
-    return bench.answer(PREFIX + "LeaseGrant", request, pb.LeaseGrantResponse)
+    return api.answer(PREFIX + "LeaseGrant", request, pb.LeaseGrantResponse)
 
 
 def keep_alive(lease_id):
@@ -30,61 +30,61 @@ def take(call):
     return [(response.ID, response.TTL) for response in call.take(pb.LeaseKeepAliveResponse)]
 
 
-def test_grant_enforces_ttl_limits_unique_id_and_quota(bench):
-    response = grant(bench, 5, 1)
+def test_grant_enforces_ttl_limits_unique_id_and_quota(api):
+    response = grant(api, 5, 1)
     assert (response.ID, response.TTL, response.header.revision) == (5, 2, 1)
-    assert grant(bench, 0).ID != 0
+    assert grant(api, 0).ID != 0
     request = pb.LeaseGrantRequest(ID=5, TTL=60)
-    assert bench.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_EXIST)
+    assert api.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_EXIST)
     request = pb.LeaseGrantRequest(TTL=9_000_000_001)
-    assert bench.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_TTL_TOO_LARGE)
-    bench.server.has_space = False
-    assert bench.error(PREFIX + "LeaseGrant", pb.LeaseGrantRequest(TTL=5)) == text_of(errors.NO_SPACE)
+    assert api.error(PREFIX + "LeaseGrant", request) == text_of(errors.LEASE_TTL_TOO_LARGE)
+    api.server.has_space = False
+    assert api.error(PREFIX + "LeaseGrant", pb.LeaseGrantRequest(TTL=5)) == text_of(errors.NO_SPACE)
 
 
-def test_revoke_deletes_keys(bench):
-    grant(bench)
-    bench.put(b"k", lease=5)
+def test_revoke_deletes_keys(api):
+    grant(api)
+    api.put(b"k", lease=5)
     request = pb.LeaseRevokeRequest(ID=5)
-    assert bench.answer(PREFIX + "LeaseRevoke", request, pb.LeaseRevokeResponse).header.revision == 3
-    assert bench.get(b"k") is None
-    assert bench.error(PREFIX + "LeaseRevoke", request) == text_of(errors.LEASE_NOT_FOUND)
+    assert api.answer(PREFIX + "LeaseRevoke", request, pb.LeaseRevokeResponse).header.revision == 3
+    assert api.get(b"k") is None
+    assert api.error(PREFIX + "LeaseRevoke", request) == text_of(errors.LEASE_NOT_FOUND)
 
 
-def test_time_to_live_returns_remaining_ttl_and_sorted_keys(bench):
-    grant(bench)
-    bench.put(b"b", lease=5)
-    bench.put(b"a", lease=5)
-    bench.server.loop.now_ns += 10_500_000_000
-    response = bench.answer(
+def test_time_to_live_returns_remaining_ttl_and_sorted_keys(api):
+    grant(api)
+    api.put(b"b", lease=5)
+    api.put(b"a", lease=5)
+    api.server.loop.now_ns += 10_500_000_000
+    response = api.answer(
         PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5, keys=True), pb.LeaseTimeToLiveResponse
     )
     assert (response.ID, response.TTL, response.grantedTTL, list(response.keys)) == (5, 49, 60, [b"a", b"b"])
     assert response.header.revision == 3
-    response = bench.answer(PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5), pb.LeaseTimeToLiveResponse)
+    response = api.answer(PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5), pb.LeaseTimeToLiveResponse)
     assert list(response.keys) == []
-    response = bench.answer(
+    response = api.answer(
         PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=6, keys=True), pb.LeaseTimeToLiveResponse
     )
     assert (response.ID, response.TTL, response.grantedTTL) == (6, -1, 0)
-    bench.server.outcome = errors.LEADER_CHANGED
-    assert bench.error(PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5)) == text_of(errors.LEADER_CHANGED)
+    api.server.outcome = errors.LEADER_CHANGED
+    assert api.error(PREFIX + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=5)) == text_of(errors.LEADER_CHANGED)
 
 
-def test_leases_are_listed_in_order_of_expiry(bench):
-    grant(bench, 5, 60)
-    grant(bench, 6, 30)
-    response = bench.answer(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
+def test_leases_are_listed_in_order_of_expiry(api):
+    grant(api, 5, 60)
+    grant(api, 6, 30)
+    response = api.answer(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
     assert [status.ID for status in response.leases] == [6, 5]
 
 
-def test_listing_many_leases_spans_several_loop_iterations(bench):
+def test_listing_many_leases_spans_several_loop_iterations(api):
     for lease_id in range(1, 10_001):
-        bench.server.lessor.grant(lease_id, 20_000 - lease_id, 0)
-    call = bench.call(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest())
+        api.server.lessor.grant(lease_id, 20_000 - lease_id, 0)
+    call = api.call(PREFIX + "LeaseLeases", pb.LeaseLeasesRequest())
     turns = 0
     while not call.ended:
-        bench.server.loop.turn()
+        api.server.loop.turn()
         turns += 1
     assert turns > 1
     (response,) = call.take(pb.LeaseLeasesResponse)
@@ -109,47 +109,47 @@ def test_long_keys_of_a_lease_are_listed_a_few_at_a_time():
     assert list(pb.LeaseTimeToLiveResponse.FromString(b"".join(parts)).keys) == sorted(lease.keys)
 
 
-def test_keep_alive_answers_each_request(bench):
-    grant(bench)
-    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6), keep_alive(5))
+def test_keep_alive_answers_each_request(api):
+    grant(api)
+    call = api.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6), keep_alive(5))
     assert take(call) == [(5, 60), (6, 0), (5, 60)]
     call.half_close()
     assert call.finished
 
 
-def test_keep_alive_responses_are_ordered_and_carry_the_revision_before_renewal(bench):
-    grant(bench)
-    bench.server.hold = True
-    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
+def test_keep_alive_responses_are_ordered_and_carry_the_revision_before_renewal(api):
+    grant(api)
+    api.server.hold = True
+    call = api.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     call.half_close()
-    bench.server.hold = False
-    bench.put(b"k")
-    bench.server.release()
+    api.server.hold = False
+    api.put(b"k")
+    api.server.release()
     first, second = call.take(pb.LeaseKeepAliveResponse)
     assert (first.ID, first.header.revision, second.ID, second.header.revision) == (5, 1, 6, 2)
     assert call.finished
 
 
-def test_keep_alive_stream_fails_on_timeout_but_not_on_unknown_lease(bench):
-    bench.server.outcome = errors.TIMEOUT
-    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
+def test_keep_alive_stream_fails_on_timeout_but_not_on_unknown_lease(api):
+    api.server.outcome = errors.TIMEOUT
+    call = api.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     assert call.error is errors.TIMEOUT
-    bench.server.outcome = errors.LEASE_NOT_FOUND
-    call = bench.stream(KEEP_ALIVE, keep_alive(5))
+    api.server.outcome = errors.LEASE_NOT_FOUND
+    call = api.stream(KEEP_ALIVE, keep_alive(5))
     assert take(call) == [(5, 0)]
 
 
-def test_keep_alive_sends_nothing_after_client_disconnects(bench):
-    bench.server.hold = True
-    call = bench.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
+def test_keep_alive_sends_nothing_after_client_disconnects(api):
+    api.server.hold = True
+    call = api.stream(KEEP_ALIVE, keep_alive(5), keep_alive(6))
     call.reset()
-    bench.server.release()
+    api.server.release()
     assert call.messages == []
 
 
-def test_keep_alive_waits_for_a_slow_client(bench):
-    grant(bench)
-    call = bench.stream(KEEP_ALIVE)
+def test_keep_alive_waits_for_a_slow_client(api):
+    grant(api)
+    call = api.stream(KEEP_ALIVE)
     call.waiting = 2 << 20
     for _ in range(10):
         call.receive(keep_alive(5))
@@ -162,31 +162,31 @@ def test_keep_alive_waits_for_a_slow_client(bench):
     assert call.error.code == errors.RESOURCE_EXHAUSTED
 
 
-def test_burst_of_keep_alives_is_processed_in_batches_without_recursion(bench):
-    grant(bench)
-    bench.server.hold = True
-    call = bench.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5000)])
-    bench.server.hold = False
-    bench.server.release()
+def test_burst_of_keep_alives_is_processed_in_batches_without_recursion(api):
+    grant(api)
+    api.server.hold = True
+    call = api.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5000)])
+    api.server.hold = False
+    api.server.release()
     answers = take(call)
     assert 0 < len(answers) < 500, "the stream must yield to other work between batches"
-    bench.server.loop.run()
+    api.server.loop.run()
     assert len(answers + take(call)) == 5000
 
 
-def test_slow_keep_alives_yield_to_the_event_loop(bench):
-    grant(bench)
-    renew = bench.server.renew
+def test_slow_keep_alives_yield_to_the_event_loop(api):
+    grant(api)
+    renew = api.server.renew
 
     def slowly(lease_id, then):
-        bench.server.loop.now_ns += 2_000_000
+        api.server.loop.now_ns += 2_000_000
         renew(lease_id, then)
 
-    bench.server.renew = slowly
-    bench.server.hold = True
-    call = bench.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5)])
-    bench.server.hold = False
-    bench.server.release()
+    api.server.renew = slowly
+    api.server.hold = True
+    call = api.stream(KEEP_ALIVE, *[keep_alive(5) for _ in range(5)])
+    api.server.hold = False
+    api.server.release()
     for answered in (2, 1, 1, 1):
         assert len(take(call)) == answered
-        bench.server.loop.turn()
+        api.server.loop.turn()

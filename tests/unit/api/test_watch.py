@@ -12,7 +12,7 @@ from quorate.wire import frames
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.server import ServerConnection
-from tests.unit.api.fakes import Bench
+from tests.unit.api.fakes import ApiHarness
 from tests.unit.wire.rig import Clock, grpc_message, request_fields
 
 PATH = "/etcdserverpb.Watch/Watch"
@@ -31,22 +31,22 @@ PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 
 
 @pytest.fixture
-def bench():
-    return Bench()
+def api():
+    return ApiHarness()
 
 
 def take(call):
     return call.take(pb.WatchResponse)
 
 
-def test_watch_delivers_events_from_create_until_cancel(bench):
-    call = bench.stream(PATH, create(prev_kv=True), create(b"other"))
+def test_watch_delivers_events_from_create_until_cancel(api):
+    call = api.stream(PATH, create(prev_kv=True), create(b"other"))
     first, second = take(call)
     assert (first.watch_id, first.created, first.header.revision) == (0, True, 1)
     assert second.watch_id == 1
-    bench.put(b"k", b"1")
-    bench.put(b"k", b"2")
-    bench.delete(b"k")
+    api.put(b"k", b"1")
+    api.put(b"k", b"2")
+    api.delete(b"k")
     one, two, three = take(call)
     assert one.watch_id == two.watch_id == three.watch_id == 0
     assert [response.header.revision for response in (one, two, three)] == [2, 3, 4]
@@ -58,25 +58,25 @@ def test_watch_delivers_events_from_create_until_cancel(bench):
     canceled = take(call)
     assert [(response.watch_id, response.canceled, response.cancel_reason) for response in canceled] == [(0, True, "")]
     call.receive(cancel(0))
-    bench.put(b"k")
+    api.put(b"k")
     assert take(call) == []
 
 
-def test_watch_continues_after_client_half_closes(bench):
-    call = bench.stream(PATH, create())
+def test_watch_continues_after_client_half_closes(api):
+    call = api.stream(PATH, create())
     call.half_close()
-    bench.put(b"k")
+    api.put(b"k")
     assert len(take(call)) == 2
     assert not call.ended
 
 
-def test_empty_and_unknown_watch_requests_are_ignored(bench):
-    call = bench.stream(PATH, pb.WatchRequest(), b"\xd2\x7f\x01a")
+def test_empty_and_unknown_watch_requests_are_ignored(api):
+    call = api.stream(PATH, pb.WatchRequest(), b"\xd2\x7f\x01a")
     assert (take(call), call.ended) == ([], False)
 
 
-def test_watch_ids_are_assigned_and_duplicates_are_rejected(bench):
-    call = bench.stream(PATH, create(watch_id=1), create(), create(), create(watch_id=-5), create(watch_id=1))
+def test_watch_ids_are_assigned_and_duplicates_are_rejected(api):
+    call = api.stream(PATH, create(watch_id=1), create(), create(), create(watch_id=-5), create(watch_id=1))
     responses = take(call)
     assert [response.watch_id for response in responses] == [1, 0, 2, -5, -1]
     refused = responses[-1]
@@ -96,55 +96,55 @@ def test_watch_ids_are_assigned_and_duplicates_are_rejected(bench):
         ({"range_end": b"a"}, "mvcc: watcher range is empty"),
     ],
 )
-def test_watch_with_negative_revision_or_empty_range_is_canceled(bench, fields, reason):
-    call = bench.stream(PATH, create(watch_id=7, **fields))
+def test_watch_with_negative_revision_or_empty_range_is_canceled(api, fields, reason):
+    call = api.stream(PATH, create(watch_id=7, **fields))
     (response,) = take(call)
     assert (response.watch_id, response.created, response.canceled, response.cancel_reason) == (-1, True, True, reason)
     assert response.header.revision == 1
     assert not call.ended
 
 
-def test_watch_supports_open_ended_ranges_and_the_empty_key(bench):
-    call = bench.stream(PATH, create(b"m", range_end=b"\0"), create(b"", range_end=b"\0"), create(b""))
+def test_watch_supports_open_ended_ranges_and_the_empty_key(api):
+    call = api.stream(PATH, create(b"m", range_end=b"\0"), create(b"", range_end=b"\0"), create(b""))
     take(call)
-    bench.put(b"a")
-    bench.put(b"z")
+    api.put(b"a")
+    api.put(b"z")
     assert sorted((response.watch_id, response.header.revision) for response in take(call)) == [(0, 3), (1, 2), (1, 3)]
 
 
-def test_only_the_first_16_watch_filters_are_applied(bench):
-    call = bench.stream(PATH, create(filters=[5] * 15 + [0]), create(filters=[5] * 16 + [0]))
+def test_only_the_first_16_watch_filters_are_applied(api):
+    call = api.stream(PATH, create(filters=[5] * 15 + [0]), create(filters=[5] * 16 + [0]))
     take(call)
-    bench.put(b"k", b"1")
+    api.put(b"k", b"1")
     assert [response.watch_id for response in take(call)] == [1]
 
 
-def test_noput_and_nodelete_filters_drop_matching_events(bench):
-    call = bench.stream(PATH, create(filters=[0]), create(filters=[1]), create(filters=[9]))
+def test_noput_and_nodelete_filters_drop_matching_events(api):
+    call = api.stream(PATH, create(filters=[0]), create(filters=[1]), create(filters=[9]))
     take(call)
-    bench.put(b"k")
+    api.put(b"k")
     assert sorted(response.watch_id for response in take(call)) == [1, 2]
-    bench.delete(b"k")
+    api.delete(b"k")
     assert sorted(response.watch_id for response in take(call)) == [0, 2]
 
 
-def test_historical_events_follow_the_created_response(bench):
+def test_historical_events_follow_the_created_response(api):
     for _ in range(3):
-        bench.put(b"k")
-    call = bench.stream(PATH, create(start_revision=2))
-    bench.turns()
+        api.put(b"k")
+    call = api.stream(PATH, create(start_revision=2))
+    api.turns()
     created, past = take(call)
     assert created.created
     assert [event.kv.mod_revision for event in past.events] == [2, 3, 4]
     assert past.header.revision == 4
 
 
-def test_watch_from_compacted_revision_is_canceled(bench):
+def test_watch_from_compacted_revision_is_canceled(api):
     for _ in range(4):
-        bench.put(b"k")
-    bench.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=4))
-    call = bench.stream(PATH, create(start_revision=3), create(b"x"), create(start_revision=4))
-    bench.turns()
+        api.put(b"k")
+    api.call("/etcdserverpb.KV/Compact", pb.CompactionRequest(revision=4))
+    call = api.stream(PATH, create(start_revision=3), create(b"x"), create(start_revision=4))
+    api.turns()
     by_id = {}
     for response in take(call):
         by_id.setdefault(response.watch_id, []).append(response)
@@ -161,15 +161,15 @@ def test_watch_from_compacted_revision_is_canceled(bench):
     assert [(response.watch_id, response.header.revision) for response in take(call)] == [(-1, 5)]
 
 
-def test_progress_request_is_answered_only_when_all_watchers_are_synced(bench):
-    call = bench.stream(PATH, PROGRESS)
+def test_progress_request_is_answered_only_when_all_watchers_are_synced(api):
+    call = api.stream(PATH, PROGRESS)
     assert take(call) == [], "a stream without watchers gets no progress notification"
-    bench.put(b"k")
+    api.put(b"k")
     call.receive(create())
     call.receive(create(start_revision=1))
     call.receive(PROGRESS)
     assert [response.watch_id for response in take(call)] == [0, 1], "no progress while a watcher is unsynced"
-    bench.turns()
+    api.turns()
     call.receive(PROGRESS)
     responses = take(call)
     assert [response.watch_id for response in responses] == [1, -1]
@@ -181,59 +181,59 @@ def test_progress_request_is_answered_only_when_all_watchers_are_synced(bench):
     )
 
 
-def tick(bench):
-    loop = bench.server.loop
-    bench.turns()
+def tick(api):
+    loop = api.server.loop
+    api.turns()
     assert loop.timers
     loop.turn()
 
 
-def test_periodic_progress_notifications_go_only_to_idle_watchers(bench):
-    call = bench.stream(PATH, create(progress_notify=True), create(b"quiet", progress_notify=True), create(b"none"))
+def test_periodic_progress_notifications_go_only_to_idle_watchers(api):
+    call = api.stream(PATH, create(progress_notify=True), create(b"quiet", progress_notify=True), create(b"none"))
     take(call)
-    started = bench.server.loop.now_ns
-    tick(bench)
-    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20, "the interval plus up to 10% of jitter"
+    started = api.server.loop.now_ns
+    tick(api)
+    assert api.server.loop.now_ns - started == SECOND + SECOND // 20, "the interval plus up to 10% of jitter"
     assert [(response.watch_id, response.header.revision) for response in take(call)] == [(0, 1), (1, 1)]
-    bench.put(b"k")
+    api.put(b"k")
     take(call)
-    tick(bench)
+    tick(api)
     assert [(response.watch_id, len(response.events)) for response in take(call)] == [(1, 0)]
-    tick(bench)
+    tick(api)
     assert [response.watch_id for response in take(call)] == [0, 1]
     call.receive(cancel(0))
     call.receive(cancel(1))
     take(call)
-    tick(bench)
-    assert (take(call), [timer for timer in bench.server.loop.timers if timer.call]) == ([], [])
+    tick(api)
+    assert (take(call), [timer for timer in api.server.loop.timers if timer.call]) == ([], [])
 
 
-def test_progress_interval_counts_from_stream_creation(bench):
-    call = bench.stream(PATH)
-    started = bench.server.loop.now_ns
-    bench.server.loop.now_ns += SECOND // 2
+def test_progress_interval_counts_from_stream_creation(api):
+    call = api.stream(PATH)
+    started = api.server.loop.now_ns
+    api.server.loop.now_ns += SECOND // 2
     call.receive(create(progress_notify=True))
-    tick(bench)
-    assert bench.server.loop.now_ns - started == SECOND + SECOND // 20
+    tick(api)
+    assert api.server.loop.now_ns - started == SECOND + SECOND // 20
     call.reset()
-    assert [timer for timer in bench.server.loop.timers if timer.call] == []
+    assert [timer for timer in api.server.loop.timers if timer.call] == []
 
 
 def test_progress_interval_is_at_least_100_ms():
-    assert Bench(watch_progress_ns=1).services.watch.progress_ns == SECOND // 10
+    assert ApiHarness(watch_progress_ns=1).services.watch.progress_ns == SECOND // 10
 
 
 def test_large_watch_response_is_fragmented_only_on_request():
-    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    api = ApiHarness(ServerConfig(max_request_bytes=1000 - 512 * 1024))
     request = pb.TxnRequest(
         success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
     )
-    whole = bench.stream(PATH, create(range_end=b"l"))
-    parts = bench.stream(PATH, create(range_end=b"l", fragment=True))
+    whole = api.stream(PATH, create(range_end=b"l"))
+    parts = api.stream(PATH, create(range_end=b"l", fragment=True))
     take(whole)
     take(parts)
-    bench.call("/etcdserverpb.KV/Txn", request)
-    bench.turns()
+    api.call("/etcdserverpb.KV/Txn", request)
+    api.turns()
     (one,) = take(whole)
     sizes = [len(message) for message in parts.messages]
     fragments = take(parts)
@@ -246,25 +246,25 @@ def test_large_watch_response_is_fragmented_only_on_request():
 
 
 def test_oversized_event_is_sent_in_its_own_fragment():
-    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
-    call = bench.stream(PATH, create(range_end=b"l", fragment=True))
+    api = ApiHarness(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    call = api.stream(PATH, create(range_end=b"l", fragment=True))
     take(call)
     big = pb.RequestOp(request_put=pb.PutRequest(key=b"k0", value=b"v" * 3000))
     small = pb.RequestOp(request_put=pb.PutRequest(key=b"k1"))
-    bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[big, small]))
-    bench.turns()
+    api.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=[big, small]))
+    api.turns()
     assert [(len(response.events), response.fragment) for response in take(call)] == [(1, True), (1, False)]
-    bench.put(b"k0", b"v" * 3000)
-    bench.turns()
+    api.put(b"k0", b"v" * 3000)
+    api.turns()
     assert [(len(response.events), response.fragment) for response in take(call)] == [(1, False)]
 
 
 def test_the_events_of_a_large_revision_are_sent_in_parts():
-    bench = Bench(ServerConfig(max_request_bytes=1000 - 512 * 1024))
-    calls = [bench.stream(PATH, create(range_end=b"l", watch_id=number)) for number in (0, 200)]
+    api = ApiHarness(ServerConfig(max_request_bytes=1000 - 512 * 1024))
+    calls = [api.stream(PATH, create(range_end=b"l", watch_id=number)) for number in (0, 200)]
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"k%d" % n, value=b"v" * 290)) for n in range(7)]
-    bench.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
-    bench.turns()
+    api.call("/etcdserverpb.KV/Txn", pb.TxnRequest(success=puts))
+    api.turns()
     for call in calls:
         _, response = take(call)
         assert [event.kv.key for event in response.events] == [put.request_put.key for put in puts]
@@ -272,19 +272,19 @@ def test_the_events_of_a_large_revision_are_sent_in_parts():
         assert max(len(piece.data) for piece in call.pieces) < 1000
 
 
-def test_watchers_of_the_same_key_receive_identical_bytes(bench):
-    calls = [bench.stream(PATH, create()) for _ in range(3)]
+def test_watchers_of_the_same_key_receive_identical_bytes(api):
+    calls = [api.stream(PATH, create()) for _ in range(3)]
     for call in calls:
         take(call)
-    bench.put(b"k")
+    api.put(b"k")
     assert len({bytes(call.messages[0]) for call in calls}) == 1
 
 
-def test_long_keys_that_are_watched_take_bounded_memory(bench):
-    memory = bench.server.budgets.long_keys
+def test_long_keys_that_are_watched_take_bounded_memory(api):
+    memory = api.server.budgets.long_keys
     memory.limit = 4 * 1_000_000  # One client may use a quarter of the budget.
     long = create(b"k" * 300_000, range_end=b"l")
-    call = bench.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
+    call = api.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
     assert reasons == ["", "mvcc: watcher range is empty", "", "", memory.reject().text, ""]
     call.receive(cancel(0))
@@ -292,69 +292,67 @@ def test_long_keys_that_are_watched_take_bounded_memory(bench):
     assert [response.created for response in take(call)] == [False, True]
     assert 890_000 < memory.used < 900_000
     call.reset()
-    bench.turns()
+    api.turns()
     assert memory.used == 0
 
 
-def test_slow_watch_client_misses_no_events(bench):
-    call = bench.stream(PATH, create(b"k"))
+def test_slow_watch_client_misses_no_events(api):
+    call = api.stream(PATH, create(b"k"))
     call.slow = True
     take(call)
     values = [b"%d" % number + b"v" * (BACKLOG_BYTES // 4) for number in range(12)]
     for value in values:
-        bench.put(b"k", value)
+        api.put(b"k", value)
     assert call.waiting < 2 * BACKLOG_BYTES
     seen = []
     for _ in range(40):
         seen += [event.kv.value for response in take(call) for event in response.events]
         call.drain()
-        bench.server.loop.turn()
+        api.server.loop.turn()
     assert seen == values
 
 
-def watch_and_do_not_read(bench, stats, request):
+def watch_and_do_not_read(api, stats, request):
     """Open a watch on a new connection whose HTTP/2 flow-control window is zero, and return the connection."""
     block = encode_fields([(name.encode(), value.encode()) for name, value in request_fields(PATH)])
-    conn = ServerConnection(bench.router, Limits(), Clock(), "10.0.0.1:5", stats)
+    conn = ServerConnection(api.router, Limits(), Clock(), "10.0.0.1:5", stats)
     conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
     conn.receive(frames.frame(frames.HEADERS, 4, 1, block))
     conn.receive(frames.frame(frames.DATA, 0, 1, grpc_message(request.SerializeToString())))
     return conn
 
 
-def test_unread_events_are_buffered_once_for_all_watchers(bench):
+def test_unread_events_are_buffered_once_for_all_watchers(api):
     """Half of the watchers also request prev_kv."""
     stats = TransportStats()
-    conns = [watch_and_do_not_read(bench, stats, create(prev_kv=number % 2 == 0)) for number in range(20)]
+    conns = [watch_and_do_not_read(api, stats, create(prev_kv=number % 2 == 0)) for number in range(20)]
     for _ in range(2):
-        bench.put(b"k", bytes(200_000))
-    bench.turns()
+        api.put(b"k", bytes(200_000))
+    api.turns()
     assert min(conn.queued_bytes for conn in conns) > 400_000
     assert 800_000 < stats.unsent.used < 810_000
 
 
-def write_a_large_revision(bench):
-    txn = bench.server.store.begin()
+def write_a_large_revision(api):
+    txn = api.server.store.begin()
     for number in range(120):
         txn.put(b"k%03d" % number, bytes(20_000), 0, False)
     txn.end()
-    bench.server.loop.run()
+    api.server.loop.run()
 
 
 def test_large_revision_is_buffered_once_for_all_watchers_of_a_range():
-    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
-    budgets = bench.server.budgets
+    api = ApiHarness(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budgets = api.server.budgets
     stats = TransportStats(budgets)
-    bench.put(b"other")
+    api.put(b"other")
     requests = [create(range_end=b"l", fragment=number % 2 == 0, start_revision=number % 4) for number in range(20)]
-    conns = [watch_and_do_not_read(bench, stats, request) for request in requests[:10]]
-    write_a_large_revision(bench)
+    conns = [watch_and_do_not_read(api, stats, request) for request in requests[:10]]
+    write_a_large_revision(api)
     conns += [
-        watch_and_do_not_read(bench, stats, request)
-        for request in requests[10:]
-        if request.create_request.start_revision
+        watch_and_do_not_read(api, stats, request) for request in requests[10:] if request.create_request.start_revision
     ]
-    bench.turns()
+    api.turns()
     assert min(conn.queued_bytes for conn in conns) > 2_400_000
     assert 2_400_000 < budgets.watch_revisions.used < 2_500_000
     assert budgets.unsent.used < 5000
@@ -364,30 +362,30 @@ def test_large_revision_is_buffered_once_for_all_watchers_of_a_range():
 
 
 def test_exhausted_watch_memory_budget_delays_only_large_revisions():
-    bench = Bench(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
-    budget = bench.server.budgets.watch_revisions
+    api = ApiHarness(ServerConfig(max_request_bytes=130_000 - 512 * 1024))
+    budget = api.server.budgets.watch_revisions
     budget.limit = 3_000_000
-    stats = TransportStats(bench.server.budgets)
-    stalled = [watch_and_do_not_read(bench, stats, create(b"k%03d" % number, range_end=b"l")) for number in range(2)]
-    write_a_large_revision(bench)
+    stats = TransportStats(api.server.budgets)
+    stalled = [watch_and_do_not_read(api, stats, create(b"k%03d" % number, range_end=b"l")) for number in range(2)]
+    write_a_large_revision(api)
     assert 4_700_000 < budget.used < 5_000_000
-    call = bench.stream(PATH, create(range_end=b"l", start_revision=1), create(b"k007", start_revision=1), create(b"x"))
-    bench.turns()
-    bench.put(b"x")
+    call = api.stream(PATH, create(range_end=b"l", start_revision=1), create(b"k007", start_revision=1), create(b"x"))
+    api.turns()
+    api.put(b"x")
     for _ in range(10):
-        bench.server.loop.turn()
+        api.server.loop.turn()
     assert [(response.watch_id, len(response.events)) for response in take(call)[3:]] == [(1, 1), (2, 1)]
     assert (budget.rejections, budget.used < 5_000_000) == (1, True)
     for _ in range(12):
         stalled[0].clock.now_ns += SECOND
         stalled[0].tick(stalled[0].clock.now_ns)
     assert 'memory budget "watch_revisions"' in stalled[0].close_text
-    bench.server.loop.run()
+    api.server.loop.run()
     assert [(response.watch_id, len(response.events)) for response in take(call)] == [(0, 120)]
 
 
-def test_watch_requests_are_served_despite_a_backlog_of_events(bench):
-    call = bench.stream(PATH, create(watch_id=1))
+def test_watch_requests_are_served_despite_a_backlog_of_events(api):
+    call = api.stream(PATH, create(watch_id=1))
     take(call)
     call.slow, call.waiting = True, 100 << 20
     for request in (PROGRESS, cancel(1), create(watch_id=2), create(watch_id=3)):
@@ -406,8 +404,8 @@ def unread_replies(call, size):
     call.send = counted
 
 
-def test_watch_requests_are_paused_until_client_reads_its_responses(bench):
-    call = bench.stream(PATH)
+def test_watch_requests_are_paused_until_client_reads_its_responses(api):
+    call = api.stream(PATH)
     unread_replies(call, 64 << 10)
     for number in range(12_000):
         call.receive(create(b"/some/key", watch_id=number + 1))
@@ -419,23 +417,23 @@ def test_watch_requests_are_paused_until_client_reads_its_responses(bench):
     assert [response.watch_id for response in take(call)] == list(range(1, 12_001))
 
 
-def test_stream_fails_if_client_does_not_read_and_cannot_be_paused(bench):
-    call = bench.stream(PATH)
+def test_stream_fails_if_client_does_not_read_and_cannot_be_paused(api):
+    call = api.stream(PATH)
     unread_replies(call, 64 << 10)
     call.pausable = False
-    streams = len(bench.server.watch_hub.streams)
+    streams = len(api.server.watch_hub.streams)
     for number in range(10_000_000):
         call.receive(create(watch_id=number + 1))
         if call.ended:
             break
     assert call.error.code == errors.RESOURCE_EXHAUSTED
     assert number < 100
-    bench.turns()
-    assert len(bench.server.watch_hub.streams) == streams - 1
+    api.turns()
+    assert len(api.server.watch_hub.streams) == streams - 1
 
 
-def test_requests_that_waited_are_answered_in_order(bench):
-    call = bench.stream(PATH)
+def test_requests_that_waited_are_answered_in_order(api):
+    call = api.stream(PATH)
     unread_replies(call, 3 << 20)
     for number in range(1, 5):
         call.receive(create(watch_id=number))
@@ -444,27 +442,27 @@ def test_requests_that_waited_are_answered_in_order(bench):
     assert [response.watch_id for response in take(call)] == [3, 4]
 
 
-def test_closing_a_stream_removes_its_watchers(bench):
-    call = bench.stream(PATH, create(), create(b"x", start_revision=1))
-    assert bench.server.watch_hub.watchers() == 2
+def test_closing_a_stream_removes_its_watchers(api):
+    call = api.stream(PATH, create(), create(b"x", start_revision=1))
+    assert api.server.watch_hub.watchers() == 2
     call.reset()
-    bench.turns()
-    assert (bench.server.watch_hub.watchers(), len(bench.server.watch_hub.streams)) == (0, 0)
-    bench.put(b"k")
-    bench.turns()
+    api.turns()
+    assert (api.server.watch_hub.watchers(), len(api.server.watch_hub.streams)) == (0, 0)
+    api.put(b"k")
+    api.turns()
 
 
-def test_closed_stream_with_many_watchers_is_cleaned_up_in_batches_and_gets_no_events(bench):
+def test_closed_stream_with_many_watchers_is_cleaned_up_in_batches_and_gets_no_events(api):
     count = 4000
-    call = bench.stream(PATH, *(create(b"k%04d" % number, range_end=b"\0") for number in range(count)))
+    call = api.stream(PATH, *(create(b"k%04d" % number, range_end=b"\0") for number in range(count)))
     take(call)
-    hub = bench.server.watch_hub
-    bench.server.loop.one_step_per_turn()
+    hub = api.server.watch_hub
+    api.server.loop.one_step_per_turn()
     call.reset()
     left = [count, hub.watchers()]
-    bench.put(b"z")
+    api.put(b"z")
     while len(hub.streams):
-        bench.server.loop.turn()
+        api.server.loop.turn()
         left.append(hub.watchers())
     assert left[-1] == hub.slow_watchers() == 0
     assert max(before - after for before, after in pairwise(left)) < count / 2

@@ -7,9 +7,9 @@ import bcrypt
 from quorate import errors
 from quorate.auth.password import JOBS_MAX, MAX_BYTES, Passwords
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.auth.world import AUTH, World
+from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.unit.api.fakes import FakeCall, WorkLoop
-from tests.unit.server.world import interpreted_only
+from tests.unit.server.harness import interpreted_only
 
 
 class Caller(FakeCall):
@@ -89,7 +89,7 @@ def test_full_queue_rejects_the_client_with_most_pending_logins() -> None:
 
 
 def test_login_of_unknown_user_also_runs_bcrypt() -> None:
-    member = World()
+    member = SimulatedMember()
     member.add_user("root", "root")
     member.enable()
     jobs: list[object] = []
@@ -110,7 +110,7 @@ def test_login_of_unknown_user_also_runs_bcrypt() -> None:
 
 @interpreted_only
 def test_long_password_is_truncated_to_bcrypt_limit_before_queueing() -> None:
-    member = World()
+    member = SimulatedMember()
     member.add_user("root", "root", password="r" * MAX_BYTES)
     member.enable()
     kept: list[str] = []

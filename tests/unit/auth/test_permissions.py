@@ -16,7 +16,7 @@ from quorate.proto.auth_pb2 import Permission
 from quorate.proto.v3election_pb2 import CampaignRequest
 from quorate.proto.v3lock_pb2 import LockRequest
 from quorate.server.shared.config import ServerConfig
-from tests.compat.auth.world import AUTH, KV, LEASE, READWRITE, WRITE, Call, World, guarded
+from tests.compat.auth.simulated import AUTH, KV, LEASE, READWRITE, WRITE, Call, SimulatedMember, member_with_auth
 
 CLUSTER, MAINTENANCE = "/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/"
 HEALTH = "/grpc.health.v1.Health/"
@@ -24,9 +24,9 @@ DENIED, EMPTY = errors.PERMISSION_DENIED_ERROR, errors.USER_EMPTY
 
 
 @pytest.fixture
-def shared() -> tuple[World, bytes, bytes]:
+def shared() -> tuple[SimulatedMember, bytes, bytes]:
     """A member with authentication enabled, root's token, and a regular user's token."""
-    return guarded()
+    return member_with_auth()
 
 
 ROOT_ONLY = {
@@ -72,7 +72,7 @@ ANY_USER = {
 
 
 @pytest.mark.parametrize("path", ROOT_ONLY)
-def test_admin_rpcs_require_the_root_role(shared: tuple[World, bytes, bytes], path: str) -> None:
+def test_admin_rpcs_require_the_root_role(shared: tuple[SimulatedMember, bytes, bytes], path: str) -> None:
     member, root, user = shared
     request = ROOT_ONLY[path]
     assert member.error(path, request) is EMPTY
@@ -82,7 +82,9 @@ def test_admin_rpcs_require_the_root_role(shared: tuple[World, bytes, bytes], pa
 
 
 @pytest.mark.parametrize("path", ANY_USER)
-def test_lease_and_status_rpcs_accept_any_authenticated_user(shared: tuple[World, bytes, bytes], path: str) -> None:
+def test_lease_and_status_rpcs_accept_any_authenticated_user(
+    shared: tuple[SimulatedMember, bytes, bytes], path: str
+) -> None:
     member, root, user = shared
     request = ANY_USER[path]
     assert member.error(path, request) is EMPTY
@@ -91,7 +93,7 @@ def test_lease_and_status_rpcs_accept_any_authenticated_user(shared: tuple[World
         assert member.error(path, request, token) in (None, errors.LEASE_NOT_FOUND)
 
 
-def test_authenticate_and_auth_status_need_no_token(shared: tuple[World, bytes, bytes]) -> None:
+def test_authenticate_and_auth_status_need_no_token(shared: tuple[SimulatedMember, bytes, bytes]) -> None:
     member, _, _ = shared
     assert member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name="u", password="no")) is errors.AUTH_FAILED
     assert member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name="v", password="pw")) is errors.AUTH_FAILED
@@ -102,7 +104,7 @@ def test_authenticate_and_auth_status_need_no_token(shared: tuple[World, bytes, 
     assert call.error is EMPTY
 
 
-def test_user_can_read_own_user_and_role(shared: tuple[World, bytes, bytes]) -> None:
+def test_user_can_read_own_user_and_role(shared: tuple[SimulatedMember, bytes, bytes]) -> None:
     member, root, user = shared
     raw = member.call(AUTH + "UserGet", pb.AuthUserGetRequest(name="u"), user)
     assert list(pb.AuthUserGetResponse.FromString(raw).roles) == ["r"]
@@ -115,14 +117,14 @@ def test_user_can_read_own_user_and_role(shared: tuple[World, bytes, bytes]) -> 
 
 def test_root_role_always_reports_access_to_all_keys() -> None:
     """etcd 3.5.1 differs: it returns the permissions stored for the role named root."""
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     member.add_role("root", (READWRITE, b"a", b""), token=root)
     raw = member.call(AUTH + "RoleGet", pb.AuthRoleGetRequest(role="root"), root)
     perms = pb.AuthRoleGetResponse.FromString(raw).perm
     assert [(p.permType, p.key, p.range_end) for p in perms] == [(READWRITE, b"", b"\0")]
 
 
-def test_empty_ranges_are_not_granted(shared: tuple[World, bytes, bytes]) -> None:
+def test_empty_ranges_are_not_granted(shared: tuple[SimulatedMember, bytes, bytes]) -> None:
     """etcd 3.5.1 differs: it accepts permissions for empty ranges."""
     member, root, _ = shared
     for key, end in ((b"", b""), (b"", b"\0"), (b"b", b"a"), (b"b", b"b")):
@@ -131,7 +133,7 @@ def test_empty_ranges_are_not_granted(shared: tuple[World, bytes, bytes]) -> Non
         assert member.error(AUTH + "RoleGrantPermission", request, root) is errors.INVALID_AUTH_MGMT
 
 
-def test_password_longer_than_72_bytes_is_rejected(shared: tuple[World, bytes, bytes]) -> None:
+def test_password_longer_than_72_bytes_is_rejected(shared: tuple[SimulatedMember, bytes, bytes]) -> None:
     """etcd 3.5.1 differs: it truncates long passwords."""
     member, root, user = shared
     request = pb.AuthUserAddRequest(name="long", password="x" * 73)
@@ -163,7 +165,7 @@ def nested(*ops: pb.RequestOp) -> pb.RequestOp:
 
 
 def test_kv_requests_need_permission_for_every_key_they_access() -> None:
-    member, root, user = guarded()
+    member, root, user = member_with_auth()
     # Role w may write the range [w, x), but not read it.
     member.add_role("w", (WRITE, b"w", b"x"), token=root)
     member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="w"), root)
@@ -211,7 +213,7 @@ def test_kv_requests_need_permission_for_every_key_they_access() -> None:
 
 
 def test_lease_operations_need_permission_for_all_attached_keys() -> None:
-    member, root, user = guarded()
+    member, root, user = member_with_auth()
     member.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=100), user)
     keep_alive, time_to_live = pb.LeaseKeepAliveRequest(ID=7), pb.LeaseTimeToLiveRequest(ID=7, keys=True)
     assert member.error(KV + "Put", pb.PutRequest(key=b"a", lease=7), user) is None
@@ -248,7 +250,7 @@ class CountingKey(bytes):
 
 def test_permission_check_for_lease_keys_is_cached() -> None:
     """The result is cached per user, for both granted and denied access."""
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     member.add_user("v", "r", token=root)
     root, user, other = member.log_in("root"), member.log_in("u"), member.log_in("v")
     member.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=100), user)
@@ -287,7 +289,7 @@ def test_permission_check_for_lease_keys_is_cached() -> None:
 
 
 def test_lease_expires_while_authentication_is_enabled() -> None:
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     member.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=2), root)
     member.call(KV + "Put", pb.PutRequest(key=b"x", lease=7), root)
     member.loop.advance(8_000_000_000)
@@ -301,7 +303,7 @@ def create(key: bytes, end: bytes = b"", **fields: object) -> pb.WatchRequest:
 
 def test_watch_needs_read_permission_for_its_whole_range() -> None:
     """etcd 3.5.1 always reports PermissionDenied, echoes the watch ID, and checks only the start of an open range."""
-    member, root, user = guarded()
+    member, root, user = member_with_auth()
     for token, request, reason in (
         (user, create(b"a", b"c"), ""),
         (root, create(b"", b"\0"), ""),
@@ -319,7 +321,7 @@ def test_watch_needs_read_permission_for_its_whole_range() -> None:
 
 
 def test_existing_watch_continues_after_its_permission_is_revoked() -> None:
-    member, root, user = guarded()
+    member, root, user = member_with_auth()
     watch = member.stream("/etcdserverpb.Watch/Watch", create(b"a", b"c"), token=user)
     member.call(AUTH + "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="r"), root)
     member.call(KV + "Put", pb.PutRequest(key=b"a"), root)
@@ -329,7 +331,7 @@ def test_existing_watch_continues_after_its_permission_is_revoked() -> None:
 
 
 def test_lock_and_election_use_the_permissions_of_the_caller() -> None:
-    member, _, user = guarded()
+    member, _, user = member_with_auth()
     for path, allowed, other in (
         ("/v3lockpb.Lock/Lock", LockRequest(name=b"a"), LockRequest(name=b"x")),
         ("/v3electionpb.Election/Campaign", CampaignRequest(name=b"b"), CampaignRequest(name=b"x")),
@@ -346,7 +348,7 @@ def test_lock_and_election_use_the_permissions_of_the_caller() -> None:
 
 def test_token_is_accepted_in_token_or_authorization_header() -> None:
     """etcd 3.5.1 does not support the "Bearer " prefix."""
-    member, _, user = guarded()
+    member, _, user = member_with_auth()
     raw = pb.RangeRequest(key=b"a").SerializeToString()
     for headers, error in (
         ({b"token": user}, None),
@@ -368,7 +370,7 @@ def test_token_is_accepted_in_token_or_authorization_header() -> None:
 
 def test_tokens_are_ignored_while_authentication_is_disabled() -> None:
     """etcd 3.5.1 rejects unknown tokens even with authentication disabled."""
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     member.call(AUTH + "AuthDisable", pb.AuthDisableRequest(), root)
     assert member.error(KV + "Put", pb.PutRequest(key=b"z"), b"wrong") is None
     assert member.error(AUTH + "UserAdd", pb.AuthUserAddRequest(name="v"), b"wrong") is None
@@ -377,7 +379,7 @@ def test_tokens_are_ignored_while_authentication_is_disabled() -> None:
 
 
 def test_certificate_common_name_is_the_user_with_client_cert_auth() -> None:
-    member, _, user = guarded(ServerConfig(client_cert_auth=True))
+    member, _, user = member_with_auth(ServerConfig(client_cert_auth=True))
     read = pb.RangeRequest(key=b"a")
     assert member.error(KV + "Range", read, name="u") is None
     assert member.error(KV + "Range", read, name="ghost") is DENIED
@@ -389,7 +391,7 @@ def test_certificate_common_name_is_the_user_with_client_cert_auth() -> None:
     gateway = Call({b"grpcgateway-accept": b"x"})
     gateway.name = "root"
     assert member.server.authorizer.call_error(1, gateway) is EMPTY
-    without, _, _ = guarded()
+    without, _, _ = member_with_auth()
     assert without.error(KV + "Range", read, name="u") is EMPTY
 
 
@@ -397,7 +399,7 @@ def test_certificate_common_name_is_the_user_with_client_cert_auth() -> None:
 
 
 def test_call_waits_until_the_raft_entry_that_issued_its_token_is_applied() -> None:
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     tokens = member.server.tokens
     index = member.server.applier.applied_index + 2
     token = b"p.%d" % (index - 1)
@@ -416,7 +418,7 @@ def test_call_waits_until_the_raft_entry_that_issued_its_token_is_applied() -> N
 
 
 def test_call_with_token_from_a_future_raft_index_times_out() -> None:
-    member, _, _ = guarded()
+    member, _, _ = member_with_auth()
     call = member.begin(KV + "Range", pb.RangeRequest(key=b"a"), b"p.99999999")
     stream = member.stream("/etcdserverpb.Watch/Watch", create(b"a"), token=b"p.99999999")
     member.loop.advance(6_000_000_000)
@@ -430,7 +432,7 @@ def test_call_with_token_from_a_future_raft_index_times_out() -> None:
 
 def test_authenticate_and_health_ignore_an_invalid_token() -> None:
     """The Go client sends its old token with Authenticate. After a restore, that token has a future Raft index."""
-    member, _, _ = guarded()
+    member, _, _ = member_with_auth()
     for token in (b"p.99999999", b"wrong"):
         assert member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name="u", password="pw"), token) is None
         assert member.error(HEALTH + "Check", health_pb2.HealthCheckRequest(), token) is None
@@ -438,7 +440,7 @@ def test_authenticate_and_health_ignore_an_invalid_token() -> None:
 
 
 def test_client_with_most_calls_waiting_for_a_token_is_rejected_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    member, _, _ = guarded()
+    member, _, _ = member_with_auth()
 
     def waiting(peer: str, count: int) -> list[Call]:
         monkeypatch.setattr(Call, "peer", lambda _: peer)
@@ -460,7 +462,7 @@ def test_client_with_most_calls_waiting_for_a_token_is_rejected_first(monkeypatc
 
 
 def test_login_fails_if_the_password_changes_during_verification() -> None:
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     call = member.begin(AUTH + "Authenticate", pb.AuthenticateRequest(name="u", password="pw"))
     # A new password is applied while bcrypt is still checking the old password.
     hashed = pb.AuthUserChangePasswordRequest(name="u", hashedPassword="eA==")
@@ -470,7 +472,7 @@ def test_login_fails_if_the_password_changes_during_verification() -> None:
 
 
 def test_passwords_are_hashed_off_the_event_loop() -> None:
-    member = World()
+    member = SimulatedMember()
     jobs: list[object] = []
     inner = member.loop.work
 
@@ -487,7 +489,7 @@ def test_passwords_are_hashed_off_the_event_loop() -> None:
 
 def test_plaintext_password_is_never_stored() -> None:
     """Checks both the WAL and the database."""
-    member = World()
+    member = SimulatedMember()
     secret = "correct horse"
     member.add_user("root", "root", password=secret)
     none = pb.AuthUserAddRequest(name="cn", password=secret)
@@ -511,7 +513,7 @@ def test_plaintext_password_is_never_stored() -> None:
 
 
 def test_auth_state_survives_restart_and_crash() -> None:
-    member, root, user = guarded()
+    member, root, user = member_with_auth()
     member.call(KV + "Put", pb.PutRequest(key=b"a"), user)
     again = member.restart()
     assert again.server.auth.enabled
@@ -524,13 +526,13 @@ def test_auth_state_survives_restart_and_crash() -> None:
     again.add_user("late", token=root)
     revision = again.server.auth.revision
     again.node.disk.crash()  # type: ignore[attr-defined]
-    crashed = World(again.node.config, again.node.disk)
+    crashed = SimulatedMember(again.node.config, again.node.disk)
     assert crashed.server.auth.revision == revision
     assert "late" in crashed.server.auth.users()
 
 
 def test_jwt_with_another_auth_revision_cannot_access_keys() -> None:
-    member, root, _ = guarded()
+    member, root, _ = member_with_auth()
     signer = JwtTokens(member.loop, "HS256", b"secret", b"", 60_000_000_000)
     member.server.access.tokens = signer
     revision = member.server.auth.revision
@@ -551,7 +553,7 @@ def test_jwt_with_another_auth_revision_cannot_access_keys() -> None:
 
 
 def test_the_health_check_needs_no_user() -> None:
-    member, _, _ = guarded()
+    member, _, _ = member_with_auth()
     found: list[str] = []
     Health(NullLog(), member.server)._find_reason(set(), False, found.append)
     member.loop.settle()
@@ -559,7 +561,7 @@ def test_the_health_check_needs_no_user() -> None:
 
 
 def test_shared_error_constants_do_not_accumulate_tracebacks() -> None:
-    member, _, user = guarded()
+    member, _, user = member_with_auth()
     error = member.error(KV + "Put", pb.PutRequest(key=b"x"), user)
     assert error is not None
     assert error.__traceback__ is None

@@ -17,7 +17,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission, User
 from quorate.storage.backend import Backend
 from quorate.storage.schema import AUTH_USERS, BUCKETS
-from tests.unit.server.world import FakeLoop, new_disk
+from tests.unit.server.harness import FakeLoop, new_disk
 
 HASH = b"$2a$04$......................w74bL5gU7LSJClZClCa.Pkz14aTv/XO"
 

@@ -48,8 +48,8 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 from tests.support.fakes.disk import OpenFile, SimDisk
+from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop
 from tests.unit.server.test_cluster import ClusterBootstrap
-from tests.unit.server.world import MS, SECOND, Answer, FakeLoop
 
 NAMES = ("m1", "m2", "m3")
 
@@ -57,11 +57,11 @@ NAMES = ("m1", "m2", "m3")
 class VirtualConnection:
     """A simulated connection between two members.
 
-    It breaks if either member is in `cluster.cut`, and transfers nothing if either is in `cluster.stalled`.
+    It breaks if either member is in `cluster.partitioned`, and transfers nothing if either is in `cluster.stalled`.
     The client receives at most `cluster.speed` bytes per 100 ms.
     """
 
-    def __init__(self, cluster: World, dialled: Dialled, server: Http1Connection, ends: set[str]) -> None:
+    def __init__(self, cluster: PeerCluster, dialled: Dialled, server: Http1Connection, ends: set[str]) -> None:
         self.cluster = cluster
         self.dialled = dialled
         self.server = server
@@ -91,14 +91,14 @@ class VirtualConnection:
             self.cluster.received_bytes += len(to_client)
             self.dialled.receive(to_client)
         closed = (self.server.closed and not self.in_flight) or self.dialled.closed
-        if closed or self.ends & self.cluster.cut:
+        if closed or self.ends & self.cluster.partitioned:
             self.disconnected = True
             self.dialled.lost()
             self.server.lost()
 
 
 class VirtualDialer(Dialer):
-    def __init__(self, cluster: World, name: str) -> None:
+    def __init__(self, cluster: PeerCluster, name: str) -> None:
         self.cluster = cluster
         self.name = name
 
@@ -110,7 +110,7 @@ class VirtualDialer(Dialer):
         if dialled.closed:
             return
         target = url.rpartition("/")[2].partition(":")[0]
-        if {self.name, target} & self.cluster.cut or target not in self.cluster.handlers:
+        if {self.name, target} & self.cluster.partitioned or target not in self.cluster.handlers:
             dialled.refused("connection refused")
             return
         clock = self.cluster.loop.monotonic_ns
@@ -118,13 +118,13 @@ class VirtualDialer(Dialer):
         self.cluster.connections.append(VirtualConnection(self.cluster, dialled, server, {self.name, target}))
 
 
-class World:
+class PeerCluster:
     def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None) -> None:
         """`log`: receives the log lines of the first member's network."""
         self.max_pending_bytes = max_pending_bytes
         self.log = log or NullLog()
         self.loop = FakeLoop(3)
-        self.cut: set[str] = set()
+        self.partitioned: set[str] = set()
         self.stalled: set[str] = set()
         self.speed = 1 << 30
         self.probe_status = 200  # the HTTP status that /raft/probing returns
@@ -187,7 +187,7 @@ class World:
 
     def leader(self) -> str:
         def leads() -> list[str]:
-            return [name for name, one in self.servers.items() if name not in self.cut and one.raft.term_begun]
+            return [name for name, one in self.servers.items() if name not in self.partitioned and one.raft.term_begun]
 
         self.loop.run_until(lambda: bool(leads()))
         return leads()[0]
@@ -217,14 +217,14 @@ class World:
 
 
 @pytest.fixture
-def cluster() -> World:
-    cluster = World()
+def cluster() -> PeerCluster:
+    cluster = PeerCluster()
     cluster.leader()
     cluster.loop.advance(6 * SECOND)
     return cluster
 
 
-def test_each_pair_of_members_uses_four_streams(cluster: World) -> None:
+def test_each_pair_of_members_uses_four_streams(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     follower = next(name for name in NAMES if name != leader)
     cluster.wait(*[cluster.put(name, b"k%d" % number) for number in range(20) for name in (leader, follower)])
@@ -244,7 +244,7 @@ class Warnings(NullLog):
     """Records warnings, with the seconds since the first tick."""
 
     def __init__(self) -> None:
-        self.cluster: World | None = None
+        self.cluster: PeerCluster | None = None
         self.records: list[tuple[float, str, dict[str, object]]] = []
 
     def warn(self, caller: str, msg: str, **fields: object) -> None:
@@ -253,10 +253,10 @@ class Warnings(NullLog):
             self.records.append((self.cluster.loop.now_ns / SECOND - 1000, msg, fields))
 
 
-def prober_warnings(prepare: Callable[[World], None], seconds: int) -> list[tuple[float, str, dict[str, object]]]:
+def prober_warnings(prepare: Callable[[PeerCluster], None], seconds: int) -> list[tuple[float, str, dict[str, object]]]:
     """Run a new cluster for `seconds`, and return the warnings of m1's prober about m3."""
     log = Warnings()
-    log.cluster = cluster = World(log=log)
+    log.cluster = cluster = PeerCluster(log=log)
     prepare(cluster)
     cluster.loop.advance(seconds * SECOND)
     last = hex_id(cluster.servers["m3"].member_id)
@@ -264,8 +264,8 @@ def prober_warnings(prepare: Callable[[World], None], seconds: int) -> list[tupl
 
 
 def test_prober_logs_why_a_peer_is_unreachable() -> None:
-    def partition(cluster: World) -> None:
-        cluster.cut = {"m3"}
+    def partition(cluster: PeerCluster) -> None:
+        cluster.partitioned = {"m3"}
 
     warnings = prober_warnings(partition, 12)
     assert [at for at, _, _ in warnings] == [1, 6, 11]
@@ -280,7 +280,7 @@ def test_prober_logs_why_a_peer_is_unreachable() -> None:
 
 
 def test_prober_logs_unexpected_http_status() -> None:
-    def return_404(cluster: World) -> None:
+    def return_404(cluster: PeerCluster) -> None:
         cluster.probe_status = 404
 
     error = "got unexpected HTTP status code 404 Not Found from http://m3:2380/raft/probing"
@@ -289,7 +289,7 @@ def test_prober_logs_unexpected_http_status() -> None:
 
 @pytest.mark.parametrize(("behind_ms", "reported"), [(0, []), (-5000, []), (900, []), (1500, ["1.499"])])
 def test_prober_logs_clock_drift_when_peer_is_over_one_second_behind(behind_ms: int, reported: list[str]) -> None:
-    def set_clock_lag(cluster: World) -> None:
+    def set_clock_lag(cluster: PeerCluster) -> None:
         cluster.clock_lag_ns = behind_ms * MS
 
     warnings = prober_warnings(set_clock_lag, 20)
@@ -299,10 +299,10 @@ def test_prober_logs_clock_drift_when_peer_is_over_one_second_behind(behind_ms: 
         assert "error" not in fields
 
 
-def test_partitioned_member_catches_up_from_a_snapshot(cluster: World) -> None:
+def test_partitioned_member_catches_up_from_a_snapshot(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated = next(name for name in NAMES if name != leader)
-    cluster.cut = {isolated}
+    cluster.partitioned = {isolated}
     for conn in cluster.connections:
         conn.pump()
     for number in range(200):
@@ -312,7 +312,7 @@ def test_partitioned_member_catches_up_from_a_snapshot(cluster: World) -> None:
     role, added = AuthRoleAddRequest(name="r"), Answer()
     cluster.servers[leader].proposer.submit_auth(AUTH_ROLE_ADD, role, role.SerializeToString(), added)
     cluster.wait(added)
-    cluster.cut = set()
+    cluster.partitioned = set()
     cluster.loop.run_until(cluster.converged)
     sent = cluster.networks[leader].snapshots_sent[cluster.servers[isolated].member_id]
     assert (sent.success, sent.inflights) == (1, 0)
@@ -325,7 +325,7 @@ def test_partitioned_member_catches_up_from_a_snapshot(cluster: World) -> None:
     cluster.wait(cluster.put(isolated, b"after"))
 
 
-def test_member_serves_serializable_reads_while_loading_a_snapshot(cluster: World) -> None:
+def test_member_serves_serializable_reads_while_loading_a_snapshot(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated = next(name for name in NAMES if name != leader)
     lagging = cluster.servers[isolated]
@@ -333,14 +333,14 @@ def test_member_serves_serializable_reads_while_loading_a_snapshot(cluster: Worl
     cluster.wait(cluster.put(leader, b"k", b"old"))
     cluster.loop.run_until(cluster.converged)
     old_rev = lagging.store.current_rev
-    cluster.cut = {isolated}
+    cluster.partitioned = {isolated}
     for conn in cluster.connections:
         conn.pump()
     for number in range(200):
         cluster.wait(cluster.put(leader, b"k%d" % number))
         cluster.loop.advance(5 * MS)
     cluster.wait(cluster.put(leader, b"k", b"new"))
-    cluster.cut = set()
+    cluster.partitioned = set()
     seen: list[tuple[int, bytes]] = []
 
     def loading() -> bool:
@@ -368,20 +368,20 @@ def test_member_serves_serializable_reads_while_loading_a_snapshot(cluster: Worl
     assert seen[-1] == (cluster.servers[leader].store.current_rev, b"new")
 
 
-def test_member_counts_toward_quorum_while_installing_a_snapshot(cluster: World) -> None:
+def test_member_counts_toward_quorum_while_installing_a_snapshot(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated, other = [name for name in NAMES if name != leader]
     lagging = cluster.servers[isolated]
-    cluster.cut = {isolated}
+    cluster.partitioned = {isolated}
     for conn in cluster.connections:
         conn.pump()
     for number in range(200):
         cluster.wait(cluster.put(leader, b"k%d" % number))
         cluster.loop.advance(5 * MS)
-    cluster.cut = set()
+    cluster.partitioned = set()
     cluster.loop.run_until(lambda: lagging.snapshots.installs == 1)
     cluster.loop.work_ns = 3 * SECOND  # each storage job of the snapshot install now takes 3 s
-    cluster.cut = {other}
+    cluster.partitioned = {other}
     cluster.wait(*[cluster.put(leader, b"meanwhile%d" % number) for number in range(3)])
     assert lagging.snapshots.installs == 1
     assert lagging.applier.applied_index < 200 < lagging.raft.committed_index
@@ -391,7 +391,7 @@ def test_member_counts_toward_quorum_while_installing_a_snapshot(cluster: World)
     assert lagging.store.range(b"meanwhile", b"meanwhile9", 0, 0, True).count == 3
 
 
-def delay_first_job(cluster: World, monkeypatch: pytest.MonkeyPatch, name: str) -> list[Callable[[], None]]:
+def delay_first_job(cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch, name: str) -> list[Callable[[], None]]:
     """Delay the first storage job whose function or class is called `name`.
 
     Return a list that will receive a callback to start the delayed job.
@@ -411,45 +411,45 @@ def delay_first_job(cluster: World, monkeypatch: pytest.MonkeyPatch, name: str) 
 
 
 def test_member_counts_toward_quorum_when_more_snapshots_arrive_during_an_install(
-    cluster: World, monkeypatch: pytest.MonkeyPatch
+    cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = cluster.leader()
     isolated, other = [name for name in NAMES if name != leader]
     lagging = cluster.servers[isolated]
     held = delay_first_job(cluster, monkeypatch, "_Adoption")  # delay the switch to the first snapshot's database
     for installs in (1, 2, 3):
-        cluster.cut = {isolated}
+        cluster.partitioned = {isolated}
         for conn in cluster.connections:
             conn.pump()
         for number in range(200):
             cluster.wait(cluster.put(leader, b"k%d" % number))
             cluster.loop.advance(5 * MS)
-        cluster.cut = set()
+        cluster.partitioned = set()
         cluster.loop.run_until(lambda installs=installs: lagging.snapshots.installs == installs)
-    cluster.cut = {other}
+    cluster.partitioned = {other}
     cluster.wait(*[cluster.put(leader, b"meanwhile%d" % number) for number in range(3)])
     assert lagging.applier.applied_index < 200 < 600 < lagging.raft.committed_index
     held[0]()
     cluster.loop.run_until(lambda: lagging.snapshots.installs == 0)
     assert cluster.servers[leader].raft.leading
-    cluster.cut = set()
+    cluster.partitioned = set()
     cluster.loop.run_until(cluster.converged)
     assert lagging.store.range(b"meanwhile", b"meanwhile9", 0, 0, True).count == 3
 
 
 def test_member_catches_up_when_second_snapshot_arrives_while_first_is_being_saved(
-    cluster: World, monkeypatch: pytest.MonkeyPatch
+    cluster: PeerCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = cluster.servers[cluster.leader()]
     lagging = cluster.servers[next(name for name in NAMES if name != leader.config.name)]
     held = delay_first_job(cluster, monkeypatch, "save_received")  # delay saving the first snapshot
-    cluster.cut = {lagging.config.name}
+    cluster.partitioned = {lagging.config.name}
     for conn in cluster.connections:
         conn.pump()
     for number in range(200):
         cluster.wait(cluster.put(leader.config.name, b"k%d" % number))
         cluster.loop.advance(5 * MS)
-    cluster.cut = set()
+    cluster.partitioned = set()
     cluster.loop.run_until(lambda: bool(held))
     cluster.wait(cluster.put(leader.config.name, b"more"))
     first = lagging.node.raft.log.committed
@@ -461,7 +461,7 @@ def test_member_catches_up_when_second_snapshot_arrives_while_first_is_being_sav
     assert lagging.snapshots.installs == 0
 
 
-def test_member_becomes_ready_when_its_published_attributes_arrive_in_a_snapshot(cluster: World) -> None:
+def test_member_becomes_ready_when_its_published_attributes_arrive_in_a_snapshot(cluster: PeerCluster) -> None:
     leader = cluster.servers[cluster.leader()]
     isolated = next(name for name in NAMES if name != leader.config.name)
     stopped: list[bool] = []
@@ -482,7 +482,7 @@ def test_member_becomes_ready_when_its_published_attributes_arrive_in_a_snapshot
     assert cluster.loop.now_ns - began_ns < SECOND
 
 
-def test_snapshot_updates_member_names_and_peer_urls(cluster: World) -> None:
+def test_snapshot_updates_member_names_and_peer_urls(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated = next(name for name in NAMES if name != leader)
     server, other = cluster.servers[leader], cluster.servers[isolated]
@@ -492,7 +492,7 @@ def test_snapshot_updates_member_names_and_peer_urls(cluster: World) -> None:
     member = added[0]
     assert member is not None
     cluster.loop.run_until(lambda: member.id in other.cluster.members)
-    cluster.cut = {isolated}
+    cluster.partitioned = {isolated}
     for conn in cluster.connections:
         conn.pump()
     updated: list[RpcError | None] = []
@@ -504,14 +504,14 @@ def test_snapshot_updates_member_names_and_peer_urls(cluster: World) -> None:
     for number in range(200):
         cluster.wait(cluster.put(leader, b"k%d" % number))
         cluster.loop.advance(5 * MS)
-    cluster.cut = set()
+    cluster.partitioned = set()
     cluster.loop.run_until(cluster.converged)
     assert cluster.networks[leader].snapshots_sent[other.member_id].success == 1
     known = other.cluster.members[member.id]
     assert (known.name, known.peer_urls) == ("new", ["http://moved:2380"])
 
 
-def test_stalled_stream_is_closed_after_write_timeout_and_reconnects(cluster: World) -> None:
+def test_stalled_stream_is_closed_after_write_timeout_and_reconnects(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     stalled = next(name for name in NAMES if name != leader)
     peer = cluster.networks[leader].peers[cluster.servers[stalled].member_id]
@@ -526,7 +526,7 @@ def test_stalled_stream_is_closed_after_write_timeout_and_reconnects(cluster: Wo
 
 
 @pytest.mark.long
-def test_send_queue_to_stalled_follower_does_not_overflow(cluster: World) -> None:
+def test_send_queue_to_stalled_follower_does_not_overflow(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     slow = next(name for name in NAMES if name != leader)
     peer = cluster.networks[leader].peers[cluster.servers[slow].member_id]
@@ -541,11 +541,11 @@ def test_send_queue_to_stalled_follower_does_not_overflow(cluster: World) -> Non
     assert peer.stats.sent_failures == 0
 
 
-def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster: World) -> None:
+def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     slow, isolated = [name for name in NAMES if name != leader]
     term = cluster.servers[leader].raft.term
-    cluster.cut = {isolated}
+    cluster.partitioned = {isolated}
     cluster.speed = 10_000
     cluster.loop.advance(100 * MS)
     began_ns = cluster.loop.now_ns
@@ -555,7 +555,7 @@ def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster:
     assert cluster.servers[leader].raft.term == term
 
 
-def burst(cluster: World, requester: Server) -> list[Answer]:
+def burst(cluster: PeerCluster, requester: Server) -> list[Answer]:
     """Send puts through a follower in two batches, which together exceed its send queue to the leader."""
     value = bytes(1 << 20)
     first = [
@@ -569,7 +569,7 @@ def burst(cluster: World, requester: Server) -> list[Answer]:
 
 
 @pytest.mark.long
-def test_writes_through_a_follower_wait_for_queue_capacity(cluster: World) -> None:
+def test_writes_through_a_follower_wait_for_queue_capacity(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     peer = cluster.networks[requester.config.name].peers[cluster.servers[leader].member_id]
@@ -583,7 +583,7 @@ def test_writes_through_a_follower_wait_for_queue_capacity(cluster: World) -> No
     assert peer.stats.sent_failures == 0
 
 
-def test_writes_waiting_for_queue_capacity_go_to_the_new_leader(cluster: World) -> None:
+def test_writes_waiting_for_queue_capacity_go_to_the_new_leader(cluster: PeerCluster) -> None:
     old = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != old)]
     for disk in cluster.disks.values():
@@ -595,7 +595,7 @@ def test_writes_waiting_for_queue_capacity_go_to_the_new_leader(cluster: World) 
     assert lost << 20 <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES, "only writes sent to the old leader may fail"
 
 
-def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cluster: World) -> None:
+def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     network, leader_id = cluster.networks[requester.config.name], cluster.servers[leader].member_id
@@ -606,7 +606,7 @@ def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cl
     assert not network.has_capacity(leader_id, lambda: reported.append(True))
     assert not reported
     cluster.stalled = set()
-    cluster.cut = {leader}
+    cluster.partitioned = {leader}
     for conn in list(cluster.connections):
         conn.disconnected = True
         conn.dialled.lost()
@@ -616,7 +616,7 @@ def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cl
 
 @pytest.mark.parametrize(("limit", "kept"), [(1 << 20, True), (10_000, False)])
 def test_leader_retains_raft_log_for_lagging_follower_up_to_a_size_limit(
-    cluster: World, limit: int, kept: bool
+    cluster: PeerCluster, limit: int, kept: bool
 ) -> None:
     leader = cluster.servers[cluster.leader()]
     slow = next(name for name in NAMES if name != leader.config.name)
@@ -636,7 +636,7 @@ def test_leader_retains_raft_log_for_lagging_follower_up_to_a_size_limit(
     cluster.loop.run_until(cluster.converged)
 
 
-def test_entries_that_wait_for_a_slow_link_are_not_queued_again(cluster: World) -> None:
+def test_entries_that_wait_for_a_slow_link_are_not_queued_again(cluster: PeerCluster) -> None:
     leader = cluster.servers[cluster.leader()]
     slow = cluster.servers[next(name for name in NAMES if name != leader.config.name)]
     peer = cluster.networks[leader.config.name].peers[slow.member_id]
@@ -660,7 +660,7 @@ def test_entries_that_wait_for_a_slow_link_are_not_queued_again(cluster: World) 
     cluster.loop.run_until(cluster.converged)
 
 
-def test_resent_append_queues_only_entries_that_are_not_queued_yet(cluster: World) -> None:
+def test_resent_append_queues_only_entries_that_are_not_queued_yet(cluster: PeerCluster) -> None:
     leader = cluster.servers[cluster.leader()]
     slow = cluster.servers[next(name for name in NAMES if name != leader.config.name)]
     peer = cluster.networks[leader.config.name].peers[slow.member_id]
@@ -677,7 +677,7 @@ def test_resent_append_queues_only_entries_that_are_not_queued_yet(cluster: Worl
 
 
 def test_timed_out_proposals_count_toward_the_uncommitted_size_limit() -> None:
-    cluster = World(100_000)
+    cluster = PeerCluster(100_000)
     leader = cluster.leader()
     cluster.loop.advance(6 * SECOND)
     server = cluster.servers[leader]
@@ -696,7 +696,7 @@ def test_timed_out_proposals_count_toward_the_uncommitted_size_limit() -> None:
     cluster.loop.run_until(lambda: server.node.raft.uncommitted_size == 0)
 
 
-def test_only_removed_member_exits_when_its_replacement_reuses_its_url(cluster: World) -> None:
+def test_only_removed_member_exits_when_its_replacement_reuses_its_url(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     replaced = next(name for name in NAMES if name != leader)
     reported: list[str] = []
@@ -724,7 +724,7 @@ def test_only_removed_member_exits_when_its_replacement_reuses_its_url(cluster: 
     ],
 )
 def test_a_member_exits_only_on_an_explicit_removal_response(
-    cluster: World, status: int, text: str, exits: bool, kind: int
+    cluster: PeerCluster, status: int, text: str, exits: bool, kind: int
 ) -> None:
     network = cluster.networks["m1"]
     answers: list[bytes] = []
@@ -741,7 +741,7 @@ def test_a_member_exits_only_on_an_explicit_removal_response(
     assert network.removal_reporters() == ({77} if exits else set())
 
 
-def test_a_failed_snapshot_keeps_a_connected_member_active(cluster: World) -> None:
+def test_a_failed_snapshot_keeps_a_connected_member_active(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     network = cluster.networks[leader]
     peer = next(iter(network.peers.values()))
@@ -750,7 +750,7 @@ def test_a_failed_snapshot_keeps_a_connected_member_active(cluster: World) -> No
     assert peer.active_since_ns == since_ns > 0
 
 
-def test_snapshot_transfer_is_aborted_when_the_receiver_is_removed(cluster: World) -> None:
+def test_snapshot_transfer_is_aborted_when_the_receiver_is_removed(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated = next(name for name in NAMES if name != leader)
     network, server = cluster.networks[leader], cluster.servers[leader]
@@ -766,7 +766,7 @@ def test_snapshot_transfer_is_aborted_when_the_receiver_is_removed(cluster: Worl
     assert network.snapshots_sent[away_id].inflights == 0
 
 
-def test_stalled_snapshot_transfer_times_out_and_closes_its_read_transaction(cluster: World) -> None:
+def test_stalled_snapshot_transfer_times_out_and_closes_its_read_transaction(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     isolated = next(name for name in NAMES if name != leader)
     network, server = cluster.networks[leader], cluster.servers[leader]
@@ -785,7 +785,7 @@ def test_stalled_snapshot_transfer_times_out_and_closes_its_read_transaction(clu
     assert (stats.inflights, stats.failures) == (0, 1)
 
 
-def test_http_410_means_removal_only_with_matching_cluster_id(cluster: World) -> None:
+def test_http_410_means_removal_only_with_matching_cluster_id(cluster: PeerCluster) -> None:
     network = cluster.networks["m1"]
     headers: list[Field] = []
     paths: list[bytes] = []
@@ -802,7 +802,7 @@ def test_http_410_means_removal_only_with_matching_cluster_id(cluster: World) ->
     cluster.loop.run_until(lambda: network.removal_reporters() == {77})
 
 
-def test_peer_requests_are_validated_in_the_same_order_as_in_etcd(cluster: World) -> None:
+def test_peer_requests_are_validated_in_the_same_order_as_in_etcd(cluster: PeerCluster) -> None:
     other = cluster.networks["m2"].identity
     own = cluster.servers["m1"].member_id
     vote = Message(MSG_VOTE, own, other.member_id, 1)
@@ -824,14 +824,14 @@ def test_peer_requests_are_validated_in_the_same_order_as_in_etcd(cluster: World
     assert cluster.ask("m1", b"GET", "/other", other.headers, b"")[0] == 404
 
 
-def snapshot_message(cluster: World) -> Message:
+def snapshot_message(cluster: PeerCluster) -> Message:
     """Return a snapshot message to m1 in which m2 is the leader of a later term."""
     members = ConfState([server.member_id for server in cluster.servers.values()])
     own, other = cluster.servers["m1"].member_id, cluster.servers["m2"].member_id
     return Message(MSG_SNAP, own, other, 99, snapshot=Snapshot(b"", 10_000, 99, members))
 
 
-def test_snapshot_message_without_database_is_not_passed_to_raft(cluster: World) -> None:
+def test_snapshot_message_without_database_is_not_passed_to_raft(cluster: PeerCluster) -> None:
     other, snap = cluster.networks["m2"].identity, snapshot_message(cluster)
     expected = (500, b"error processing raft message\n")
     assert cluster.ask("m1", b"POST", "/raft", other.headers, encode_message(snap)) == expected
@@ -841,7 +841,7 @@ def test_snapshot_message_without_database_is_not_passed_to_raft(cluster: World)
 
 
 @pytest.mark.parametrize("part", [0, 100, 3 * 4096, 4 * 4096 - 1])
-def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: World, part: int) -> None:
+def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: PeerCluster, part: int) -> None:
     other, encoded = cluster.networks["m2"].identity, encode_message(snapshot_message(cluster))
     body = len(encoded).to_bytes(8, "big") + encoded + empty_database()[:part]
     status, text = cluster.ask("m1", b"POST", "/raft/snapshot", other.headers, body)
@@ -852,7 +852,7 @@ def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: World, 
     assert not [name for name in cluster.disks["m1"].list_dir("d/member/snap") if name != "db"]
 
 
-def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: World) -> None:
+def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: PeerCluster) -> None:
     connection = Http1Connection(cluster.handlers["m1"], Limits(), cluster.loop.monotonic_ns, "m2", TransportStats())
     size = 32 << 20
     headers = cluster.networks["m2"].identity.headers
@@ -864,7 +864,7 @@ def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: W
         connection.receive(piece)
 
 
-def test_malformed_snapshot_is_rejected_and_leaves_no_temporary_file(cluster: World) -> None:
+def test_malformed_snapshot_is_rejected_and_leaves_no_temporary_file(cluster: PeerCluster) -> None:
     other = cluster.networks["m2"].identity
     own = cluster.servers["m1"].member_id
     snap = Message(MSG_SNAP, own, other.member_id, 9, snapshot=Snapshot(b"", 7, 1, ConfState([own])))
@@ -903,7 +903,7 @@ class RecordingDisk(SimDisk):
         return file
 
 
-def upload(cluster: World, disk: SimDisk) -> tuple[Http1Connection, bytes]:
+def upload(cluster: PeerCluster, disk: SimDisk) -> tuple[Http1Connection, bytes]:
     """Send a large snapshot from m2 to m1, except for its last byte. Return the connection and that byte."""
     network = cluster.networks["m1"]
     handler = PeerHandler(cluster.loop, disk, NullLog(), network, "snap", FunctionHandler(lambda *_: None))
@@ -918,7 +918,7 @@ def upload(cluster: World, disk: SimDisk) -> tuple[Http1Connection, bytes]:
 
 
 @pytest.mark.parametrize("operation", ["open", "write", "sync", "rename"])
-def test_disk_error_while_receiving_snapshot_leaks_no_file_or_socket(cluster: World, operation: str) -> None:
+def test_disk_error_while_receiving_snapshot_leaks_no_file_or_socket(cluster: PeerCluster, operation: str) -> None:
     disk = RecordingDisk(5)
     disk.make_dirs("snap")
     disk.fail(operation, errno.ENOSPC, path="snap/")
@@ -939,7 +939,7 @@ def test_disk_error_while_receiving_snapshot_leaks_no_file_or_socket(cluster: Wo
 
 @pytest.mark.parametrize(("complete", "kept"), [(True, ["0000000000000007.snap.db"]), (False, [])])
 def test_snapshot_is_kept_after_sender_disconnects_only_if_complete(
-    cluster: World, complete: bool, kept: list[str]
+    cluster: PeerCluster, complete: bool, kept: list[str]
 ) -> None:
     disk = SimDisk(5)
     disk.make_dirs("snap")
@@ -952,7 +952,7 @@ def test_snapshot_is_kept_after_sender_disconnects_only_if_complete(
     assert disk.list_dir("snap") == kept
 
 
-def test_stalled_incoming_snapshot_times_out_and_its_file_is_removed(cluster: World) -> None:
+def test_stalled_incoming_snapshot_times_out_and_its_file_is_removed(cluster: PeerCluster) -> None:
     disk = SimDisk(5)
     disk.make_dirs("snap")
     connection, _ = upload(cluster, disk)
@@ -969,7 +969,7 @@ def test_stalled_incoming_snapshot_times_out_and_its_file_is_removed(cluster: Wo
     assert disk.list_dir("snap") == []
 
 
-def test_lease_renewals_through_a_follower_share_a_connection(cluster: World) -> None:
+def test_lease_renewals_through_a_follower_share_a_connection(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     answer = Answer()
@@ -985,7 +985,7 @@ def test_lease_renewals_through_a_follower_share_a_connection(cluster: World) ->
     assert cluster.dials - dials < 5, "renewals must reuse connections"
 
 
-def test_working_peer_url_stays_selected_after_member_update(cluster: World) -> None:
+def test_working_peer_url_stays_selected_after_member_update(cluster: PeerCluster) -> None:
     leader = cluster.servers[cluster.leader()]
     requester = next(one for one in cluster.servers.values() if one is not leader)
     peer = cluster.networks[requester.config.name].peers[leader.member_id]
@@ -998,7 +998,7 @@ def test_working_peer_url_stays_selected_after_member_update(cluster: World) -> 
 
 
 @pytest.mark.parametrize("operation", ["renew", "time_to_live", "promote"])
-def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: World, operation: str) -> None:
+def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: PeerCluster, operation: str) -> None:
     leader = cluster.servers[cluster.leader()]
     requester = next(one for one in cluster.servers.values() if one is not leader)
     peer = cluster.networks[requester.config.name].peers[leader.member_id]
@@ -1019,7 +1019,7 @@ def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: World, ope
     assert peer.url() == working
 
 
-def test_hash_request_tries_all_peer_urls_until_one_succeeds(cluster: World) -> None:
+def test_hash_request_tries_all_peer_urls_until_one_succeeds(cluster: PeerCluster) -> None:
     requester, other = cluster.networks["m1"], cluster.servers["m2"]
     peer = requester.peers[other.member_id]
     page = FunctionHandler(lambda _, reply: reply.respond(200, [], b"<html>"))
@@ -1041,7 +1041,7 @@ def test_hash_request_tries_all_peer_urls_until_one_succeeds(cluster: World) -> 
     assert ask(other.member_id, []).error == ask(77, []).error == "no peer URL"
 
 
-def test_lease_renewal_fails_over_from_hung_leader_to_new_leader(cluster: World) -> None:
+def test_lease_renewal_fails_over_from_hung_leader_to_new_leader(cluster: PeerCluster) -> None:
     old = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != old)]
     answer = Answer()
@@ -1060,7 +1060,7 @@ def test_lease_renewal_fails_over_from_hung_leader_to_new_leader(cluster: World)
     assert len(got) == 1
 
 
-def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: World) -> None:
+def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     answer = Answer()
@@ -1105,7 +1105,7 @@ def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: World)
     assert cluster.loop.now_ns - began_ns < SECOND
 
 
-def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: World) -> None:
+def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     follower = next(name for name in NAMES if name != leader)
     answer = Answer()
@@ -1130,13 +1130,13 @@ def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: World) 
     cluster.loop.run_until(lambda: bool(got))
     assert got == [(60, None)]
     # While there is no leader, a lease renewal waits for the next one.
-    cluster.cut.add(leader)
+    cluster.partitioned.add(leader)
     requester = cluster.servers[follower]
     cluster.loop.run_until(lambda: requester.raft.leader == 0)
     requester.leasing.renew(77, lambda ttl, error: got.append((ttl, error)))
     cluster.loop.run_until(lambda: len(got) == 2)
     assert got[1] == (60, None)
-    cluster.cut.clear()
+    cluster.partitioned.clear()
     leader = cluster.leader()
     assert cluster.ask(leader, b"GET", "/downgrade/enabled", [], b"") == (200, b"false")
     assert cluster.ask(leader, b"GET", "/members/hashkv", [], b'{"revision":99999}')[0] == 400

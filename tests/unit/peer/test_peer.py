@@ -15,7 +15,7 @@ from quorate.peer.versions import Identity
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_VOTE, Entry, Message
 from quorate.wire.web import HttpReply
-from tests.unit.server.world import MS, SECOND, FakeLoop
+from tests.unit.server.harness import MS, SECOND, FakeLoop
 from tests.unit.storage.loop import Lines
 
 STREAM_HEAD = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n"

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.pool import CONNECTIONS_MAX, DIALLING_MAX, IDLE_NS, ConnectionPool
-from tests.unit.server.world import MS, SECOND, FakeLoop
+from tests.unit.server.harness import MS, SECOND, FakeLoop
 
 URL = "http://m:1"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -14,7 +14,7 @@ from quorate.sched.limits import Limits
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import Field, FunctionHandler, HttpReply, HttpRequest
-from tests.unit.server.world import MS, SECOND, FakeLoop
+from tests.unit.server.harness import MS, SECOND, FakeLoop
 
 
 class Socket(HttpReply):

@@ -1,4 +1,4 @@
-"""etcd-io/raft's data-driven scripts, which `make real` copies from its Go module (see tools/raft_scripts.py)."""
+"""etcd-io/raft's data-driven scripts, which `make upstream` copies from its Go module (see tools/raft_scripts.py)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ FOLDER = Path(os.environ.get("QUORATE_RAFT_SCRIPTS") or CACHE / "quorate" / "raf
 SCRIPTS = raft_scripts.find_scripts(FOLDER, []) if FOLDER.is_dir() else []
 
 
-@pytest.mark.skipif(not SCRIPTS, reason=f"no raft scripts in {FOLDER}; make real, which needs Go, fetches them")
+@pytest.mark.skipif(not SCRIPTS, reason=f"no raft scripts in {FOLDER}; make upstream, which needs Go, fetches them")
 @pytest.mark.parametrize("path", SCRIPTS, ids=[str(path.relative_to(FOLDER)) for path in SCRIPTS])
 def test_upstream_raft_script_produces_the_expected_output(path: Path) -> None:
     difference = raft_scripts.run_script(path)

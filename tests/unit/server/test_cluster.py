@@ -27,7 +27,7 @@ from quorate.server.shared.transport import Transport
 from quorate.sim.disk import PowerCut
 from quorate.storage import schema
 from tests.support.fakes.disk import SimDisk
-from tests.unit.server.world import MS, SECOND, Answer, FakeLoop
+from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop
 
 NAMES = ("m1", "m2", "m3")
 LATENCY_NS = MS

@@ -44,8 +44,8 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
-from tests.unit.server import world
-from tests.unit.server.world import SECOND, Answer, Node, new_disk
+from tests.unit.server import harness
+from tests.unit.server.harness import SECOND, Answer, Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -148,7 +148,7 @@ def test_received_database_is_kept_while_its_snapshot_can_still_be_committed() -
 def test_force_new_cluster_ignores_a_partly_installed_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     lagging_disk, ahead = interrupted_snapshot_install()
     with monkeypatch.context() as patch:
-        patch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+        patch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
         forced = Node(disk=lagging_disk).start()
     for number in range(2 * PUTS):
         forced.put(b"own", b"%d" % number)
@@ -178,7 +178,7 @@ def two_member_disk(*own: int) -> tuple[SimDisk, int]:
 
 def test_force_new_cluster_is_refused_on_a_removed_member(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, _ = two_member_disk(ADD_NODE, REMOVE_NODE)
-    monkeypatch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+    monkeypatch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
     for _ in range(2):
         with pytest.raises(StartError, match="was removed from its cluster"):
             Node(disk=disk)
@@ -187,7 +187,7 @@ def test_force_new_cluster_is_refused_on_a_removed_member(monkeypatch: pytest.Mo
 def test_force_new_cluster_turns_a_learner_into_a_voter(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, own_id = two_member_disk(ADD_LEARNER_NODE)
     with monkeypatch.context() as patch:
-        patch.setattr(world, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+        patch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
         forced = Node(disk=disk).start()
     forced.put(b"k", b"1")
     disk.kill()

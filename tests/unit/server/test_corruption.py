@@ -21,8 +21,8 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, COMPACTION
 from quorate.server.shared.peer_hash import COMPACTED_TEXT, FUTURE_REV_TEXT, OTHER_CLUSTER, read_hash
 from quorate.storage.schema import KEY
-from tests.unit.peer.test_network import World as PeerCluster
-from tests.unit.server.world import SECOND, Answer
+from tests.unit.peer.test_network import PeerCluster
+from tests.unit.server.harness import SECOND, Answer
 from tests.unit.storage.loop import Lines
 
 CHECK_NS = 3 * SECOND
@@ -115,7 +115,7 @@ def test_periodic_check_skips_an_unreachable_member() -> None:
     cluster.fill()
     unreachable = cluster.followers()[0]
     tamper(cluster.servers[unreachable], 7)
-    cluster.cut = {unreachable}
+    cluster.partitioned = {unreachable}
     cluster.loop.advance(4 * CHECK_NS)
     log = cluster.logs[cluster.leader()]
     assert ("finished peer corruption check", {"number-of-peers-checked": 1}) in log.lines
@@ -180,7 +180,7 @@ class FakePeerProbe(PeerProbe):
         answers: list[HttpAnswer | None] = []
         for url in urls:
             name = url.partition("://")[2].partition(":")[0]
-            if name in self.cluster.cut:
+            if name in self.cluster.partitioned:
                 answers.append(None)
                 continue
             status, answer = self.cluster.ask(name, b"GET", "/members/hashkv", fields, body)
@@ -246,7 +246,7 @@ def test_initial_check_passes_if_no_peer_is_reachable() -> None:
     cluster.fill()
     log = Lines()
     name = cluster.followers()[0]
-    cluster.cut = set(cluster.servers) - {name}
+    cluster.partitioned = set(cluster.servers) - {name}
     restart(cluster, name, log, tampered=7)
     assert "initial corruption checking passed; no corruption" in log.texts()
 

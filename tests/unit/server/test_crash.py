@@ -29,7 +29,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, LEASE_GRANT, LEASE_REVOKE, PUT, TXN
 from quorate.storage.bolt import Db
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.unit.server.world import MS, SECOND, Answer, FakeLoop, Node, new_disk
+from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop, Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 

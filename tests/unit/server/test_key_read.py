@@ -10,7 +10,7 @@ import pytest
 from quorate import errors
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.kv.key_read import scan_range
-from tests.unit.audit.world import Call
+from tests.unit.audit.harness import Call
 from tests.unit.server.test_key_write import KEYS, Member, mutated, random_request
 
 

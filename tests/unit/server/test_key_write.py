@@ -21,7 +21,7 @@ from quorate.server.kv.key_write import EntryScanner, KeyWrite, scan_put, scan_t
 from quorate.server.shared.alarm import CORRUPT, NOSPACE
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT, TXN, RequestIds, entry_data, parse_entry
-from tests.unit.audit.world import Audited, Call
+from tests.unit.audit.harness import Audited, Call
 from tests.unit.server.test_slow import Lines
 
 KEYS = [b"a", b"b", b"readable", b"writable", b'"\xff', b"k" * 200]

@@ -25,7 +25,7 @@ from quorate.server.shared.config import ServerConfig
 from quorate.storage.schema import LEASE, lease_key
 from quorate.wire.rpc import ServerCall
 from tests.unit.mvcc.fakes import Member
-from tests.unit.server.world import MS, SECOND, Node, interpreted_only
+from tests.unit.server.harness import MS, SECOND, Node, interpreted_only
 
 
 class Reader(ServerCall):

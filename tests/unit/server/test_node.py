@@ -47,8 +47,8 @@ from quorate.storage.view import ReadView
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
+from tests.unit.server.harness import MS, SECOND, Answer, Node
 from tests.unit.server.test_consistent_index import log_of
-from tests.unit.server.world import MS, SECOND, Answer, Node
 
 
 def revoke(node: Node, lease_id: int) -> LeaseRevokeResponse:

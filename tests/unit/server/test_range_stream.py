@@ -19,8 +19,8 @@ from quorate.proto.rpc_pb2 import (
 from quorate.sched.limits import SHORT_RESPONSE_BYTES
 from quorate.server.kv.range_scan import PART_ROWS
 from quorate.server.read.range_stream import RangeStream
+from tests.unit.server.harness import MS, SECOND, Node, interpreted_only
 from tests.unit.server.test_long_reads import Reader, filled
-from tests.unit.server.world import MS, SECOND, Node, interpreted_only
 
 ALL = RangeRequest(key=b"k", range_end=b"l")
 

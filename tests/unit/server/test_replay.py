@@ -23,10 +23,10 @@ from quorate.raft.types import Entry
 from quorate.server.apply.applier import Applier
 from quorate.server.shared.entry import CLUSTER_VERSION_SET, PUT, TXN, RequestIds, entry_data
 from quorate.storage import schema
+from tests.unit.server.harness import SECOND, Answer, FakeLoop, Node
 from tests.unit.server.test_crash import REQUESTS
 from tests.unit.server.test_entry import deep_txn
 from tests.unit.server.test_slow import Lines
-from tests.unit.server.world import SECOND, Answer, FakeLoop, Node
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 

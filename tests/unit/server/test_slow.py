@@ -12,7 +12,7 @@ from quorate.server.logs.prototext import loggable
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.stats import ServerStats
-from tests.unit.server.world import MS, SECOND, FakeLoop
+from tests.unit.server.harness import MS, SECOND, FakeLoop
 
 
 class Lines(NullLog):

@@ -12,7 +12,7 @@ from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_record import WalSnapshot
-from tests.unit.server.world import Node
+from tests.unit.server.harness import Node
 from tests.unit.storage.loop import FakeLoop
 
 SNAPS = "d/member/snap"

@@ -22,7 +22,7 @@ TIMEOUT = (
 )
 """The help line of --timeout, which etcdutl 3.5 does not have."""
 
-OURS = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
+ETCDUTL = [sys.executable, "-m", "quorate.cli.etcdutl.main"]
 
 
 @dataclass

@@ -15,7 +15,7 @@ CHECKED = ("CALL", "JUMP_BACKWARD")
 SWALLOWING = ("weakref", "importlib")  # exceptions raised in these modules' callbacks are ignored
 
 
-class Moments:
+class SignalInjector:
     """Counts the points at which a signal handler could run in this thread, and runs `handler` at point `at`.
 
     The return from a Python function is not counted, because CPython does not check for signals there.
@@ -25,9 +25,9 @@ class Moments:
         self._left = at
         self._handler = handler
         self._checked: FrameType | None = None  # the frame that has just executed a CHECKED instruction
-        self.has_come = False
+        self.fired = False
 
-    def __enter__(self) -> Moments:
+    def __enter__(self) -> SignalInjector:
         sys.settrace(self._trace)
         return self
 
@@ -36,19 +36,23 @@ class Moments:
 
     def _trace(self, frame: FrameType, event: str, _: object) -> Callable[..., Any] | None:
         code = frame.f_code
-        if self.has_come or code is Moments.__exit__.__code__ or any(each in code.co_filename for each in SWALLOWING):
+        if (
+            self.fired
+            or code is SignalInjector.__exit__.__code__
+            or any(each in code.co_filename for each in SWALLOWING)
+        ):
             return None
         frame.f_trace_opcodes = True
-        is_moment = event == "call" or (event == "opcode" and frame is self._checked)
+        checks_signals = event == "call" or (event == "opcode" and frame is self._checked)
         self._checked = None
         if event == "opcode":
             name = dis.opname[frame.f_code.co_code[frame.f_lasti]]
             if name.startswith(CHECKED) and "NO_INTERRUPT" not in name:
                 self._checked = frame
-        if is_moment:
+        if checks_signals:
             self._left -= 1
             if self._left < 0:
-                self.has_come = True
+                self.fired = True
                 sys.settrace(None)
                 self._handler()
                 return None

@@ -10,7 +10,7 @@ from quorate.proto.auth_pb2 import Permission
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.rpc import Router
 from tests.unit.api.fakes import FakeCall
-from tests.unit.server.world import Node
+from tests.unit.server.harness import Node
 
 AUTH, KV, LEASE = "/etcdserverpb.Auth/", "/etcdserverpb.KV/", "/etcdserverpb.Lease/"
 READ, WRITE, READWRITE = 0, 1, 2
@@ -25,7 +25,7 @@ class Call(FakeCall):
         return self.name
 
 
-class World:
+class SimulatedMember:
     """One simulated member. `token` identifies the caller, and b"" means unauthenticated."""
 
     def __init__(self, config: ServerConfig | None = None, disk: Disk | None = None) -> None:
@@ -38,10 +38,10 @@ class World:
         self.router = Router()
         Services(self.server).register(self.router)
 
-    def restart(self) -> World:
+    def restart(self) -> SimulatedMember:
         """Stop and start again on the same disk."""
         self.node.stop()
-        return World(self.node.config, self.node.disk)
+        return SimulatedMember(self.node.config, self.node.disk)
 
     def begin(self, path: str, request: object, token: bytes = b"", name: str | None = None) -> Call:
         """Start a unary call without waiting for its response."""
@@ -100,11 +100,11 @@ class World:
         return pb.AuthenticateResponse.FromString(raw).token.encode()
 
 
-def guarded(config: ServerConfig | None = None) -> tuple[World, bytes, bytes]:
+def member_with_auth(config: ServerConfig | None = None) -> tuple[SimulatedMember, bytes, bytes]:
     """Return a member with auth enabled, root's token, and the token of a user who may read and write [a, c)."""
-    world = World(config)
-    world.add_role("r", (READWRITE, b"a", b"c"))
-    world.add_user("root", "root")
-    world.add_user("u", "r")
-    world.enable()
-    return world, world.log_in("root"), world.log_in("u")
+    simulated = SimulatedMember(config)
+    simulated.add_role("r", (READWRITE, b"a", b"c"))
+    simulated.add_user("root", "root")
+    simulated.add_user("u", "r")
+    simulated.enable()
+    return simulated, simulated.log_in("root"), simulated.log_in("u")

@@ -90,13 +90,13 @@ class TlsMember(Member):
         return f"{'https' if self.peers else 'http'}://127.0.0.1:{self.peer_port}"
 
     @property
-    def tls_errors(self) -> list[str]:
+    def etcdctl_tls_flags(self) -> list[str]:
         """The TLS flags that etcdctl needs for this member."""
         pair = [f"--cert={self.client.cert}", f"--key={self.client.key}"] if self.client else []
         return [f"--cacert={self.authority.cert}", *pair]
 
     def etcdctl(self, *args: str, **how: Any) -> subprocess.CompletedProcess[str]:
-        return super().etcdctl(*self.tls_errors, *args, **how)
+        return super().etcdctl(*self.etcdctl_tls_flags, *args, **how)
 
     def get(self, path: str, timeout: float = 10) -> bytes:
         return https_get(self.client_port, path, client_context(self.authority, self.client), timeout=timeout)[1]
