@@ -137,9 +137,9 @@ async def latency(args: argparse.Namespace) -> Rows:
         before_size, term = (status := await client.status()).dbSize, status.raftTerm
 
         async def put(number: int) -> None:
-            begun_ns, begun_s = time.time_ns(), time.perf_counter()
+            started_ns, begun_s = time.time_ns(), time.perf_counter()
             await client.put(f"/load/{number % 1000}", b"v" * 256)
-            samples.append((begun_ns, time.perf_counter() - begun_s))
+            samples.append((started_ns, time.perf_counter() - begun_s))
 
         await asyncio.sleep(5)  # for the disk to finish with the fill
         gc.disable()  # its pauses in this process would count as latency
@@ -152,14 +152,14 @@ async def latency(args: argparse.Namespace) -> Rows:
                 len(done := [each for each in (await fetch_autopilot([client])).actions if each.outcome == "done"]) < 3
             ):
                 await asyncio.sleep(0.2)
-        begun_ns, ended_ns, running = done[-1].unix_nanos, time.time_ns(), False
+        started_ns, ended_ns, running = done[-1].unix_nanos, time.time_ns(), False
         await load
         gc.enable()
-        during = [seconds for at_ns, seconds in samples if begun_ns <= at_ns <= ended_ns]
+        during = [seconds for at_ns, seconds in samples if started_ns <= at_ns <= ended_ns]
         p99_before, p99_during = (1000 * statistics.quantiles(each, n=100)[-1] for each in (before, during))
         return {
             "database": f"{before_size / MB:,.0f} MB, then {(await client.status()).dbSize / MB:,.0f} MB",
-            "three defragmentations": f"{(ended_ns - begun_ns) / 1e9:.1f} s",
+            "three defragmentations": f"{(ended_ns - started_ns) / 1e9:.1f} s",
             "put p99 before, during": f"{p99_before:.1f} ms, {p99_during:.1f} ms ({p99_during - p99_before:+.1f} ms)",
             "slowest put before, during": f"{1000 * max(before):.0f} ms, {1000 * max(during):.0f} ms",
             "elections": str((await client.status()).raftTerm - term),

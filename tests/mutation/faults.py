@@ -28,8 +28,8 @@ CLUSTER: Final = (
             Edit("server/apply/applier.py", "elif data and index > consistent:", "elif data:"),
             Edit(
                 "server/apply/applier.py",
-                "                else:\n                    begin_ns = self._apply_remote",
-                "                elif index > consistent:\n                    begin_ns = self._apply_remote",
+                "                else:\n                    started_ns = self._apply_remote",
+                "                elif index > consistent:\n                    started_ns = self._apply_remote",
             ),
         ),
     ),

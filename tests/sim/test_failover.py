@@ -56,7 +56,7 @@ def write_outage_ns(world: World, lost: list[Node], fault: str) -> int:
         else:
             world.network.isolate(node.name, list(world.nodes))
     survivors = [node for node in world.nodes.values() if node not in lost]
-    began_ns = world.clock.now_ns
+    started_ns = world.clock.now_ns
     outcomes = []
     for number in range(1000):
         server = survivors[number % len(survivors)].server
@@ -64,10 +64,10 @@ def write_outage_ns(world: World, lost: list[Node], fault: str) -> int:
         put = PutRequest(key=b"k", value=b"%d" % number)
         outcomes.append(Outcome(world))
         server.proposer.submit(PUT, put, put.SerializeToString(), outcomes[-1])
-        world.clock.run_until(began_ns + (number + 1) * 10 * MILLISECOND)
+        world.clock.run_until(started_ns + (number + 1) * 10 * MILLISECOND)
         done = [outcome.done_ns for outcome in outcomes if outcome.done_ns]
         if done:
-            return min(done) - began_ns
+            return min(done) - started_ns
     raise AssertionError("no writes for 10 s")
 
 

@@ -70,13 +70,13 @@ def test_deposed_leader_does_not_forward_lease_expiry_to_new_leader() -> None:
     world = fault_free_cluster(3)
     old = leader_of(world)
     other = next(node for node in world.nodes.values() if node is not old)
-    server, parts = old.server, old.parts
+    server, components = old.server, old.components
     assert server is not None
-    assert parts is not None
+    assert components is not None
     sent: list[Message] = []
-    assert isinstance(parts.transport, PeerNet)
-    send = parts.transport.send
-    parts.transport.send = lambda messages: (sent.extend(messages), send(messages))[1]  # type: ignore[method-assign]
+    assert isinstance(components.transport, PeerNet)
+    send = components.transport.send
+    components.transport.send = lambda messages: (sent.extend(messages), send(messages))[1]  # type: ignore[method-assign]
     outcomes: list[errors.RpcError | None] = []
     server.proposer.propose_leading(LEASE_REVOKE, LeaseRevokeRequest(ID=7), outcomes.append)
     term = server.raft.term + 1
@@ -158,22 +158,22 @@ def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
     # would have raised a false corruption alarm.
     world = fault_free_cluster(1)
     node = leader_of(world)
-    server, parts = node.server, node.parts
+    server, components = node.server, node.components
     assert server is not None
-    assert parts is not None
-    store = parts.store
+    assert components is not None
+    store = components.store
     hashes: list[tuple[int, int, int]] = []
-    parts.backend.hold()  # Block commits, as installing a snapshot does.
+    components.backend.hold()  # Block commits, as installing a snapshot does.
     store.hash_by_rev(0, lambda *found: hashes.append(found))
     for number in range(3):
         request = PutRequest(key=b"k", value=b"%d" % number)
         server.proposer.submit(PUT, request, request.SerializeToString(), Outcome())
     world.clock.run_until(world.clock.now_ns + SECOND)
     assert store.current_rev == 4
-    loading = Loading(parts.backend, parts.lessor)
+    loading = Loading(components.backend, components.lessor)
     loading.run(100)
-    store.restore_from(parts.backend, loading)
-    parts.backend.release()
+    store.restore_from(components.backend, loading)
+    components.backend.release()
     world.clock.run_until(world.clock.now_ns + SECOND)
     store.hash_by_rev(0, lambda *found: hashes.append(found))
     world.clock.run_until(world.clock.now_ns + SECOND)
@@ -185,13 +185,13 @@ def test_wal_never_records_an_older_snapshot_after_a_newer_one() -> None:
     # The bug: a local snapshot was being saved when the leader's snapshot arrived, and its WAL record came last.
     world = fault_free_cluster(1)
     node = leader_of(world)
-    server, parts = node.server, node.parts
+    server, components = node.server, node.components
     assert server is not None
-    assert parts is not None
-    index, state = server.applier.applied_index, parts.node.status().config
+    assert components is not None
+    index, state = server.applier.applied_index, components.node.status().config
     conf_state = ConfState(list(state.voters))
-    term = parts.raft_storage.term(index)
-    parts.raft_storage.create_snapshot(index, conf_state, b"")
+    term = components.raft_storage.term(index)
+    components.raft_storage.create_snapshot(index, conf_state, b"")
     server.raft.snapshot_written(WalSnapshot(index - 1, term, conf_state))
     world.clock.run_until(world.clock.now_ns + SECOND)
     server.raft.snapshot_written(WalSnapshot(index, term, conf_state))

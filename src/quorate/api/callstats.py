@@ -52,7 +52,7 @@ class CallStats(CallObserver):
     def slow(self, call: ServerCall, method: Method, request: bytes, response: bytes | None, took_ns: int) -> None:
         if method.unary is None and method.path not in _MESSAGES:
             return
-        if not self._debug and not self._sampler.accepts(call.start_ns + took_ns, took_ns):
+        if not self._debug and not self._sampler.accepts(call.arrived_ns + took_ns, took_ns):
             return
         in_parts = response is not None and (not response or method.unary is None)
         fields: dict[str, object] = {

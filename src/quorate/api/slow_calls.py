@@ -1,6 +1,6 @@
 """Keeps the recent slow calls with their time per phase, and counts each client's large lists.
 
-    start_ns ........ waiting_ns ........................ running_ns .......................... end
+    arrived_ns ...... waiting_ns ........................ running_ns .......................... end
              queue               consensus, fsync, queue             apply and send, alternating
 
 The services mark these times on the call, mostly from clock readings that they take anyway. The wait in the middle is
@@ -67,7 +67,7 @@ class SlowCalls(CallMonitor):
                 method.notable_ns = self.threshold_ns
 
     def notable(self, call: ServerCall, method: Method, code: int, request: bytes, took_ns: int) -> None:
-        end_ns = call.start_ns + took_ns
+        end_ns = call.arrived_ns + took_ns
         traffic = call.traffic
         if call.sent_bytes >= LARGE_BYTES and traffic is not None and method.path in _READS:
             key, end = key_range(method.path, request)
@@ -93,14 +93,14 @@ class SlowCalls(CallMonitor):
             outcome=CODE_NAMES[code],
             total_nanos=took_ns,
         )
-        self._divide(slow, call, path, call.start_ns + took_ns)
+        self._divide(slow, call, path, call.arrived_ns + took_ns)
         self.kept.append(slow.SerializeToString())
 
     def _divide(self, slow: SlowCall, call: ServerCall, path: bytes, end_ns: int) -> None:
         """Set the phases of a call that ended at `end_ns`."""
         waiting_ns, running_ns = call.waiting_ns, call.running_ns
         if not waiting_ns:
-            waiting_ns = running_ns or min(call.start_ns + call.queue_ns, end_ns)
+            waiting_ns = running_ns or min(call.arrived_ns + call.queue_ns, end_ns)
             if not running_ns and not path.startswith(_UNMARKED_WAITS):
                 running_ns = waiting_ns
         unfinished = not running_ns  # it was still waiting when it ended
@@ -112,7 +112,7 @@ class SlowCalls(CallMonitor):
         send = call.send_ns + (end_ns - call.sending_ns if call.sending_ns else 0)
         if path == _KV + b"Compact":
             send = 0  # with `physical`, the response waits until the revisions are deleted
-        slow.queue_nanos = waiting_ns - call.start_ns + backlog
+        slow.queue_nanos = waiting_ns - call.arrived_ns + backlog
         slow.consensus_nanos = waited - backlog - fsync
         slow.fsync_nanos = fsync
         slow.apply_nanos = end_ns - running_ns - send

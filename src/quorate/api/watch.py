@@ -173,12 +173,12 @@ class _WatchCall(WatchSink):
         self._stream.close()
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
-        self._hold(-self._held)
+        self._try_charge(-self._held)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _hold(self, size: int) -> bool:
+    def _try_charge(self, size: int) -> bool:
         """Take bytes from the budget for long keys, or return them."""
         budget = self._server.budgets.long_keys
         if size and not budget.take(self._stream.client, size, budget.limit // LONG_KEYS_SHARES):
@@ -215,7 +215,7 @@ class _WatchCall(WatchSink):
             self._refuse_create(bytes_field(6, errors.rpc_text(denied).encode()))
             return
         held = max(0, len(key) + len(request.range_end) - SHORT_KEY_BYTES)
-        if not self._hold(held):
+        if not self._try_charge(held):
             self._refuse_create(bytes_field(6, self._server.budgets.long_keys.reject().text.encode()))
             return
         try:
@@ -228,14 +228,14 @@ class _WatchCall(WatchSink):
                 request.prev_kv,
             )
         except WatchError as error:
-            self._hold(-held)
+            self._try_charge(-held)
             self._refuse_create(bytes_field(6, error.text.encode()))
             return
         watch = _Watch(watch_id, request.progress_notify, request.fragment, held)
         self._watches[watch_id] = watch
-        began_ns = self._server.loop.monotonic_ns()
+        started_ns = self._server.loop.monotonic_ns()
         self._call.send(self._server.current_header() + watch.id_field + _CREATED)
-        seconds = (self._server.loop.monotonic_ns() - began_ns) / 1e9
+        seconds = (self._server.loop.monotonic_ns() - started_ns) / 1e9
         self._server.stats.watch_control_seconds.observe(seconds)
         if watch.progress and self._timer is None:
             self._start_ticking()
@@ -246,7 +246,7 @@ class _WatchCall(WatchSink):
     def _cancel(self, watch_id: int) -> None:
         if self._stream.cancel(watch_id):
             watch = self._watches.pop(watch_id)
-            self._hold(-watch.held)
+            self._try_charge(-watch.held)
             self._call.send(self._server.current_header() + watch.id_field + _CANCELED)
 
     def _progress_all(self) -> None:
@@ -290,7 +290,7 @@ class _WatchCall(WatchSink):
 
     def _tick(self) -> None:
         self._timer = None
-        began_ns = self._server.loop.monotonic_ns()
+        started_ns = self._server.loop.monotonic_ns()
         wanted = False
         for watch_id, watch in self._watches.items():
             if not watch.progress:
@@ -299,6 +299,6 @@ class _WatchCall(WatchSink):
             if watch.quiet and self.ready() and self._stream.in_sync(watch_id):
                 self._call.send(self._server.current_header() + watch.id_field)
             watch.quiet = True
-        self._server.stats.watch_progress_seconds.observe((self._server.loop.monotonic_ns() - began_ns) / 1e9)
+        self._server.stats.watch_progress_seconds.observe((self._server.loop.monotonic_ns() - started_ns) / 1e9)
         if wanted:
             self._start_ticking()

@@ -129,8 +129,8 @@ class GatewayCall(ServerCall):
         self._metadata = metadata
         self._peer = peer
         self._shared = shared
-        self._began = False
-        self._started = False
+        self._reply_started = False
+        self._method_started = False
         self._request = b""  # of a call that has only one
         self._list: ListWriter | None = None  # for a response that is sent in parts
         self._lines: LineWriter | None = None  # for a stream
@@ -166,7 +166,7 @@ class GatewayCall(ServerCall):
         if len(response) > PORTION_BYTES:
             self._sent(len(response))
             self.sends(self._shared.clock())
-            self._begin()
+            self._start_reply()
             scheduler = self._shared.scheduler
             written = map(str.encode, pieces(self._route.response, response))
             scheduler.add(_Writing(self, scheduler, self._reply, written, response))
@@ -188,7 +188,7 @@ class GatewayCall(ServerCall):
         """Begin a response with a list."""
         if not self.ended:
             self._list = ListWriter(self._route.response)
-            self._begin()
+            self._start_reply()
 
     def send_part(self, fields: bytes) -> None:
         if not self.ended and self._list is not None:
@@ -224,7 +224,7 @@ class GatewayCall(ServerCall):
 
     def _write_line(self, line: list[Piece], delayed: bool) -> None:
         """Write a line. After the last `delayed` line, end the stream if that is pending, or report the drain."""
-        self._begin()
+        self._start_reply()
         self._reply.write_pieces(line)
         if delayed and self._lines is not None and not self._lines.waiting_bytes:
             if self._then is not None:
@@ -245,7 +245,7 @@ class GatewayCall(ServerCall):
         if self.ended or self._must_wait(self.finish):
             return
         self.over(errors.OK)
-        if self._began:
+        if self._reply_started:
             self._reply.end()
         else:
             self._reply.respond(200, self._extra, b"")
@@ -254,19 +254,19 @@ class GatewayCall(ServerCall):
         if self.ended or self._must_wait(lambda: self.fail(error)):
             return
         self.over(error.code)
-        if self._route.writes_stream and self._started:
-            if not self._began:
+        if self._route.writes_stream and self._method_started:
+            if not self._reply_started:
                 self._reply.start(HTTP_STATUS[error.code], [*self._extra, JSON])
             self._reply.write(f'{{"error":{without_html(_status(error))}}}\n'.encode())
             self._reply.end()
-        elif self._began:
+        elif self._reply_started:
             self._reply.abort()  # the response is partly sent
         else:
             refuse(self._reply, self._extra, error)
 
-    def _begin(self) -> None:
-        if not self._began:
-            self._began = True
+    def _start_reply(self) -> None:
+        if not self._reply_started:
+            self._reply_started = True
             self._reply.start(200, [*self._extra, JSON, FROM_GRPC])
 
     def _sent(self, size: int) -> None:
@@ -277,8 +277,8 @@ class GatewayCall(ServerCall):
     def over(self, code: int, response: bytes | None = None) -> None:
         """Record the end of the call and release its resources. The caller finishes the reply."""
         self.ended = True
-        if self._started:
-            self._method.note_end(self, code, self._request, response, self._shared.clock() - self.start_ns)
+        if self._method_started:
+            self._method.note_end(self, code, self._request, response, self._shared.clock() - self.arrived_ns)
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -309,8 +309,8 @@ class GatewayCall(ServerCall):
     def _begin_method(self, message: bytes | None) -> None:
         method = self._method
         method.started += 1
-        self._started = True
-        self.start_ns = self._shared.clock()
+        self._method_started = True
+        self.arrived_ns = self._shared.clock()
         if method.traced and method.observer is not None:
             method.observer.began(self, method)
         if method.unary is not None:

@@ -173,10 +173,10 @@ class Compactor:
     def _slice(self) -> None:
         """Do one slice of the first job."""
         job = self._jobs[0]
-        begin_ns = self._loop.monotonic_ns()
+        started_ns = self._loop.monotonic_ns()
         hasher = job.hasher
         if hasher is None:
-            job.started_ns = job.started_ns or begin_ns
+            job.started_ns = job.started_ns or started_ns
             job.any_key, job.next = job.index.any_part(job.next, job.rev, self._batch_limit)
             if job.next:
                 self._arm(0)
@@ -187,9 +187,9 @@ class Compactor:
         rows: list[ScannedRevision] = []
         count = self._read(job, hasher, rows)
         self.owed -= min(self.owed, count)
-        index_begin_ns = self._loop.monotonic_ns()
+        index_started_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
-        job.index_ns += self._loop.monotonic_ns() - index_begin_ns
+        job.index_ns += self._loop.monotonic_ns() - index_started_ns
         if job.next:
             job.since_pause += count
             if job.since_pause < self._batch_limit:
@@ -199,7 +199,7 @@ class Compactor:
                 self._arm(self._sleep_ns)
         else:
             self._finish(job, hasher)
-        self.pause_ms.observe((self._loop.monotonic_ns() - begin_ns) // MILLISECOND)  # whole milliseconds, as in etcd
+        self.pause_ms.observe((self._loop.monotonic_ns() - started_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
     def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision]) -> int:
         """Hash the next entries and return their number. Add those that may have to be deleted to `rows`."""

@@ -111,7 +111,7 @@ class HashJob:
         self._done = done
         self._now = store.current_rev
         self._compact_rev = store.compact_rev
-        self._began_ns = store.loop.monotonic_ns()
+        self._started_ns = store.loop.monotonic_ns()
         self._hasher: RevisionHasher | None = None
         self._view: ReadView | None = None
         self._next = b""
@@ -159,7 +159,7 @@ class HashJob:
         view.close()
         self._store.pins.hashing.remove(self._compact_rev)
         result = hasher.finish()
-        self._store.hash_rev_seconds.observe((self._store.loop.monotonic_ns() - self._began_ns) / 1e9)
+        self._store.hash_rev_seconds.observe((self._store.loop.monotonic_ns() - self._started_ns) / 1e9)
         self._done(result.hash, self._now, result.compact_rev)
 
 

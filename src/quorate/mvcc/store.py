@@ -293,7 +293,7 @@ class WriteTxn:
         """Return the revision that this transaction reads at."""
         return self.rev + 1 if self.changed else self.rev
 
-    def walked(self) -> int:
+    def count_cursor_read(self) -> int:
         """Count a range that an `IndexCursor` reads as an operation, and return `latest()`."""
         self._operations += 1
         return self.latest()

@@ -164,7 +164,7 @@ class Exchange(Dialled):
 
     def lost(self) -> None:
         self.receive_eof()
-        self.part()
+        self.detach()
 
     def refused(self, reason: str) -> None:
         self._end(reason)

@@ -216,7 +216,7 @@ class PeerHandler(HttpHandler):
 
     def _snapshot_ended(self, receive: SnapshotReceive, member_id: int, ok: bool) -> None:
         self._receiving -= 1
-        seconds = (self._loop.monotonic_ns() - receive.began_ns) / 1e9
+        seconds = (self._loop.monotonic_ns() - receive.started_ns) / 1e9
         self._network.snapshots_received[member_id].ended(ok, seconds)
         fields: dict[str, object] = {"remote-snapshot-sender-id": hex_id(member_id), "bytes": receive.bytes}
         if not ok:

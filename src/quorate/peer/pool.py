@@ -235,7 +235,7 @@ class _Connection(Dialled):
 
     def lost(self) -> None:
         self.receive_eof()
-        self.part()
+        self.detach()
 
     def tick(self, now_ns: int) -> None:
         """Enforce the request timeout and the idle timeout."""

@@ -45,7 +45,7 @@ class Probing:
         self._next_check_ns = 0  # when to check the results next
 
     def ask(self, url: str) -> None:
-        began_ns = self._loop.monotonic_ns()
+        started_ns = self._loop.monotonic_ns()
 
         def ended(status: int, body: bytes, error: str) -> None:
             self._ended = True
@@ -54,7 +54,7 @@ class Probing:
                 error = f"got unexpected HTTP status code {status} {reason} from {url}{_PATH}"
             self._error = error
             if not error:
-                self._answered(self._loop.monotonic_ns() - began_ns, body)
+                self._answered(self._loop.monotonic_ns() - started_ns, body)
 
         request = request_of(b"GET", url, _PATH, [])
         self._dialer.dial(url, Exchange(self._loop.monotonic_ns, request, WholeReply(1 << 16, ended), LIMIT_NS))

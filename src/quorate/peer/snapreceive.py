@@ -42,7 +42,7 @@ class SnapshotReceive:
         ended: Callable[[SnapshotReceive, bool], None],
     ) -> None:
         self.bytes = 0
-        self.began_ns = loop.monotonic_ns()
+        self.started_ns = loop.monotonic_ns()
         self.message: Message | None = None
         self.error = ""  # the reason for a failure
         self._loop = loop
@@ -227,9 +227,9 @@ class IncomingFile:
         self._disk.sync_dir(self._directory)
 
     def _sync(self, file: File) -> None:
-        start_ns = self._loop.monotonic_ns()
+        started_ns = self._loop.monotonic_ns()
         file.sync()
-        self.sync_ns += self._loop.monotonic_ns() - start_ns
+        self.sync_ns += self._loop.monotonic_ns() - started_ns
         self._synced = self._size
 
     def discard(self) -> object:

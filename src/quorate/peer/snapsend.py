@@ -43,7 +43,7 @@ class SnapshotSend(Source):
         self._then = then
         self._view = view
         self._pieces: Iterator[bytes] = chain((frame(encode_message(message)),), view.chunks(PIECE_BYTES))
-        self._began_ns = loop.monotonic_ns()
+        self._started_ns = loop.monotonic_ns()
         self._exchange: Exchange | None = None
 
     def start(self, dialer: Dialer, url: str, identity: Identity) -> None:
@@ -72,4 +72,4 @@ class SnapshotSend(Source):
             error = REMOVED
         elif not error and status != 204:
             error = f"unexpected http status {status}: {body.decode('utf-8', 'replace').strip()[:200]}"
-        self._then(self, error, (self._loop.monotonic_ns() - self._began_ns) / 1e9)
+        self._then(self, error, (self._loop.monotonic_ns() - self._started_ns) / 1e9)

@@ -1,4 +1,4 @@
-"""Builds a server's parts from a member's settings: loads the data directory, or creates it on the first start."""
+"""Builds a server's components from a member's settings: loads the data directory, or creates it on the first start."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from quorate.runtime.remote_peers import RemotePeers
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import COMPACTOR_REVISION
-from quorate.server.shared.parts import ServerParts
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.wal import has_segments
 from quorate.version import ETCD_VERSION, VERSION
@@ -34,8 +34,8 @@ _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 
 
-def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security) -> ServerParts:
-    """Return the server's parts, and complete `settings.server`. Raises StartError, CorruptError or OSError."""
+def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security) -> ServerComponents:
+    """Return the server's components, and complete `settings.server`. Raises StartError, CorruptError or OSError."""
     config = settings.server
     if settings.compaction_retention != "0":
         config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention)
@@ -63,15 +63,15 @@ def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security:
         store=_store_options(settings),
     )
     peers = RemotePeers(log, security.dialing, settings.local_address())
-    parts = Bootstrap(loop, disk, log, config, options, peers).run()
+    components = Bootstrap(loop, disk, log, config, options, peers).run()
     with ExitStack() as failed:
-        failed.callback(parts.close)
+        failed.callback(components.close)
         if settings.memory_mlock:
             _lock_memory()
         if settings.bootstrap_defrag_megabytes:
-            _defragment_at_start(parts.backend, settings.bootstrap_defrag_megabytes << 20, log)
+            _defragment_at_start(components.backend, settings.bootstrap_defrag_megabytes << 20, log)
         failed.pop_all()
-    return parts
+    return components
 
 
 def _lock_memory() -> None:

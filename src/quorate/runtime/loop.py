@@ -101,7 +101,7 @@ class UvLoop(Loop):
         calls = self._soon
         self._soon = []
         steps = self.steps
-        began_ns = _monotonic_ns()
+        started_ns = _monotonic_ns()
         for call in calls:
             try:
                 call()
@@ -109,18 +109,18 @@ class UvLoop(Loop):
                 if not self._survives(error):
                     break
             now_ns = _monotonic_ns()
-            if now_ns - began_ns > NOTABLE_NS:
-                steps.took(call, now_ns - began_ns)
-                self.scheduler.charge(CLIENT, now_ns - began_ns)
+            if now_ns - started_ns > NOTABLE_NS:
+                steps.took(call, now_ns - started_ns)
+                self.scheduler.charge(CLIENT, now_ns - started_ns)
             else:
                 steps.quick += 1
-            began_ns = now_ns
+            started_ns = now_ns
         ends = self._ends
         self._ends = []
         for call in ends:
             call()
         self.scheduler.next_iteration()
-        took_ns = _monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - started_ns
         if took_ns > NOTABLE_NS:
             steps.took("writing to connections", took_ns)
 
@@ -131,12 +131,12 @@ class UvLoop(Loop):
 
     def _run_timer(self, timer: UvTimer, call: Callable[[], None]) -> None:
         timer.handle = None
-        began_ns = _monotonic_ns()
+        started_ns = _monotonic_ns()
         try:
             call()
         except Exception as error:
             self._survives(error)
-        took_ns = _monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - started_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(call, took_ns)
 
@@ -190,14 +190,14 @@ class UvLoop(Loop):
         with self._outcomes_lock:
             outcomes = self._outcomes
             self._outcomes = []
-        began_ns = _monotonic_ns()
+        started_ns = _monotonic_ns()
         for done, result, failure in outcomes:
             try:
                 done(result, failure)
             except Exception as error:
                 if not self._survives(error):
                     break
-        took_ns = _monotonic_ns() - began_ns
+        took_ns = _monotonic_ns() - started_ns
         if took_ns > NOTABLE_NS:
             self.steps.took(outcomes[0][0], took_ns)
 

@@ -43,7 +43,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
 from quorate.server.core import Server
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import Router
 
 PROGRESS_NS: Final = 10 * MINUTE
@@ -97,10 +97,10 @@ class Member:
             audit = open_audit_log(self.settings, self.loop, self.log)
             if audit is not None:
                 self._open.callback(audit.close)
-            parts = boot(self.settings, self.loop, self._disk, self.log, self._security)
-            failed.callback(parts.close)
-            network = self._connect_peers(parts)
-            server = Server(parts)
+            components = boot(self.settings, self.loop, self._disk, self.log, self._security)
+            failed.callback(components.close)
+            network = self._connect_peers(components)
+            server = Server(components)
             failed.pop_all()
         self.server = server
         self.listeners.budgets = server.budgets
@@ -110,7 +110,7 @@ class Member:
         handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
         handlers.metrics.client_requests = services.requests
         if audit is not None:
-            audit.attach(parts, server)
+            audit.attach(components, server)
             handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)
         if self.settings.backup_url:
             self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
@@ -134,12 +134,12 @@ class Member:
             self._open.callback(self._tracing.close)
             self.log.debug("embed/config_tracing.go", "distributed tracing enabled", **vars(wanted))
 
-    def _connect_peers(self, parts: ServerParts) -> Network:
+    def _connect_peers(self, components: ServerComponents) -> Network:
         """Return the peer network. It starts connecting when the server starts."""
-        config = parts.config
+        config = components.config
         identity = Identity(
-            parts.member_id,
-            parts.cluster.cluster_id,
+            components.member_id,
+            components.cluster.cluster_id,
             self.settings.peer_urls(),
             config.peer_read_timeout_ns,
             config.peer_write_timeout_ns,
@@ -150,10 +150,10 @@ class Member:
         network = Network(self.loop, self.log, dialer, identity)
         self._open.callback(network.stop)
         network.flush_sockets = self.listeners.flush_peers
-        parts.transport = network
-        known = {member.id: member.peer_urls for member in parts.cluster.member_list()}
-        for member_id, urls in {**parts.first_peers, **known}.items():
-            if member_id != parts.member_id and member_id not in parts.cluster.removed:
+        components.transport = network
+        known = {member.id: member.peer_urls for member in components.cluster.member_list()}
+        for member_id, urls in {**components.first_peers, **known}.items():
+            if member_id != components.member_id and member_id not in components.cluster.removed:
                 network.add_peer(member_id, urls)
         return network
 

@@ -49,7 +49,7 @@ class Socket:
         self.detect: Callable[[Socket, bytes], bytes] | None = None
         """Gets the input while there is no endpoint. It calls `adopt` when it can, and returns the endpoint's input."""
         self.fd = -1  # set if writes go directly to the socket
-        self.began_ns = group.loop.monotonic_ns()
+        self.started_ns = group.loop.monotonic_ns()
         self.dirty = False
         self.write_paused = False
         self.read_paused = False
@@ -70,7 +70,7 @@ class Socket:
         endpoint.reading_changed = self._reading_changed
         endpoint.handler_failed = self.group.handler_failed
         if self.group.clients is not None:
-            self.group.clients.opened(endpoint, self.began_ns)
+            self.group.clients.opened(endpoint, self.started_ns)
         if self.transport is not None:
             self.group.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
@@ -103,13 +103,13 @@ class Socket:
             return
         group = self.group
         loop = group.loop
-        began_ns = loop.monotonic_ns()
+        started_ns = loop.monotonic_ns()
         try:
             endpoint.receive(data)
         except Exception as error:
             group.on_exception(self, error)
             return
-        took_ns = loop.monotonic_ns() - began_ns
+        took_ns = loop.monotonic_ns() - started_ns
         if loop.scheduler.charge(group.priority, took_ns):
             group.stats.late = True
         if took_ns > NOTABLE_NS:
@@ -197,7 +197,7 @@ class Socket:
     def tick(self, now_ns: int) -> None:
         endpoint = self.endpoint
         if endpoint is None:
-            if now_ns - self.began_ns > self.group.limits.handshake_ns:
+            if now_ns - self.started_ns > self.group.limits.handshake_ns:
                 self.abort()
             return
         endpoint.tick(now_ns)

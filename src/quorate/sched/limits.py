@@ -114,7 +114,7 @@ class Limits:
         self.control_burst = 4096
         self.controls_per_second = 200
         self.controls_per_frame = 8  # are free per response frame, for which grpc-go sends up to 3 updates and a ping
-        self.streams_a_control = 64  # a window setting counts as one control frame per this many open streams
+        self.streams_per_control_frame = 64  # a window setting counts as one control frame per this many open streams
         self.small_data_bytes = 256  # shorter DATA that does not complete a message counts as a control frame
         self.min_ping_interval_ns = 5 * SECOND
         self.max_ping_strikes = 2

@@ -166,9 +166,9 @@ class Scheduler:
             self._arm()
 
     def _run_call(self, call: Callable[[], None]) -> None:
-        began_ns = self._clock()
+        started_ns = self._clock()
         call()
-        self._note_step(call, self._clock() - began_ns)
+        self._note_step(call, self._clock() - started_ns)
 
     def _note_step(self, work: object, took_ns: int) -> None:
         if took_ns > self._longest_ns:

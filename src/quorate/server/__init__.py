@@ -2,9 +2,9 @@
 
 Reading order:
 
-    core           builds the `Server` from its parts; start, tick and shutdown
+    core           builds the `Server` from its components; start, tick and shutdown
     autopilot      automatic defragmentation, compaction at the quota, disarming and promotion
-    shared         configuration, `ServerParts`, the formats of entries and responses, the `Transport` interface
+    shared         configuration, `ServerComponents`, the formats of entries and responses, the `Transport` interface
     consensus      drives Raft: proposals, the WAL, read indexes, snapshots, leadership transfer
     apply          applies committed entries to the state machine
     kv             executes ranges, writes and transactions; permission and quota checks
@@ -13,7 +13,7 @@ Reading order:
     maintenance    automatic compaction, corruption checks, revision times
     audit          the records of the audit log
     logs           log lines for slow and failed requests
-    boot           opens or creates the data directory and produces the `ServerParts`
+    boot           opens or creates the data directory and produces the `ServerComponents`
 
 A write passes through `consensus.proposer`, `apply.proposals`, `consensus.raft_loop`, `apply.applier` and
 `apply.state_machine`. A read passes through `read.reads`, waits in `consensus.read_index` if it is linearizable, and

@@ -1,4 +1,4 @@
-"""The `Server`: builds a member from its parts, and handles its start, ticks and shutdown.
+"""The `Server`: builds a member from its components, and handles its start, ticks and shutdown.
 
     raft        tracks the leader, and takes entries from proposal to the WAL to the applier
     applier     tracks the applied index; owns the state machine and Raft's configuration
@@ -49,9 +49,9 @@ from quorate.server.maintenance.corruption import Corruption
 from quorate.server.maintenance.revision_times import RevisionNotes
 from quorate.server.read.reads import Reads
 from quorate.server.read.responses import Responses
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.entry import RequestIds
-from quorate.server.shared.parts import ServerParts
 
 NO_LEADER_ELECTIONS: Final = 3
 ADVANCE_POLL_NS: Final = 50_000_000
@@ -64,63 +64,72 @@ class Server(RaftEvents):
     """One member. Other classes only read the public attributes, except those that begin with `on_`."""
 
     # Long: it is the one place that builds all components, in dependency order.
-    def __init__(self, parts: ServerParts) -> None:
-        config = parts.config
-        self.loop = parts.loop
-        self.log = parts.log
+    def __init__(self, components: ServerComponents) -> None:
+        config = components.config
+        self.loop = components.loop
+        self.log = components.log
         self.config = config
-        self.member_id = parts.member_id
-        self.cluster_id = parts.cluster.cluster_id
-        self.cluster = parts.cluster
-        self.store = parts.store
-        self.lessor = parts.lessor
-        self.alarms = parts.alarms
-        self.watch_hub = parts.watch_hub
-        self.backend = parts.backend
-        self.wal = parts.wal
-        self.node = parts.node
-        self._transport = parts.transport
-        self.stats = parts.stats
-        self.budgets = parts.budgets
+        self.member_id = components.member_id
+        self.cluster_id = components.cluster.cluster_id
+        self.cluster = components.cluster
+        self.store = components.store
+        self.lessor = components.lessor
+        self.alarms = components.alarms
+        self.watch_hub = components.watch_hub
+        self.backend = components.backend
+        self.wal = components.wal
+        self.node = components.node
+        self._transport = components.transport
+        self.stats = components.stats
+        self.budgets = components.budgets
 
-        self.tokens = _make_tokens(parts)
-        self.passwords = Passwords(parts.loop, config.bcrypt_cost)
-        self.auth = AuthStore(parts.loop, parts.log, parts.backend, self.tokens, self.passwords.cost)
-        self.access = Access(self.auth, self.tokens, parts.budgets.token_waits, config.client_cert_auth)
-        self.authorizer = Authorizer(self.auth, self.access, parts.lessor)
+        self.tokens = _make_tokens(components)
+        self.passwords = Passwords(components.loop, config.bcrypt_cost)
+        self.auth = AuthStore(components.loop, components.log, components.backend, self.tokens, self.passwords.cost)
+        self.access = Access(self.auth, self.tokens, components.budgets.token_waits, config.client_cert_auth)
+        self.authorizer = Authorizer(self.auth, self.access, components.lessor)
 
-        durable_log = DurableLog(parts)
-        parts.loop.scheduler.syncing = durable_log.syncing
-        ids = RequestIds(parts.member_id, parts.loop.time_ns())
-        self._headers = Headers(self.cluster_id, parts.member_id)
-        quota = self.quota = Quota(parts.backend, config.quota_bytes)
+        durable_log = DurableLog(components)
+        components.loop.scheduler.syncing = durable_log.syncing
+        ids = RequestIds(components.member_id, components.loop.time_ns())
+        self._headers = Headers(self.cluster_id, components.member_id)
+        quota = self.quota = Quota(components.backend, config.quota_bytes)
         machine = StateMachine(
-            parts.loop, config, parts.store, parts.lessor, parts.alarms, quota, self._headers, self.auth
+            components.loop,
+            config,
+            components.store,
+            components.lessor,
+            components.alarms,
+            quota,
+            self._headers,
+            self.auth,
         )
-        slow = SlowLog(parts.loop, parts.log, config.warning_apply_ns, parts.stats)
-        responses = Responses(parts, slow)
-        proposals = Proposals(ids, parts.ticks, parts.budgets.proposals)
+        slow = SlowLog(components.loop, components.log, config.warning_apply_ns, components.stats)
+        responses = Responses(components, slow)
+        proposals = Proposals(ids, components.ticks, components.budgets.proposals)
         auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
-        self.applier = Applier(parts, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
-        self.snapshots = Snapshots(parts, self.applier)
-        read_index = ReadIndex(parts, ids)
+        self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
+        self.snapshots = Snapshots(components, self.applier)
+        read_index = ReadIndex(components, ids)
         self.raft = RaftLoop(
-            parts, durable_log, self.applier, self.snapshots, proposals, read_index, self._headers, self
+            components, durable_log, self.applier, self.snapshots, proposals, read_index, self._headers, self
         )
 
-        self.proposer = Proposer(parts, self.raft, self.applier, self.auth, self.access, quota)
-        self.reads = Reads(parts, self.raft, self.applier, self._headers, self.authorizer, responses)
-        self._leader_requests = LeaderRequests(parts.loop, self.raft, config.request_timeout_ns)
+        self.proposer = Proposer(components, self.raft, self.applier, self.auth, self.access, quota)
+        self.reads = Reads(components, self.raft, self.applier, self._headers, self.authorizer, responses)
+        self._leader_requests = LeaderRequests(components.loop, self.raft, config.request_timeout_ns)
         self.leasing = Leasing(
-            parts, self.raft, self.applier, self.proposer, self.reads, self.authorizer, self._leader_requests, ids
+            components, self.raft, self.applier, self.proposer, self.reads, self.authorizer, self._leader_requests, ids
         )
-        self.members = Members(parts, self.raft, self.applier, self.proposer, self.reads, self._leader_requests, ids)
-        self.versions = Versions(parts, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
-        self.transfers = Transfers(parts, self.raft)
-        self._auto_compaction = AutoCompaction(parts, self.proposer)
-        self.autopilot = Autopilot(parts, self.raft, self.applier, self.proposer, self.members, quota)
-        self._corruption = Corruption(parts, self.proposer, self.reads)
-        self._notes = RevisionNotes(parts, self.raft, self.reads)
+        self.members = Members(
+            components, self.raft, self.applier, self.proposer, self.reads, self._leader_requests, ids
+        )
+        self.versions = Versions(components, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
+        self.transfers = Transfers(components, self.raft)
+        self._auto_compaction = AutoCompaction(components, self.proposer)
+        self.autopilot = Autopilot(components, self.raft, self.applier, self.proposer, self.members, quota)
+        self._corruption = Corruption(components, self.proposer, self.reads)
+        self._notes = RevisionNotes(components, self.raft, self.reads)
         self.times = self._notes.times
 
         self.no_leader_calls: list[Callable[[], None]] = []  # after three leaderless election timeouts, then after each
@@ -134,8 +143,8 @@ class Server(RaftEvents):
         self._then_stopped: Callable[[], None] | None = None
         self._closing = False
         self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
-        parts.backend.before_commit = self._before_commit
-        self.applier.start(parts.raft_storage.snapshot())
+        components.backend.before_commit = self._before_commit
+        self.applier.start(components.raft_storage.snapshot())
 
     def _before_commit(self) -> None:
         self.applier.before_commit()
@@ -354,9 +363,9 @@ class Server(RaftEvents):
         self.members.restored()
 
 
-def _make_tokens(parts: ServerParts) -> Tokens:
-    config = parts.config
+def _make_tokens(components: ServerComponents) -> Tokens:
+    config = components.config
     try:
-        return make_tokens(config.auth_token, config.auth_token_ttl_s, parts.loop, parts.disk, parts.log)
+        return make_tokens(config.auth_token, config.auth_token_ttl_s, components.loop, components.disk, components.log)
     except TokenOptionError as problem:
         raise StartError(str(problem)) from None

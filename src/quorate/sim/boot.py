@@ -73,10 +73,10 @@ def boot(world: World, node: Node) -> None:
     )
     bootstrap = SimBootstrap(node.loop, node.disk, node.lines, config, options, RemoteMembers(world, node))
     bootstrap.segment_bytes = plan.segment_bytes
-    node.parts = None
+    node.components = None
     node.server = None
     try:
-        parts = bootstrap.run()
+        components = bootstrap.run()
     except StartError as error:
         # For example, the queried member has not applied the addition yet. Nemesis.supervise restarts the process.
         world.log_line(node.name, "error", str(error), {})
@@ -87,13 +87,17 @@ def boot(world: World, node: Node) -> None:
             node.loop.fatal(error)
             return
         raise
-    transport = WireTransport(world, node, parts) if plan.raft_over_connections else PeerNet(world, node, parts)
-    transport.reset_peers(parts.first_peers or {member.id: member.peer_urls for member in parts.cluster.member_list()})
-    parts.transport = transport
-    node.member_id = parts.member_id
+    transport = (
+        WireTransport(world, node, components) if plan.raft_over_connections else PeerNet(world, node, components)
+    )
+    transport.reset_peers(
+        components.first_peers or {member.id: member.peer_urls for member in components.cluster.member_list()}
+    )
+    components.transport = transport
+    node.member_id = components.member_id
     world.member_names[node.member_id] = node.name
-    node.parts = parts
-    node.server = Server(parts)
+    node.components = components
+    node.server = Server(components)
     node.router = Router()
     services = Services(node.server, plan.watch_progress_ns)
     services.register(node.router)

@@ -38,18 +38,18 @@ def check_end(world: World) -> list[str]:
 
 
 def _check_state(world: World, node: Node) -> list[str]:
-    parts, model = node.member()[1], world.model
+    components, model = node.member()[1], world.model
     problems = []
-    found = [KeyValue.FromString(kv) for kv in parts.store.range(b"\0", FROM_KEY, 0, 0, False).kvs]
+    found = [KeyValue.FromString(kv) for kv in components.store.range(b"\0", FROM_KEY, 0, 0, False).kvs]
     expected = list(model.range(RangeRequest(key=b"\0", range_end=b"\0"), model.rev).kvs)
     if found != expected:
         problems.append(f"{node.name}: keys differ from the model ({len(found)} found, {len(expected)} expected)")
-    leases = {lease.id: (lease.ttl_s, sorted(lease.keys)) for lease in parts.lessor.leases()}
+    leases = {lease.id: (lease.ttl_s, sorted(lease.keys)) for lease in components.lessor.leases()}
     wanted = {lease_id: (ttl_s, sorted(keys)) for lease_id, (ttl_s, keys) in model.leases.items()}
     if leases != wanted:
         problems.append(f"{node.name}: leases are {leases}, expected {wanted}")
-    counted = parts.node.raft.tracker.config.voters
-    voters = [member.id for member in parts.cluster.voters()]
+    counted = components.node.raft.tracker.config.voters
+    voters = [member.id for member in components.cluster.voters()]
     if counted != voters:
         problems.append(f"{node.name}: Raft's voters are {counted}, but the member list has {voters}")
     return problems
@@ -75,9 +75,9 @@ def _check_disk(world: World, node: Node, index: int) -> list[str]:
     problems = [f"{node.name}: {fault}" for fault in _faults(node.disk, "d/member/snap/db")]
     node.start()
     world.clock.run_until(world.clock.now_ns + SECOND // 100)
-    if node.parts is None:
+    if node.components is None:
         return [*problems, f"{node.name} failed to restart"]
-    if node.parts.raft_storage.last_index() < index:
+    if node.components.raft_storage.last_index() < index:
         problems.append(f"{node.name} stopped at index {index} but restarted with a shorter Raft log")
     node.kill()
     return problems

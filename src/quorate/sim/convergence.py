@@ -51,14 +51,16 @@ def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
 
     def answered(node: Node, found: int, rev: int, compact_rev: int) -> None:
         """Take a member's hash, and with it the rest of its state."""
-        if (parts := node.parts) is not None:
-            leases = tuple(sorted((each.id, each.ttl_s, tuple(sorted(each.keys))) for each in parts.lessor.leases()))
-            alarms = tuple(parts.alarms.list())
-            states[node.name] = (f"{found:08x}", rev, compact_rev, str(parts.cluster.version), alarms, leases)
+        if (components := node.components) is not None:
+            leases = tuple(
+                sorted((each.id, each.ttl_s, tuple(sorted(each.keys))) for each in components.lessor.leases())
+            )
+            alarms = tuple(components.alarms.list())
+            states[node.name] = (f"{found:08x}", rev, compact_rev, str(components.cluster.version), alarms, leases)
 
     for node in members:
-        assert node.parts is not None
-        node.parts.store.hash_by_rev(0, partial(answered, node))
+        assert node.components is not None
+        node.components.store.hash_by_rev(0, partial(answered, node))
     deadline_ns = world.clock.now_ns + _HASH_NS
     while len(states) < len(members) and world.clock.now_ns < deadline_ns:
         yield _POLL_INTERVAL_NS

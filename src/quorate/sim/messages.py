@@ -18,7 +18,7 @@ from quorate.base.units import MICROSECOND
 from quorate.interfaces import Timer
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_PROP, MSG_SNAP, Message
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.sim.node import Node
 from quorate.sim.wires import WireTransport
 from quorate.sim.world import World
@@ -30,8 +30,8 @@ _PROPOSAL_DIVISOR: Final = 8  # proposals are accepted while at most 1/8 of the 
 class PeerNet(WireTransport):
     """A member's end of the network to its peers."""
 
-    def __init__(self, world: World, node: Node, parts: ServerParts) -> None:
-        super().__init__(world, node, parts)
+    def __init__(self, world: World, node: Node, components: ServerComponents) -> None:
+        super().__init__(world, node, components)
         self._empty_ns: dict[int, int] = {}  # when each member's send buffer will be empty
         self._waiting: Timer | None = None  # fires when the buffer has capacity again
 
@@ -91,12 +91,12 @@ def _arrive(target: Node, data: bytes, sender_url: str) -> None:
     """Deliver a Raft message to the target's current process. As in POST /raft, an unknown sender is registered."""
 
     def step() -> None:
-        if target.parts is not None:
+        if target.components is not None:
             message = decode_message(data)
-            assert isinstance(target.parts.transport, PeerNet)
-            if message.frm not in target.parts.cluster.removed:
-                target.parts.transport.add_remote(message.frm, [sender_url])
-            target.parts.transport.received(message.frm, [message])
+            assert isinstance(target.components.transport, PeerNet)
+            if message.frm not in target.components.cluster.removed:
+                target.components.transport.add_remote(message.frm, [sender_url])
+            target.components.transport.received(message.frm, [message])
 
     if target.alive:
         target.loop.call(step)

@@ -14,7 +14,7 @@ from typing import Final
 from quorate.base.units import MICROSECOND, MILLISECOND
 from quorate.interfaces import Log
 from quorate.server.core import Server
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.sim.clock import NodeLoop
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.sim.environment import Environment, Violation
@@ -91,7 +91,7 @@ class Node:
         self.booted_ns = 0
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
         self.loop.dead = True
-        self.parts: ServerParts | None = None
+        self.components: ServerComponents | None = None
         self.server: Server | None = None
         self.router = Router()
         self.lines = Lines(environment, name)
@@ -123,11 +123,11 @@ class Node:
     def _job_wait_ns(self) -> int:
         return int(self.rng.random() * self._environment.plan.job_ns)
 
-    def member(self) -> tuple[Server, ServerParts]:
-        """Return the running server and its parts."""
+    def member(self) -> tuple[Server, ServerComponents]:
+        """Return the running server and its components."""
         assert self.server is not None
-        assert self.parts is not None
-        return self.server, self.parts
+        assert self.components is not None
+        return self.server, self.components
 
     def removed(self) -> None:
         """Handle the member's notice that it was removed: stop it shortly afterwards."""
@@ -226,7 +226,7 @@ class Node:
             self.on_end(silently)
             self.on_end = None
         self.server = None
-        self.parts = None
+        self.components = None
         for break_off in list(self.calls.values()):
             break_off()
         self.calls.clear()

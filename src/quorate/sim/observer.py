@@ -89,9 +89,9 @@ class Observer:
         """Check the state that a member has recovered from its disk."""
         seen = self.seen(node)
         seen.forget()
-        server, parts = node.member()
+        server, components = node.member()
         self._journals.append(server.autopilot.journal)
-        storage = parts.raft_storage
+        storage = components.raft_storage
         state = storage.hard_state()
         if state.term < seen.term:
             raise Violation(f"{node.name} acknowledged term {seen.term} but restarted with {state.term}")
@@ -105,7 +105,7 @@ class Observer:
             )
         index = server.applier.consistent_index
         expected = self.model.states.get(index)
-        rev = parts.store.current_rev
+        rev = components.store.current_rev
         if expected is not None and rev != expected[0]:
             raise Violation(f"{node.name} restarted at index {index} with revision {rev}, not {expected[0]}")
         seen.applied = storage.snapshot().index
@@ -127,8 +127,8 @@ class Observer:
 
     def look(self, node: Node) -> None:
         """Check a member against all earlier observations."""
-        server, parts = node.server, node.parts
-        if server is None or parts is None:
+        server, components = node.server, node.components
+        if server is None or components is None:
             return
         if server.autopilot.agent.defragmenting:
             self._check_defragmenting(node)
@@ -142,7 +142,7 @@ class Observer:
         seen.now_term = server.raft.term
         if server.raft.leading and seen.leading != server.raft.term:
             self._elected(node)
-        storage = parts.raft_storage
+        storage = components.raft_storage
         last = storage.last_index()
         if seen.last != (last, storage.term(last)):
             self._note_log(node)
@@ -154,7 +154,7 @@ class Observer:
             self._note_applied(node)
         if commit > self.commit:
             self._note_commit(node, commit)
-        seen.voters = list(parts.node.raft.tracker.config.voters)
+        seen.voters = list(components.node.raft.tracker.config.voters)
 
     def _check_defragmenting(self, node: Node) -> None:
         busy = [
@@ -173,7 +173,7 @@ class Observer:
         return {f"autopilot {action}": done[action] for action in sorted(done)}
 
     def _elected(self, node: Node) -> None:
-        server, parts = node.member()
+        server, components = node.member()
         term = server.raft.term
         other = self.leaders.setdefault(term, node.name)
         if other != node.name:
@@ -182,7 +182,7 @@ class Observer:
         self._environment.say(f"{node.name} leads in term {term}")
         if term < max(self.leaders):
             return  # a newer leader exists, and this one need not have that leader's commits
-        log = parts.node.raft.log
+        log = components.node.raft.log
         index = len(self.committed) - 1
         found = log.term(index)
         if index > 0 and index > log.last_index():
@@ -216,11 +216,11 @@ class Observer:
             raise Violation(f"{node.name}: entry {entry.index} of term {entry.term} differs from another member's")
 
     def _note_applied(self, node: Node) -> None:
-        (server, parts), seen = node.member(), self.seen(node)
+        (server, components), seen = node.member(), self.seen(node)
         applied = server.applier.applied_index
         if applied < seen.applied:
             raise Violation(f"{node.name}: applied index went from {seen.applied} to {applied}")
-        storage = parts.raft_storage
+        storage = components.raft_storage
         low = seen.applied + 1
         if low < storage.first_index():
             low = storage.first_index()
@@ -239,14 +239,14 @@ class Observer:
 
     def _check_members(self, node: Node, applied: int) -> None:
         """Compare raft's configuration, and the members that the state names, with what the log says."""
-        server, parts = node.member()
-        config = parts.node.raft.tracker.config
+        server, components = node.member()
+        config = components.node.raft.tracker.config
         found: Configuration = (tuple(sorted(config.voters)), tuple(sorted(config.learners)))
         expected = self.membership.at(applied)
         index = max(applied, server.applier.consistent_index)
         # On startup the member list comes from the database, which may be ahead of the entries being replayed. Also, a
         # second snapshot may be stored while the first is being restored.
-        stored = parts.raft_storage.snapshot().index
+        stored = components.raft_storage.snapshot().index
         if found not in (expected, self.membership.at(index), self.membership.at(max(index, stored))):
             raise Violation(f"{node.name} at index {applied}: raft's members are {found}, should be {expected}")
         members = server.cluster.members.values()
@@ -272,8 +272,8 @@ class Observer:
             raise Violation(f"{node.name} applied a different entry {index} (term {entry.term}) than other members")
 
     def _compare_state(self, node: Node, index: int) -> None:
-        parts = node.member()[1]
-        state = (parts.store.current_rev, parts.store.compact_rev, len(parts.lessor.leases()))
+        components = node.member()[1]
+        state = (components.store.current_rev, components.store.compact_rev, len(components.lessor.leases()))
         expected = self.model.states[index]
         if state != expected:
             raise Violation(f"{node.name} at index {index}: revision, compaction, leases {state}, should be {expected}")

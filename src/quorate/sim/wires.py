@@ -21,7 +21,7 @@ from quorate.peer.web import PeerWeb
 from quorate.raft.types import Message
 from quorate.sched.limits import Limits
 from quorate.server.core import Server
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.wire.endpoint import Endpoint, TransportStats
@@ -206,7 +206,7 @@ class Port(Dialer):
 
 def _port_at(world: World, url: str) -> Port | None:
     node = world.listener(url)
-    transport = None if node is None or node.parts is None else node.parts.transport
+    transport = None if node is None or node.components is None else node.components.transport
     return transport.port if isinstance(transport, WireTransport) else None
 
 
@@ -217,9 +217,9 @@ def _failed(path: bytes, error: Exception) -> None:
 class WireTransport(Network):
     """The production peer transport, with outgoing Raft messages reported to the observer."""
 
-    def __init__(self, world: World, node: Node, parts: ServerParts) -> None:
+    def __init__(self, world: World, node: Node, components: ServerComponents) -> None:
         self.port = Port(world, node, self._answering)
-        identity = Identity(parts.member_id, parts.cluster.cluster_id, [node.url])
+        identity = Identity(components.member_id, components.cluster.cluster_id, [node.url])
         super().__init__(node.loop, node.lines, self.port, identity)
         self.flush_sockets = self.port.flush
         self.world = world

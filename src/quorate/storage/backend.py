@@ -204,15 +204,15 @@ class _SnapshotView:
         self._loop: Loop = loop
         self._seconds: Histogram = seconds
         self._done: Callable[[ReadView], None] = done
-        self._began_ns: int = 0
+        self._started_ns: int = 0
 
     def deliver(self, view: ReadView) -> None:
-        self._began_ns = self._loop.monotonic_ns()
+        self._started_ns = self._loop.monotonic_ns()
         view.on_close = self._closed
         self._done(view)
 
     def _closed(self) -> None:
-        self._seconds.observe((self._loop.monotonic_ns() - self._began_ns) / 1e9)
+        self._seconds.observe((self._loop.monotonic_ns() - self._started_ns) / 1e9)
 
 
 class _HashRun:
@@ -221,7 +221,7 @@ class _HashRun:
     def __init__(self, loop: Loop, seconds: Histogram, done: Callable[[int], None]) -> None:
         self._loop: Loop = loop
         self._seconds: Histogram = seconds
-        self._began_ns: int = loop.monotonic_ns()
+        self._started_ns: int = loop.monotonic_ns()
         self._done: Callable[[int], None] = done
         self._view: ReadView | None = None
         self._hash: ViewHash | None = None
@@ -239,7 +239,7 @@ class _HashRun:
             for _ in range(_HASH_PAGES):
                 if job.step():
                     view.close()
-                    self._seconds.observe((self._loop.monotonic_ns() - self._began_ns) / 1e9)
+                    self._seconds.observe((self._loop.monotonic_ns() - self._started_ns) / 1e9)
                     self._done(job.value)
                     return
         except CorruptError as error:

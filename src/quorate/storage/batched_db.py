@@ -122,7 +122,7 @@ class BatchedDb:
         self._commit: Commit | None = None
         self._commit_waiters: list[Callable[[], None]] = []
         self._commit_views: list[Callable[[ReadView], None]] = []
-        self._began_ns: int = 0
+        self._started_ns: int = 0
         self._prepared_ns: int = 0
 
     # -- writing
@@ -341,7 +341,7 @@ class BatchedDb:
         self._wake_at = 1
         if self._pending == 0:
             return False
-        self._began_ns = self._loop.monotonic_ns()
+        self._started_ns = self._loop.monotonic_ns()
         batch = self._batch
         self._in_flight = batch
         self._batch = Batch()
@@ -409,7 +409,7 @@ class BatchedDb:
         self.commits += 1
         now_ns = self._loop.monotonic_ns()
         self.write_seconds.observe((now_ns - self._prepared_ns) / 1e9)
-        self.commit_seconds.observe((now_ns - self._began_ns) / 1e9)
+        self.commit_seconds.observe((now_ns - self._started_ns) / 1e9)
 
     def _notify(self) -> None:
         """Call the callbacks of the finished commit, then request the next commit if one is pending."""

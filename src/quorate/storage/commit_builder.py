@@ -38,7 +38,7 @@ class CommitBuilder:
         end_ns = now_ns + slice_ns
         while steps > 0 and now_ns < end_ns:
             steps -= 1
-            began_ns = now_ns
+            started_ns = now_ns
             preparing = self._preparing
             commit: Commit | None = None
             if preparing is None:
@@ -47,9 +47,9 @@ class CommitBuilder:
                 commit = _next(preparing)
             now_ns = self._clock()
             if preparing is None:
-                self.fill_ns += now_ns - began_ns
+                self.fill_ns += now_ns - started_ns
             else:
-                self.spill_ns += now_ns - began_ns
+                self.spill_ns += now_ns - started_ns
             if commit is not None:
                 return commit
         return None

@@ -85,10 +85,10 @@ class SaveTimes:
 def save(disk: Disk, directory: str, snapshot: Snapshot, log: Log, times: SaveTimes | None = None) -> str:
     """Write a snapshot's file, durably, and return its path. Raises OSError, leaving no file behind if it can."""
     path = f"{directory}/{snap_name(snapshot.term, snapshot.index)}"
-    began_ns = mark_ns = 0 if times is None else times.clock()
+    started_ns = mark_ns = 0 if times is None else times.clock()
     content = encode_snap(snapshot)
     if times is not None:
-        mark_ns = times.observe(times.marshal_seconds, began_ns)
+        mark_ns = times.observe(times.marshal_seconds, started_ns)
     file = disk.open(path, create=True, mode=0o666)
     try:
         file.truncate(0)
@@ -104,7 +104,7 @@ def save(disk: Disk, directory: str, snapshot: Snapshot, log: Log, times: SaveTi
     finally:
         file.close()
     if times is not None:
-        times.observe(times.total_seconds, began_ns)
+        times.observe(times.total_seconds, started_ns)
     return path
 
 

@@ -32,7 +32,7 @@ class AbuseLimits(FlowControl):
         self._settled = False  # the peer's first SETTINGS frame has arrived
         self._active = True  # bytes have arrived since the last tick
         self._active_ns = clock()
-        self._began_ns = self._active_ns
+        self._started_ns = self._active_ns
         self._ping_ns = 0  # when the unacknowledged keepalive ping was sent; 0 = none
         self._partial_ns = 0  # since when a frame or header block has been incomplete
 
@@ -92,7 +92,7 @@ class AbuseLimits(FlowControl):
         if self.deadline_ns and now_ns >= self.deadline_ns:
             self._expire(now_ns)
         if not self._settled:
-            if now_ns - self._began_ns > self.limits.handshake_ns:
+            if now_ns - self._started_ns > self.limits.handshake_ns:
                 self.shut("timed out waiting for the connection preface")
             return
         if self.is_partial():

@@ -412,9 +412,9 @@ class ClientConnection(Connection):
         super().shut(text)
         self._fail_waiting()
 
-    def part(self) -> None:
+    def detach(self) -> None:
         """Drop the owner's callbacks."""
-        super().part()
+        super().detach()
         self.ready = None
         self.went_away = None
         self.deadline_set = None

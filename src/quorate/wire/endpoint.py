@@ -81,7 +81,7 @@ class Endpoint:
         """Handle the loss of the socket: end everything that is open, drop the output and release the owner."""
         raise NotImplementedError
 
-    def part(self) -> None:
+    def detach(self) -> None:
         """Break the reference cycle with the owner, because the garbage collector may not run for a long time."""
         self.wants_write = None
         self.reading_changed = None

@@ -96,7 +96,7 @@ class Http1Connection(Http1Output):
     def lost(self) -> None:
         """The socket is gone."""
         self.shut("")
-        self.part()
+        self.detach()
         self.drop_output()
 
     def take_output(self) -> bytes:
@@ -161,11 +161,11 @@ class Http1Connection(Http1Output):
 
     def _parse(self) -> None:
         """Parse the buffered input for up to one time slice."""
-        began_ns = self._clock()
+        started_ns = self._clock()
         self._parsing = True
         try:
             while self._in and self._state != RESPONDING and not self._input_deferred and not self.closed:
-                if self._clock() - began_ns > self.limits.slice_ns:
+                if self._clock() - started_ns > self.limits.slice_ns:
                     self._postpone()
                 elif not (self._read_body() if self._state == BODY else self._read_head()):
                     return

@@ -139,7 +139,7 @@ class Connection(AbuseLimits):
     def lost(self) -> None:
         """The socket is gone."""
         self.shut("")
-        self.part()
+        self.detach()
         self.discard_output()
 
     def fail(self, code: int, text: str) -> None:
@@ -231,7 +231,7 @@ class Connection(AbuseLimits):
         """
         size = len(data)
         until_check = FRAMES_PER_CLOCK_CHECK
-        began_ns = 0 if size < LARGE_READ_BYTES else self.clock()
+        started_ns = 0 if size < LARGE_READ_BYTES else self.clock()
         while size - at >= HEAD_BYTES:
             length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
             start = at + HEAD_BYTES
@@ -261,9 +261,9 @@ class Connection(AbuseLimits):
             if until_check <= 0 and self._is_server:
                 until_check = FRAMES_PER_CLOCK_CHECK
                 now_ns = self.clock()
-                if began_ns == 0:
-                    began_ns = now_ns
-                elif now_ns - began_ns > self.limits.slice_ns and at < size:
+                if started_ns == 0:
+                    started_ns = now_ns
+                elif now_ns - started_ns > self.limits.slice_ns and at < size:
                     self._input_deferred = True
                     break
         self._need = HEAD_BYTES
@@ -459,7 +459,7 @@ class Connection(AbuseLimits):
             if value > MAX_WINDOW:
                 raise Http2Error(frames.FLOW_CONTROL_ERROR, "initial window too large")
             if value != self.peer_window:
-                self.charge(min(len(self.streams) // self.limits.streams_a_control, self.limits.control_burst))
+                self.charge(min(len(self.streams) // self.limits.streams_per_control_frame, self.limits.control_burst))
                 self.resize_windows(value)
         elif key == frames.SET_MAX_FRAME_SIZE:
             if not frames.DEFAULT_FRAME_SIZE <= value < 1 << 24:

@@ -87,7 +87,7 @@ class RpcStream(GrpcStream):
                 if len(message) >= COUNTED_REQUEST_BYTES and not self._charge_request(len(message)):
                     return
                 call.request = message
-                call.start_ns = self.conn.clock()
+                call.arrived_ns = self.conn.clock()
             method.received += 1
             if call.on_message is not None:
                 try:
@@ -102,7 +102,7 @@ class RpcStream(GrpcStream):
             method.received += 1
             if method.traced and method.observer is not None:
                 method.observer.began(call, method)
-            if 0 < self.deadline_ns <= call.start_ns:
+            if 0 < self.deadline_ns <= call.arrived_ns:
                 self.expired()
             else:
                 self.conn.when_free(self, message)
@@ -119,7 +119,7 @@ class RpcStream(GrpcStream):
         if len(message) >= COUNTED_REQUEST_BYTES and not self._charge_request(len(message)):
             return
         if call.queue_ns:
-            call.queue_ns = self.conn.clock() - call.start_ns
+            call.queue_ns = self.conn.clock() - call.arrived_ns
         try:
             unary(call, message)
         except Exception as error:
@@ -261,12 +261,12 @@ class Http2Call(ServerCall):
         self.missing = 0  # bytes still to come of a message that is being sent in parts
         self.request = b""  # of a call that has only one
         self.traffic = stream.conn.traffic
-        self.start_ns = stream.conn.clock()
+        self.arrived_ns = stream.conn.clock()
 
     def note_end(self, code: int, response: bytes | None) -> None:
         """Record the call's status and duration, and notify the observer."""
         stream = self._stream
-        stream.method.note_end(self, code, self.request, response, stream.conn.clock() - self.start_ns)
+        stream.method.note_end(self, code, self.request, response, stream.conn.clock() - self.arrived_ns)
 
     def metadata(self, name: bytes) -> bytes | None:
         """Return the first value of a request header."""

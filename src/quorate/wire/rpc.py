@@ -57,7 +57,7 @@ class ServerCall(Completion):
     user: str = ""  # set once the call is authenticated
     sent_bytes: int = 0  # of all response messages so far
     summary: bytes = b""  # of a response that is sent in parts: fields outside its list
-    start_ns: int = 0  # when the request had arrived
+    arrived_ns: int = 0  # when the request had arrived
     queue_ns: int = 0  # how long the transport held the request back; NEVER_NS while it does
     waiting_ns: int = 0  # see `waits`
     running_ns: int = 0  # the first `runs`

@@ -1,6 +1,6 @@
 """Sends HTTP requests to one server, and compares the responses with those recorded from etcd 3.7.4.
 
-Every test runs against Quorate, and against upstream etcd 3.7.4 if it is installed. `make gateway-responses` records the
+Every test runs against Quorate, and upstream etcd 3.7.4 if it is installed. `make gateway-responses` records the
 responses again. Only values that must differ are normalized: IDs (by order of appearance), terms, Raft indexes, sizes,
 hashes and tokens. Everything else is compared byte for byte, including the order of keys.
 """

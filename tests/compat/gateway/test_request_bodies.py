@@ -68,9 +68,9 @@ class FakeServices:
         self.loop.ready.extend(calls)
         longest_ns = 0
         while self.loop.ready:
-            began_ns = self.loop.now_ns
+            started_ns = self.loop.now_ns
             self.loop.ready.popleft()()
-            longest_ns = max(longest_ns, self.loop.now_ns - began_ns)
+            longest_ns = max(longest_ns, self.loop.now_ns - started_ns)
         return longest_ns
 
 

@@ -86,19 +86,19 @@ def test_revision_times_are_converted_to_the_clock_of_the_client(
     for second in (5, 8):
         api.server.times.note(member_ns + second * APART_NS, second)
     client_clock = SimpleNamespace(now_ns=member_ns - (ahead_s + login_s) * APART_NS)
-    begun_ns = member_ns - ahead_s * APART_NS
+    started_ns = member_ns - ahead_s * APART_NS
 
     async def unary(method: Method[Message], request: Message, *_: object) -> Message:
-        client_clock.now_ns = begun_ns
+        client_clock.now_ns = started_ns
         return method.decode(api.call(method.path.decode(), request).messages[0])
 
     async def work() -> None:
         async with Client(f"127.0.0.1:{free_port()}") as client:
             monkeypatch.setattr(client.channel, "unary", unary)
-            found = await client.revision_at(begun_ns / 1e9 + 6)
-            assert (found.revision, found.noted_nanos) == (5, begun_ns + 5 * APART_NS)
+            found = await client.revision_at(started_ns / 1e9 + 6)
+            assert (found.revision, found.noted_nanos) == (5, started_ns + 5 * APART_NS)
             client_clock.now_ns -= login_s * APART_NS
-            assert list((await client.times_of([8, 9])).unix_nanos) == [begun_ns + 8 * APART_NS, 0]
+            assert list((await client.times_of([8, 9])).unix_nanos) == [started_ns + 8 * APART_NS, 0]
 
     monkeypatch.setattr(aio, "time", SimpleNamespace(time_ns=lambda: client_clock.now_ns))
     asyncio.run(work())

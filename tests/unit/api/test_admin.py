@@ -229,11 +229,11 @@ def test_snapshot_times_out_if_client_stops_reading(snapshots):
     call.slow = True
     snapshots.turns(200)
     assert not backend.views[0].closed
-    began_ns = snapshots.server.loop.monotonic_ns()
+    started_ns = snapshots.server.loop.monotonic_ns()
     snapshots.server.loop.turn()  # Advance the clock to the next timer.
     assert backend.views[0].closed
     assert call.error.code == errors.DEADLINE_EXCEEDED
-    assert snapshots.server.loop.monotonic_ns() - began_ns >= MAX_WAIT_NS
+    assert snapshots.server.loop.monotonic_ns() - started_ns >= MAX_WAIT_NS
 
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 3])

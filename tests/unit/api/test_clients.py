@@ -28,8 +28,8 @@ START = 1000 * SECOND
 
 
 class Call(ServerCall):
-    def __init__(self, start_ns: int = START) -> None:
-        self.start_ns = start_ns
+    def __init__(self, arrived_ns: int = START) -> None:
+        self.arrived_ns = arrived_ns
 
     def peer(self) -> str:
         return "client:1"
@@ -53,7 +53,7 @@ def test_slow_write_latency_is_split_into_queue_consensus_fsync_apply_and_send()
     recorder, call = SlowCallRecorder(), Call()
     recorder.fsyncs.add(START - 50 * MS, START + 30 * MS)
     recorder.fsyncs.add(START + 40 * MS, START + 140 * MS)
-    recorder.fsyncs.begun_ns = START + 200 * MS  # This fsync is for later entries and must not be counted.
+    recorder.fsyncs.started_ns = START + 200 * MS  # This fsync is for later entries and must not be counted.
     recorder.backlogs.add(START + 150 * MS, START + 210 * MS)
     call.waits(START + 10 * MS)
     call.runs(START + 210 * MS)
@@ -63,7 +63,7 @@ def test_slow_write_latency_is_split_into_queue_consensus_fsync_apply_and_send()
 
 def test_latency_of_timed_out_call_is_attributed_to_where_it_waited() -> None:
     recorder, stuck, queued = SlowCallRecorder(), Call(), Call()
-    recorder.fsyncs.begun_ns = START + 100 * MS
+    recorder.fsyncs.started_ns = START + 100 * MS
     stuck.waits(START)
     assert recorder.end(stuck, 5 * SECOND, code=DEADLINE_EXCEEDED) == [0, 100, 4900, 0, 0]
     queued.queue_ns = NEVER_NS

@@ -66,7 +66,9 @@ class Audited(Node):
         self.files.open()
         server = self.server
         sink = DirectSink(self.files)
-        self.audit = Recorder(self.parts, server.auth, server.access, server.applier.position, parse_rules(rules), sink)
+        self.audit = Recorder(
+            self.components, server.auth, server.access, server.applier.position, parse_rules(rules), sink
+        )
         self.audit.start(*newest(self.files))
         server.applier.start_audit(self.audit)
         self.start()

@@ -145,7 +145,7 @@ def test_wal_replay_adds_exactly_the_missing_audit_records(node: Audited, kept: 
     node.ask(kinds.PUT, pb.PutRequest(key=b"e"))
     written = [line for line in node.lines() if "op" in line]
     node.files.close()
-    node.parts.close()
+    node.components.close()
     lines = node.path.read_bytes().splitlines(keepends=True)
     node.path.write_bytes(b"".join(lines[: before + kept]) + b'{"v":1,"time":"20')
     again = Audited(node.path, node.disk)

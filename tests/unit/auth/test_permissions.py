@@ -294,7 +294,7 @@ def test_lease_expires_while_authentication_is_enabled() -> None:
     member.call(KV + "Put", pb.PutRequest(key=b"x", lease=7), root)
     member.loop.advance(8_000_000_000)
     assert member.server.lessor.lookup(7) is None
-    assert member.node.parts.store.range(b"x", b"", 0, 0, False).kvs == []
+    assert member.node.components.store.range(b"x", b"", 0, 0, False).kvs == []
 
 
 def create(key: bytes, end: bytes = b"", **fields: object) -> pb.WatchRequest:

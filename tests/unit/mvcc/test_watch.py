@@ -369,10 +369,10 @@ def test_blocked_watcher_overtaken_by_compaction_is_canceled_when_unblocked() ->
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(6, None)
-    begun_ns = member.loop.monotonic_ns()
+    started_ns = member.loop.monotonic_ns()
     while member.store.compactor.busy():
         member.loop.turn()
-    assert STALLED_WATCH_NS <= member.loop.monotonic_ns() - begun_ns < 2 * STALLED_WATCH_NS
+    assert STALLED_WATCH_NS <= member.loop.monotonic_ns() - started_ns < 2 * STALLED_WATCH_NS
     assert sink.ended == []
     sink.capacity = -1
     member.loop.run()
@@ -412,11 +412,11 @@ def test_active_stream_does_not_extend_compactions_wait_for_stalled_stream() -> 
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
     member.store.compact(6, None)
-    begun_ns = member.loop.monotonic_ns()
+    started_ns = member.loop.monotonic_ns()
     while member.store.compactor.busy():
         member.store.put(b"a", b"", 0, False)
         member.loop.turn()
-    assert member.loop.monotonic_ns() - begun_ns < 2 * STALLED_WATCH_NS
+    assert member.loop.monotonic_ns() - started_ns < 2 * STALLED_WATCH_NS
     member.store.compact(8, None)
     late = watch(streams[0], b"a", rev=8)
     for _ in range(5):
@@ -454,10 +454,10 @@ def test_queued_compactions_share_one_timeout_when_waiting_for_readers() -> None
     done: list[int] = []
     for n in range(6):
         member.store.put(b"a", b"%d" % n, 0, False)
-    begun_ns = member.loop.monotonic_ns()
+    started_ns = member.loop.monotonic_ns()
     for rev in (3, 5, 7):
         member.store.pins.add(rev - 1)
-        member.store.compact(rev, lambda: done.append(member.loop.monotonic_ns() - begun_ns))
+        member.store.compact(rev, lambda: done.append(member.loop.monotonic_ns() - started_ns))
     member.loop.run(100_000)
     assert len(done) == 3
     assert COMPACTION_WAIT_NS <= done[0] <= done[-1] < COMPACTION_WAIT_NS * 1.1
@@ -486,14 +486,14 @@ def test_many_unsynced_watchers_catch_up_quickly_with_few_scans(step: int) -> No
     for n in range(600):
         member.store.put(b"%d" % (n % 300), b"", 0, False)
     sink, stream = start(member)
-    before, begun_ns = member.backend.rows_read, member.loop.now_ns
+    before, started_ns = member.backend.rows_read, member.loop.now_ns
     for number in range(300):
         watch(stream, b"quiet", rev=300 + step * number // 2)
         if number % 50 == 0:
             member.loop.turn()
     member.loop.run()
     assert member.hub.slow_watchers() == 0
-    assert member.loop.now_ns - begun_ns < 200_000_000
+    assert member.loop.now_ns - started_ns < 200_000_000
     assert member.backend.rows_read - before < 6 * 600
     member.store.put(b"quiet", b"", 0, False)
     member.loop.run()

@@ -476,10 +476,10 @@ def test_member_becomes_ready_when_its_published_attributes_arrive_in_a_snapshot
     cluster.loop.run_until(lambda: leader.applier.applied_index > before)
     leader.backend.release()
     again = cluster.servers[isolated]
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     cluster.loop.run_until(lambda: again.members.published)
     assert again.applier.applied_index >= leader.applier.applied_index > before
-    assert cluster.loop.now_ns - began_ns < SECOND
+    assert cluster.loop.now_ns - started_ns < SECOND
 
 
 def test_snapshot_updates_member_names_and_peer_urls(cluster: PeerCluster) -> None:
@@ -548,9 +548,9 @@ def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster:
     cluster.partitioned = {isolated}
     cluster.speed = 10_000
     cluster.loop.advance(100 * MS)
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     cluster.wait(cluster.put(slow, b"k", bytes(200_000)))
-    assert cluster.loop.now_ns - began_ns > 3 * SECOND
+    assert cluster.loop.now_ns - started_ns > 3 * SECOND
     assert cluster.servers[leader].raft.leading
     assert cluster.servers[leader].raft.term == term
 
@@ -1012,10 +1012,10 @@ def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: PeerCluste
         requester.leasing.time_to_live(7, False, "", lambda view, error: got.append(error or view))
     else:
         requester.members.promote(7, got.append)
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     cluster.loop.run_until(lambda: bool(got))
     assert got == [{"renew": 0, "time_to_live": None, "promote": MEMBER_NOT_FOUND}[operation]]
-    assert cluster.loop.now_ns - began_ns < 40 * MS, "all URLs must be tried without a retry delay"
+    assert cluster.loop.now_ns - started_ns < 40 * MS, "all URLs must be tried without a retry delay"
     assert peer.url() == working
 
 
@@ -1097,12 +1097,12 @@ def test_lease_ttl_through_a_follower_returns_the_requested_keys(cluster: PeerCl
 
     memory, refused = cluster.servers[leader].reads.responses.memory, list[RpcError | None]()
     assert memory.take("others", memory.limit, memory.limit)
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     requester.leasing.time_to_live(77, True, "me", lambda _view, error: refused.append(error))
     cluster.loop.run_until(lambda: bool(refused))
     assert refused[0] is not None
     assert (refused[0].code, refused[0].text) == (RESOURCE_EXHAUSTED, memory.reject().text)
-    assert cluster.loop.now_ns - began_ns < SECOND
+    assert cluster.loop.now_ns - started_ns < SECOND
 
 
 def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: PeerCluster) -> None:

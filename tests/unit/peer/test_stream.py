@@ -95,7 +95,7 @@ def test_stream_on_slow_link_does_not_time_out_while_it_makes_progress(
     count: int, size: int, bytes_per_second: int
 ) -> None:
     loop, owner, receiver = FakeLoop(1), RecordingOwner(), Receiver()
-    began_ns = loop.now_ns
+    started_ns = loop.now_ns
     writer = StreamWriter(loop, Identity(1, 2, []), MESSAGE, owner, EntryRun())
 
     def attach(_: HttpRequest, reply: HttpReply) -> None:
@@ -122,4 +122,4 @@ def test_stream_on_slow_link_does_not_time_out_while_it_makes_progress(
         assert owner.reasons == []
         client.tick(loop.now_ns)
     assert [message.index for message in receiver.messages] == list(range(count))
-    assert loop.now_ns - began_ns > 60 * SECOND
+    assert loop.now_ns - started_ns > 60 * SECOND

@@ -36,8 +36,8 @@ from quorate.raft.types import (
 from quorate.sched.limits import UNSAVED_BYTES
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.kv.ranges import run_range
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.parts import ServerParts
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.storage.wal_reader import list_segments
 from tests.unit.storage.loop import FakeLoop
@@ -54,12 +54,12 @@ def put(key: str, size: int = 1) -> InternalRaftRequest:
 
 
 @contextmanager
-def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[ServerParts]:
+def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[ServerComponents]:
     """Load a directory as a member does, with the flags of its first start."""
     config = ServerConfig(name=name, data_dir=f"/{name}", dedicated_wal_dir=wal_dir)
     options = BootstrapOptions(URLS, peer_urls=URLS[name])
-    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as parts:
-        yield parts
+    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as components:
+        yield components
 
 
 def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str = "a", wal_dir: str = "") -> None:
@@ -70,10 +70,10 @@ def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str =
         else Entry(ENTRY_NORMAL, 2, index, each.SerializeToString())
         for index, each in enumerate(changes, FIRST + 1)
     ]
-    with started(disk, name, wal_dir) as parts:
-        parts.wal.save(HardState(2, 0, FIRST + committed), entries)
-        parts.wal.sync()
-        end = parts.wal.offset
+    with started(disk, name, wal_dir) as components:
+        components.wal.save(HardState(2, 0, FIRST + committed), entries)
+        components.wal.sync()
+        end = components.wal.offset
     wal = Paths(f"/{name}", wal_dir).wal
     with closing(disk.open(f"{wal}/{list_segments(disk, wal, NullLog())[-1]}")) as segment:
         segment.truncate(end + 4096)  # less to copy
@@ -88,12 +88,12 @@ def run(disk: SimDisk, options: Options = KEEP, wal_dir: str = "") -> None:
 
 
 def keys_of_sole_member(disk: SimDisk, wal_dir: str = "") -> list[bytes]:
-    with started(disk, "a", wal_dir) as parts:
-        assert [(each.id, each.is_learner) for each in parts.cluster.member_list()] == [(IDS["a"], False)]
-        assert parts.raft_storage.conf_state().voters == [IDS["a"]]
-        assert IDS["a"] not in parts.cluster.removed
-        assert {IDS["b"], IDS["c"]} <= parts.cluster.removed
-        fields = run_range(parts.store, pb.RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)).fields
+    with started(disk, "a", wal_dir) as components:
+        assert [(each.id, each.is_learner) for each in components.cluster.member_list()] == [(IDS["a"], False)]
+        assert components.raft_storage.conf_state().voters == [IDS["a"]]
+        assert IDS["a"] not in components.cluster.removed
+        assert {IDS["b"], IDS["c"]} <= components.cluster.removed
+        fields = run_range(components.store, pb.RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)).fields
         return [each.key for each in pb.RangeResponse.FromString(fields).kvs]
 
 
@@ -130,8 +130,8 @@ def test_recovery_raises_the_revision_by_the_bump(bump: int) -> None:
     disk = SimDisk()
     create(disk, [put("1"), put("2")], 1)
     run(disk, Options(bump, []))
-    with started(disk) as parts:
-        assert parts.store.current_rev == 3 + bump
+    with started(disk) as components:
+        assert components.store.current_rev == 3 + bump
     assert keys_of_sole_member(disk) == [b"1", b"2"]
 
 
@@ -153,8 +153,8 @@ def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: s
         outcomes.append("old" if after == before else "new")
         assert after == before or make_plan([after]).is_done
         if operation % 2:  # the member may be started before the command is run again
-            with started(disk, "a", wal_dir) as parts:
-                assert parts.raft_storage.last_index() == after.last_index
+            with started(disk, "a", wal_dir) as components:
+                assert components.raft_storage.last_index() == after.last_index
         run(disk, wal_dir=wal_dir)
         assert keys_of_sole_member(disk, wal_dir) == [b"1", b"2"], operation
         assert inspect(disk, "host", copy_path(before, KEEP)).last_index == before.last_index
@@ -180,8 +180,8 @@ def test_uncommitted_membership_changes_do_not_survive() -> None:
     assert (found.is_changing, len(found.voters)) == (True, 4)
     run(disk)
     assert keys_of_sole_member(disk) == [b"1", b"2"]
-    with started(disk) as parts:
-        assert 7 in parts.cluster.removed
+    with started(disk) as components:
+        assert 7 in components.cluster.removed
 
 
 def test_a_member_whose_uncommitted_entries_remove_all_others_still_needs_recovery() -> None:
@@ -206,11 +206,11 @@ def test_a_removed_survivor_needs_its_peer_url(committed: int) -> None:
 def test_a_learner_becomes_the_voter() -> None:
     disk = SimDisk()
     own = Member(IDS["a"], URLS["a"], is_learner=True)
-    with started(disk) as parts:
+    with started(disk) as components:
         changes = [ConfChange(0, ADD_NODE, IDS[name], member_json(Member(IDS[name], URLS[name]))) for name in "bc"]
         changes.append(ConfChange(0, ADD_LEARNER_NODE, own.id, member_json(own)))
         entries = [Entry(ENTRY_CONF_CHANGE, 2, at, encode_conf_change(each)) for at, each in enumerate(changes, 1)]
-        parts.wal.save(HardState(2, 0, 3), entries)
+        components.wal.save(HardState(2, 0, 3), entries)
     assert inspect(disk, "host", "/a").own == own
     run(disk)
     assert keys_of_sole_member(disk) == []
@@ -223,10 +223,10 @@ def test_a_database_ahead_of_the_wal_decides_the_position(is_overwritten: bool) 
     replay(disk, "/a", FIRST + 2)
     disk.remove_tree("/a/member/wal")
     other = SimDisk()
-    with started(other) as parts:
+    with started(other) as components:
         stale = [Entry(ENTRY_NORMAL, 1, FIRST + at, put("stale").SerializeToString()) for at in (1, 2, 3)]
-        parts.wal.save(None, stale if is_overwritten else [])
-        end = parts.wal.offset
+        components.wal.save(None, stale if is_overwritten else [])
+        end = components.wal.offset
     name = f"/a/member/wal/{other.list_dir('/a/member/wal')[0]}"
     disk.make_dirs("/a/member/wal")
     with closing(other.open(name)) as segment:
@@ -241,11 +241,11 @@ def test_directories_that_are_in_use_changed_or_full_are_refused() -> None:
     disk = SimDisk()
     create(disk, [put("1")], 1)
     plan = make_plan([inspect(disk, "host", "/a")])
-    with started(disk) as parts:
+    with started(disk) as components:
         for attempt in (lambda: run(disk), lambda: recover(disk, plan, KEEP)):
             with pytest.raises(BackupError, match="in use"):
                 attempt()
-        parts.wal.save(None, [Entry(ENTRY_NORMAL, 2, FIRST + 2, None)])
+        components.wal.save(None, [Entry(ENTRY_NORMAL, 2, FIRST + 2, None)])
     with pytest.raises(BackupError, match="has changed since it was inspected"):
         recover(disk, plan, KEEP)
     disk.capacity = disk.used() + (1 << 20)
@@ -261,9 +261,9 @@ def test_the_wal_of_another_cluster_is_refused() -> None:
     replay(disk, "/b", FIRST + 1)
     config = ServerConfig(name="x", data_dir="/x", dedicated_wal_dir="/other")
     options = BootstrapOptions(urls, peer_urls=urls["x"])
-    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as parts:
+    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as components:
         change = encode_conf_change(ConfChange(0, ADD_NODE, 7, member_json(Member(7, urls["x"]))))
-        parts.wal.save(HardState(1, 0, 1), [Entry(ENTRY_CONF_CHANGE, 1, 1, change)])
+        components.wal.save(HardState(1, 0, 1), [Entry(ENTRY_CONF_CHANGE, 1, 1, change)])
     with pytest.raises(BackupError, match=r"/other does not belong to /b: .* another cluster, with the members a, b"):
         inspect(disk, "host", "/b", "/other")
     with pytest.raises(BackupError, match=r"WAL of member a of .* /b/member/wal is the WAL of member b of"):

@@ -16,7 +16,7 @@ GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
 INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
     "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
-    "output_high_bytes", "controls_per_frame", "streams_a_control", "small_data_bytes", "ping_without_calls",
+    "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip
 # docs/limits.md shows these limits through `Budgets`, or under the name of an equal constant.

@@ -102,10 +102,10 @@ def test_jobs_yield_to_an_fsync_for_a_bounded_time():
     loop.scheduler.add(Endless("c", loop, steps))
     loop.turn()
     loop.scheduler.syncing = lambda: True
-    began_ns, before = loop.now_ns, len(steps)
+    started_ns, before = loop.now_ns, len(steps)
     while len(steps) == before:
         loop.turn()
-    assert loop.now_ns - began_ns == limits.FSYNC_YIELD_NS + limits.JOB_SLICE_NS
+    assert loop.now_ns - started_ns == limits.FSYNC_YIELD_NS + limits.JOB_SLICE_NS
 
 
 def test_memory_budget_limits_total_and_per_client_usage():

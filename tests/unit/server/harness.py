@@ -186,8 +186,8 @@ class Node:
         options = BootstrapOptions(
             initial_cluster={"m1": ["http://127.0.0.1:2380"]}, peer_urls=["http://127.0.0.1:2380"]
         )
-        self.parts = Bootstrap(self.loop, self.disk, self.log, self.config, options).run()
-        self.server = Server(self.parts)
+        self.components = Bootstrap(self.loop, self.disk, self.log, self.config, options).run()
+        self.server = Server(self.components)
 
     def start(self) -> Node:
         self.server.start()

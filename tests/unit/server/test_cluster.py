@@ -19,10 +19,10 @@ from quorate.raft.types import MSG_HEARTBEAT, Message
 from quorate.sched.limits import UNSAVED_BYTES
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.core import Server
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT
 from quorate.server.shared.lease_lists import LeaseView
-from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.transport import Transport
 from quorate.sim.disk import PowerCut
 from quorate.storage import schema
@@ -110,7 +110,7 @@ class SimulatedCluster:
         self.loop = FakeLoop(3)
         self.advance = advance
         self.servers: dict[int, Server] = {}
-        self.parts: dict[int, ServerParts] = {}
+        self.components: dict[int, ServerComponents] = {}
         self.disks: dict[str, SimDisk] = {name: SimDisk(number) for number, name in enumerate(NAMES)}
         self.isolated: set[int] = set()
         self.linked_since_ns = 1
@@ -124,13 +124,15 @@ class SimulatedCluster:
         config.client_urls = [f"http://{name}:2379"]
         config.initial_election_tick_advance = self.advance
         options = BootstrapOptions(initial_cluster=self.urls, peer_urls=self.urls[name])
-        parts = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
-        net = FakeTransport(self, parts.member_id)
-        net.peers = {member_id: urls for member_id, urls in parts.first_peers.items() if member_id != parts.member_id}
-        parts.transport = net
-        server = Server(parts)
+        components = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
+        net = FakeTransport(self, components.member_id)
+        net.peers = {
+            member_id: urls for member_id, urls in components.first_peers.items() if member_id != components.member_id
+        }
+        components.transport = net
+        server = Server(components)
         self.servers[server.member_id] = server
-        self.parts[server.member_id] = parts
+        self.components[server.member_id] = components
         server.start()
         return server
 
@@ -223,7 +225,7 @@ def test_all_members_come_to_the_same_state(cluster: SimulatedCluster) -> None:
 
 def test_a_member_with_a_backlog_of_more_than_5000_entries_refuses_requests(cluster: SimulatedCluster) -> None:
     leader, lagging = cluster.leader(), cluster.followers()[0]
-    cluster.parts[leader.member_id].config.snapshot_catchup_entries = 10_000  # Send entries, not a snapshot.
+    cluster.components[leader.member_id].config.snapshot_catchup_entries = 10_000  # Send entries, not a snapshot.
     cluster.isolated.add(lagging.member_id)
     answers = [cluster.put(leader, b"k", b"%d" % number) for number in range(6000)]
     cluster.wait(*answers)
@@ -594,7 +596,7 @@ def test_removed_member_fails_pending_requests_and_stops_immediately(cluster: Si
     pending = [cluster.put(follower, b"k", b"v"), cluster.read(follower, b"k")]
     cluster.loop.advance(10 * MS)
     assert not any(answer.done for answer in pending)
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     follower.leave()
     pending += [cluster.put(follower, b"k", b"v"), cluster.read(follower, b"k")]
     assert [answer.error for answer in pending] == [errors.STOPPED] * 4
@@ -602,7 +604,7 @@ def test_removed_member_fails_pending_requests_and_stops_immediately(cluster: Si
     stopped: list[bool] = []
     follower.stop(lambda: stopped.append(True))
     cluster.loop.run_until(lambda: bool(stopped))
-    assert cluster.loop.now_ns - began_ns < SECOND
+    assert cluster.loop.now_ns - started_ns < SECOND
 
 
 def test_leadership_is_transferred_by_move_leader_and_on_shutdown(cluster: SimulatedCluster) -> None:
@@ -663,13 +665,13 @@ def test_member_promote_waits_for_a_reachable_leader(cluster: SimulatedCluster) 
     assert cluster.promotions[0][0] == old.member_id
     follower = next(server for server in cluster.servers.values() if server not in (old, cluster.leader()))
     cluster.isolated.update(cluster.servers)
-    began_ns = cluster.loop.now_ns
+    started_ns = cluster.loop.now_ns
     follower.members.promote(7, outcomes.append)
     cluster.loop.run_until(lambda: len(outcomes) == 2)
     assert outcomes[1] in (errors.NO_LEADER, errors.TIMEOUT)
     assert (
         follower.config.request_timeout_ns - SECOND
-        < cluster.loop.now_ns - began_ns
+        < cluster.loop.now_ns - started_ns
         <= follower.config.request_timeout_ns
     )
 
@@ -697,9 +699,9 @@ def test_initial_election_tick_advance_needs_two_connected_peers() -> None:
         cluster = SimulatedCluster(advance)
         if isolated:
             cluster.isolated.add(next(iter(cluster.servers)))
-        began_ns = cluster.loop.now_ns
+        started_ns = cluster.loop.now_ns
         cluster.leader()
-        return cluster.loop.now_ns - began_ns
+        return cluster.loop.now_ns - started_ns
 
     early = first_leader_ns(isolated=False)
     assert early < SECOND
@@ -752,5 +754,5 @@ def test_power_loss_during_first_start_never_leaves_partial_bootstrap_entries(se
         with pytest.raises(PowerCut):
             ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
         disk.crash(random.Random(seed))
-        parts = ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
-        assert (parts.raft_storage.last_index(), parts.raft_storage.hard_state().commit) == (5, 5)
+        components = ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
+        assert (components.raft_storage.last_index(), components.raft_storage.hard_state().commit) == (5, 5)

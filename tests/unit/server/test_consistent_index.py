@@ -54,7 +54,7 @@ SNAP, WAL = "d/member/snap", "d/member/wal"
 
 
 def log_of(node: Node) -> list[Entry]:
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     return storage.entries(storage.first_index(), storage.last_index() + 1, NO_LIMIT)
 
 
@@ -75,7 +75,7 @@ def killed(snapshot_count: int = 10_000, padding: bytes = b"") -> tuple[Node, li
 def test_entries_applied_to_the_database_count_as_committed_after_restart() -> None:
     # The member was killed before it wrote the latest commit index to the WAL.
     node, entries = killed()
-    assert node.parts.raft_storage.hard_state().commit == entries[-1].index
+    assert node.components.raft_storage.hard_state().commit == entries[-1].index
     node.server.raft.run()
     assert node.server.applier.applied_index == entries[-1].index
 
@@ -88,7 +88,7 @@ def test_commit_index_of_a_conf_change_is_durable_before_the_change_is_applied()
     node.disk.crash()  # type: ignore[attr-defined]
     again = Node(disk=node.disk)
     assert again.server.applier.consistent_index < index
-    assert again.parts.raft_storage.hard_state().commit == index
+    assert again.components.raft_storage.hard_state().commit == index
 
 
 def test_snapshot_taken_before_leader_election_is_used_at_the_next_start(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,7 +101,7 @@ def test_snapshot_taken_before_leader_election_is_used_at_the_next_start(monkeyp
     node.loop.advance(SECOND)
     node.disk.kill()  # type: ignore[attr-defined]
     again = Node(disk=node.disk)
-    assert again.parts.raft_storage.snapshot().index == entries[-1].index
+    assert again.components.raft_storage.snapshot().index == entries[-1].index
 
 
 def interrupted_snapshot_install() -> tuple[SimDisk, Node]:
@@ -136,11 +136,13 @@ def test_received_database_is_kept_while_its_snapshot_can_still_be_committed() -
     # A new leader sends the entries instead of a snapshot, and the member is killed again before it applies them.
     lagging_disk, ahead = interrupted_snapshot_install()
     again = Node(disk=lagging_disk)
-    known = again.parts.raft_storage.last_index()
+    known = again.components.raft_storage.last_index()
     last = log_of(ahead)[-1]
     assert known < last.index
-    again.parts.wal.save(HardState(last.term, 0, last.index), [entry for entry in log_of(ahead) if entry.index > known])
-    again.parts.wal.sync()
+    again.components.wal.save(
+        HardState(last.term, 0, last.index), [entry for entry in log_of(ahead) if entry.index > known]
+    )
+    again.components.wal.sync()
     lagging_disk.kill()
     assert Node(disk=lagging_disk).server.store.current_rev == 1 + PUTS
 
@@ -255,10 +257,10 @@ def test_no_snapshot_is_taken_while_the_database_is_ahead_of_the_applied_index()
     node, entries = killed(snapshot_count=2)
     server = node.server
     for entry in entries:
-        assert node.parts.raft_storage.snapshot().index == 0
+        assert node.components.raft_storage.snapshot().index == 0
         server.applier.apply([entry])
         server.applied()
-    assert node.parts.raft_storage.snapshot().index == entries[-1].index
+    assert node.components.raft_storage.snapshot().index == entries[-1].index
 
 
 def change_members(node: Node) -> tuple[int, int]:
@@ -341,7 +343,7 @@ def test_conf_change_queued_after_a_long_write_does_not_outlive_a_newer_snapshot
     node.loop.run_until(lambda: server.applier.applied_index >= last.index)
     node.loop.advance(SECOND)
     assert node.loop.dead is None
-    assert node.parts.node.raft.tracker.config.voters == sorted(now.voters)
+    assert node.components.node.raft.tracker.config.voters == sorted(now.voters)
 
 
 def test_rejected_member_add_stays_rejected_on_replay_after_its_url_became_free() -> None:

@@ -204,9 +204,9 @@ def restart(cluster: CheckedCluster, name: str, log: Log, tampered: int = 0, com
     config.initial_corrupt_check = True
     probe = FakePeerProbe(cluster)
     options = BootstrapOptions(initial_cluster=cluster.urls, peer_urls=cluster.urls[name])
-    parts = Bootstrap(cluster.loop, cluster.disks[name], log, config, options, probe).run()
-    parts.wal.close()
-    parts.backend.close()
+    components = Bootstrap(cluster.loop, cluster.disks[name], log, config, options, probe).run()
+    components.wal.close()
+    components.backend.close()
     return probe
 
 

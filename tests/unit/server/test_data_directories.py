@@ -185,9 +185,9 @@ def test_a_restored_member_starts_after_a_crash_while_it_installed_a_snapshot_fr
     leader.put(b"later", b"v")
     leader.stop()
     index, term = leader.server.applier.consistent_index, leader.server.applier.consistent_term
-    snapshot = Snapshot(b"{}", index, term, ConfState([leader.parts.member_id]))
+    snapshot = Snapshot(b"{}", index, term, ConfState([leader.components.member_id]))
     disk = restored()
-    wal = Node(disk).parts.wal
+    wal = Node(disk).components.wal
     disk.write(f"d/member/snap/{snap_db_name(index)}", leader.disk.read(DB))
     save_received(disk, "d/member/snap", wal, NullLog(), snapshot, HardState(term, 0, index), [], SaveTimes(int))
     disk.kill()

@@ -259,6 +259,6 @@ def test_failed_compare_returns_the_same_large_value_on_fast_and_general_paths(t
         request = guarded(b"a", 2, 0, _PUT_A, True)
         machine, write = member.server.applier.machine, scan(TXN, request.SerializeToString())
         assert write is not None
-        parts = machine.key_write(write, True) if scans else machine.txn(request, True)
-        answers.append(b"".join(parts.parts))  # a response of this size is sent in parts
+        builder = machine.key_write(write, True) if scans else machine.txn(request, True)
+        answers.append(b"".join(builder.parts))  # a response of this size is sent in parts
     assert answers[0] == answers[1]

@@ -418,7 +418,7 @@ def test_snapshots_compact_the_raft_log_and_restart_uses_the_latest() -> None:
         node.put(b"k%d" % (number % 50), b"%d" % number)
         node.loop.advance(MS)
     node.loop.advance(SECOND)
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     index = storage.snapshot().index
     assert index >= 300
     assert storage.first_index() == index - 20 + 1
@@ -428,7 +428,7 @@ def test_snapshots_compact_the_raft_log_and_restart_uses_the_latest() -> None:
     revision = node.server.store.current_rev
     node.stop()
     again = Node(disk=node.disk, loop=node.loop, config=config)
-    assert again.parts.raft_storage.snapshot().index == index
+    assert again.components.raft_storage.snapshot().index == index
     again.start()
     assert again.server.store.current_rev == revision
     assert again.get(b"k7") == b"307"
@@ -437,7 +437,7 @@ def test_snapshots_compact_the_raft_log_and_restart_uses_the_latest() -> None:
 
 def test_raft_log_is_compacted_despite_repeated_failed_snapshot_transfers() -> None:
     node = Node(config=ServerConfig(snapshot_count=10, snapshot_catchup_entries=5)).start()
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     for attempt in range(4):
         views: list[ReadView] = []
         node.server.snapshots.make(lambda _, view, views=views: views.append(view))
@@ -451,7 +451,7 @@ def test_raft_log_is_compacted_despite_repeated_failed_snapshot_transfers() -> N
 def test_the_log_in_memory_is_trimmed_without_a_snapshot_on_disk() -> None:
     config = ServerConfig(snapshot_catchup_entries=20, log_trim_entries=10)
     node = Node(config=config).start()
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     while storage.last_index() < 100 or storage.snapshot().index != storage.last_index():
         node.put(b"k", b"%d" % storage.last_index())
         assert storage.last_index() - storage.first_index() <= 30
@@ -463,14 +463,14 @@ def test_the_log_in_memory_is_trimmed_without_a_snapshot_on_disk() -> None:
     value = node.get(b"k")
     node.stop()
     again = Node(disk=node.disk, loop=node.loop, config=config)
-    assert again.parts.raft_storage.snapshot().index == storage.snapshot().index
+    assert again.components.raft_storage.snapshot().index == storage.snapshot().index
     assert again.start().get(b"k") == value
 
 
 def test_large_entries_do_not_pile_up_in_memory() -> None:
     limit = 100_000
     node = Node(config=ServerConfig(snapshot_log_bytes=limit)).start()
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     peak = 0
     for _ in range(300):
         node.put(b"k", b"x" * 5_000)
@@ -539,7 +539,7 @@ def test_successor_process_reads_the_data_directory_only_after_getting_the_lock(
 def test_snapshot_install_waits_for_background_fsync_and_then_fsyncs_inline() -> None:
     node = Node(config=ServerConfig(sync_inline_ns=0)).start()
     node.loop.settle()
-    log = DurableLog(node.parts)
+    log = DurableLog(node.components)
     log.sync_in_thread(lambda _result, _error: log.synced([], 0))
     replaced: list[bool] = []
     assert not log.is_short([])

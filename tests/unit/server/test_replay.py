@@ -38,7 +38,7 @@ def entries_of_a_run() -> tuple[list[Entry], Node]:
         node.server.proposer.submit(kind, request, request.SerializeToString(), answer)  # type: ignore[attr-defined]
         node.loop.run_until(lambda answer=answer: answer.done)
     node.loop.advance(SECOND)
-    storage = node.parts.raft_storage
+    storage = node.components.raft_storage
     return storage.entries(storage.first_index(), storage.last_index() + 1, 1 << 60), node
 
 

@@ -28,7 +28,7 @@ def test_a_member_starts_without_the_snap_files_of_its_snapshots() -> None:
     node = Node(config=config).start()
     for number in range(60):
         node.put(b"k", b"%d" % number)
-    member_id, index = node.server.member_id, node.parts.raft_storage.snapshot().index
+    member_id, index = node.server.member_id, node.components.raft_storage.snapshot().index
     node.stop()
     assert snapshots(node)
     for name in snapshots(node):

@@ -46,14 +46,14 @@ def health(context: Context) -> None:
     limit_s = context.command_timeout_s
 
     def ask(number: int) -> None:
-        begun_ns = time.monotonic_ns()
+        started_ns = time.monotonic_ns()
         error = ""
         try:
             sessions[number].call(methods.RANGE, pb.RangeRequest(key=b"health"), limit_s)
         except CallError as failed:
             if failed.text != errors.PERMISSION_DENIED_ERROR.text:
                 error = failed.text
-        took = format_duration(time.monotonic_ns() - begun_ns)
+        took = format_duration(time.monotonic_ns() - started_ns)
         if not error:
             try:
                 alarms = sessions[number].call(methods.ALARM_LIST, pb.AlarmRequest(), limit_s).alarms

@@ -39,15 +39,15 @@ def defrag(context: Context) -> None:
     failures = 0
     for endpoint in selected_endpoints(context):
         session = context.open([endpoint])
-        begun_ns = time.monotonic_ns()
+        started_ns = time.monotonic_ns()
         try:
             session.call(methods.DEFRAGMENT, pb.DefragmentRequest(), context.command_timeout_s)
         except CallError as error:
-            took = format_duration(time.monotonic_ns() - begun_ns)
+            took = format_duration(time.monotonic_ns() - started_ns)
             sys.stderr.write(f"Failed to defragment etcd member[{endpoint}]. took {took}. ({error.text})\n")
             failures += 1
         else:
-            took = format_duration(time.monotonic_ns() - begun_ns)
+            took = format_duration(time.monotonic_ns() - started_ns)
             context.print(f"Finished defragmenting etcd member[{endpoint}]. took {took}\n")
         session.close()
     if failures:

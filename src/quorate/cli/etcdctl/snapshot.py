@@ -31,7 +31,7 @@ def save(context: Context) -> None:
         text = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
         raise ExitError(INTERRUPTED, text)
     limit_s = context.command_timeout_s if "command-timeout" in context.changed else None
-    begun_ns = time.monotonic_ns()
+    started_ns = time.monotonic_ns()
     try:
         file = SnapshotFile(path)
     except OSError as error:
@@ -46,7 +46,7 @@ def save(context: Context) -> None:
         log.info(f"{CALLER}:96", "fetching snapshot", endpoint=endpoints[0])
         version = ""
         bar: Bar | None = None
-        while (data := call.next(None if limit_s is None else begun_ns / 1e9 + limit_s)) is not None:
+        while (data := call.next(None if limit_s is None else started_ns / 1e9 + limit_s)) is not None:
             part = methods.SNAPSHOT.decode(data)
             version = part.version or version
             file.write(part.blob)
@@ -70,7 +70,7 @@ def save(context: Context) -> None:
         "fetched snapshot",
         endpoint=endpoints[0],
         size=human_bytes(size),
-        took=format_duration(time.monotonic_ns() - begun_ns),
+        took=format_duration(time.monotonic_ns() - started_ns),
         etcd_version=version,
     )
     log.info(f"{CALLER}:121", "saved", path=path)

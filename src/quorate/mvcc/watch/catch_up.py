@@ -20,7 +20,7 @@ from quorate.errors import CorruptError
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of, record_fields
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
-from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Parts, Watcher, encode_event
+from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, EventJoiner, Watcher, encode_event
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
 from quorate.storage.schema import KEY
@@ -126,7 +126,7 @@ class Batch:
 
     def _restart(self) -> None:
         self.allocation.grow(-self.allocation.size)
-        self.parts = Parts(self._part_bytes, self.allocation)
+        self.parts = EventJoiner(self._part_bytes, self.allocation)
         self.events = 0
         self._changes = _Changes(self._history, self._key, self._end, self.first, self._step_cost)
         self._rows: list[tuple[bytes, bytes, bytes]] = []  # fetched and not yet encoded, the next one last

@@ -43,7 +43,7 @@ from quorate.mvcc.watch.watcher import (
     ONE_KEY,
     SYNCED,
     UNSYNCED,
-    Parts,
+    EventJoiner,
     Watcher,
     WatchSink,
     encode_event,
@@ -78,7 +78,7 @@ class _Response:
     """Events of whole revisions, joined once for all the watchers that get them."""
 
     def __init__(self, events: list[bytes], part_bytes: int) -> None:
-        parts = Parts(part_bytes, Allocation(0))
+        parts = EventJoiner(part_bytes, Allocation(0))
         for event in events:
             parts.add(event)
         self.events = events
@@ -197,7 +197,7 @@ class WatchHub:
         if not self._notified:
             return
         notified, self._notified = self._notified, []
-        began_ns = self.history.loop.monotonic_ns()
+        started_ns = self.history.loop.monotonic_ns()
         # Most watchers get the same events, with or without `prev_kv`, so the last two responses are kept.
         last = other = _Response(notified[0].pending, self._part_bytes)
         for watcher in notified:
@@ -212,7 +212,7 @@ class WatchHub:
                 last, other = other if events == other.events else _Response(events, self._part_bytes), last
             cost += last.cost
             self.send(stream, watcher, watcher.last_rev, last.parts, len(events))
-        self.measure(began_ns)
+        self.measure(started_ns)
 
     def restored(self, rev: int) -> None:
         """Let all watchers catch up from a store that has replaced the one whose current revision was `rev`."""
@@ -232,11 +232,11 @@ class WatchHub:
         self.events += events
         stream.sink.events(watcher.watch_id, rev, parts)
 
-    def measure(self, began_ns: int) -> None:
-        """Record the average time of the responses that were sent since `began_ns`."""
+    def measure(self, started_ns: int) -> None:
+        """Record the average time of the responses that were sent since `started_ns`."""
         responses, events = self.responses - self._measured[0], self.events - self._measured[1]
         if responses:
-            seconds = (self.history.loop.monotonic_ns() - began_ns) / 1e9
+            seconds = (self.history.loop.monotonic_ns() - started_ns) / 1e9
             self.response_seconds.observe(seconds / responses, responses)
             self.event_seconds.observe(seconds / events, responses)
             self._measured = (self.responses, self.events)
@@ -356,9 +356,9 @@ class WatchStream(Job):
     # Steps
 
     def step(self) -> int:
-        began_ns = self._hub.history.loop.monotonic_ns()
+        started_ns = self._hub.history.loop.monotonic_ns()
         state = self._catch_up()
-        self._hub.measure(began_ns)
+        self._hub.measure(started_ns)
         if self._closed:
             state = self._close_some()
         self._scheduled = state != DONE

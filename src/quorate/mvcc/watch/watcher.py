@@ -95,7 +95,7 @@ def encode_event(key: bytes, record: bytes | None, main: int, prev: bytes | None
     return b"".join([_EVENTS, varint(size), _KV, length, record, _PREV_KV, prev_length, prev])
 
 
-class Parts:
+class EventJoiner:
     """Joins events into parts below `part_bytes`, where etcd cuts fragments. A larger event gets its own part."""
 
     def __init__(self, part_bytes: int, allocation: Allocation) -> None:

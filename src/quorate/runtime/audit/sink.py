@@ -32,7 +32,7 @@ from quorate.server.audit.lines import Position, gap_line
 from quorate.server.audit.recorder import Batch, Recorder, Sink
 from quorate.server.audit.rules import Rule, parse_rules
 from quorate.server.core import Server
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 QUEUE_BYTES = 32 << 20
 COMMIT_WAIT_S = 0.05
@@ -239,9 +239,9 @@ class AuditLog:
             raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
         self.sink = FileSink(files, loop, log)
 
-    def attach(self, parts: ServerParts, server: Server) -> None:
+    def attach(self, components: ServerComponents, server: Server) -> None:
         """Start recording. Call this before the server starts."""
-        recorder = Recorder(parts, server.auth, server.access, server.applier.position, self._rules, self.sink)
+        recorder = Recorder(components, server.auth, server.access, server.applier.position, self._rules, self.sink)
         recorder.start(*self._newest)
         server.applier.start_audit(recorder)
         server.authorizer.on_refused = recorder.refused_call

@@ -48,8 +48,8 @@ from quorate.server.audit.recorder import Recorder
 from quorate.server.kv.key_write import EntryScanner, KeyWrite
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared import entry as kinds
-from quorate.server.shared.encode import Parts
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.encode import MessageBuilder
 from quorate.storage import schema
 
 
@@ -64,20 +64,20 @@ class Applier:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         machine: StateMachine,
         auth: AuthStore,
         auth_applier: AuthApplier,
         proposals: Proposals,
         slow: SlowLog,
-        deliver: Callable[[Completion, Parts], None],
+        deliver: Callable[[Completion, MessageBuilder], None],
     ) -> None:
         """`deliver` sends a large response."""
-        self._loop = parts.loop
-        self._backend = parts.backend
-        self._cluster = parts.cluster
-        self._store = parts.store
-        self._stats = parts.stats
+        self._loop = components.loop
+        self._backend = components.backend
+        self._cluster = components.cluster
+        self._store = components.store
+        self._stats = components.stats
         self._auth = auth
         self._auth_applier = auth_applier
         self._proposals = proposals
@@ -85,7 +85,7 @@ class Applier:
         self._deliver = deliver
         self._scanner = EntryScanner()
         self.machine = machine
-        self.membership = MembershipApplier(parts)
+        self.membership = MembershipApplier(components)
         self.audit: Recorder | None = None
         self.applied_index = 0
         self.applied_term = 0
@@ -96,7 +96,7 @@ class Applier:
         self._unfinished: _Unfinished | None = None
         self._waiting: list[Entry] = []  # entries that wait for `resume`
         self._dones: list[Completion] = []
-        self._answers: list[object] = []  # bytes, Parts or RpcError, for each of _dones
+        self._answers: list[object] = []  # bytes, MessageBuilder or RpcError, for each of _dones
 
     def start(self, snapshot: Snapshot) -> None:
         """Start after a snapshot. The backend may already hold the effects of later entries, up to its own index."""
@@ -155,8 +155,8 @@ class Applier:
             return
         proposals = self._proposals
         consistent = self.consistent_index
-        begin_ns = self._loop.monotonic_ns()
-        end_ns = begin_ns + CONSENSUS_SLICE_NS
+        started_ns = self._loop.monotonic_ns()
+        deadline_ns = started_ns + CONSENSUS_SLICE_NS
         for place, entry in enumerate(entries):
             index = entry.index
             if index != self.applied_index + 1:
@@ -167,9 +167,9 @@ class Applier:
             elif data and index > consistent:
                 pending = proposals.take(data)
                 if pending is not None:
-                    begin_ns = self._apply_own(entry, data, pending, begin_ns)
+                    started_ns = self._apply_own(entry, data, pending, started_ns)
                 else:
-                    begin_ns = self._apply_remote(entry, data, begin_ns)
+                    started_ns = self._apply_remote(entry, data, started_ns)
                 if self._unfinished is not None:
                     self._waiting = entries[place + 1 :]
                     break
@@ -182,7 +182,7 @@ class Applier:
                 self.consistent_term = entry.term
             else:
                 self.membership.follow(entry, self.consistent_index, self.consistent_term)
-            if begin_ns > end_ns or place == self.machine.part_keys or self._unsaved > UNSAVED_BYTES:
+            if started_ns > deadline_ns or place == self.machine.part_keys or self._unsaved > UNSAVED_BYTES:
                 self._waiting = entries[place + 1 :]
                 break
 
@@ -226,16 +226,16 @@ class Applier:
         if unfinished.kind == kinds.LEASE_REVOKE:
             self.on_revoked(cast(pb.LeaseRevokeRequest, unfinished.request).ID)
         data = entry.data or b""
-        self._executed(unfinished.kind, unfinished.request, data, answer, pending, unfinished.begin_ns)
+        self._executed(unfinished.kind, unfinished.request, data, answer, pending, unfinished.started_ns)
         self._unsaved += len(data)
         self.applied_index = self.consistent_index = entry.index
         self.applied_term = self.consistent_term = entry.term
         return True
 
     def _executed(
-        self, kind: int, request: object, data: bytes, answer: object, pending: Pending | None, begin_ns: int
+        self, kind: int, request: object, data: bytes, answer: object, pending: Pending | None, started_ns: int
     ) -> int:
-        """Record how long an entry took since `begin_ns`, and return the current time."""
+        """Record how long an entry took since `started_ns`, and return the current time."""
         audit = self.audit
         if audit is not None:
             if isinstance(answer, RpcError):
@@ -247,15 +247,15 @@ class Applier:
                 audit.put(kind, put.key, put.lease)
             else:
                 audit.applied(kind, request, None)
-        end_ns = self._loop.monotonic_ns()
-        self._note(kind, request, data, answer, end_ns - begin_ns)
+        ended_ns = self._loop.monotonic_ns()
+        self._note(kind, request, data, answer, ended_ns - started_ns)
         if pending is not None:
-            pending.done.runs(begin_ns)
-            pending.done.sends(end_ns)
-            self._stats.answered(kind, True, end_ns - pending.begun_ns)
-            if end_ns - pending.begun_ns > TRACE_NS:
-                self._slow.write(kind, request, answer, pending.begun_ns, begin_ns, end_ns)
-        return end_ns
+            pending.done.runs(started_ns)
+            pending.done.sends(ended_ns)
+            self._stats.answered(kind, True, ended_ns - pending.arrived_ns)
+            if ended_ns - pending.arrived_ns > TRACE_NS:
+                self._slow.write(kind, request, answer, pending.arrived_ns, started_ns, ended_ns)
+        return ended_ns
 
     def _note(self, kind: int, request: object, data: bytes, answer: object, took_ns: int) -> None:
         """Count an applied entry, and log it if it was slow or refused."""
@@ -283,7 +283,7 @@ class Applier:
         self._answers = []
         for place, done in enumerate(dones):
             answer = answers[place]
-            if isinstance(answer, Parts):
+            if isinstance(answer, MessageBuilder):
                 self._deliver(done, answer)
             elif answer is NO_SPACE:
                 self.refuse_no_space(done)
@@ -310,7 +310,7 @@ class Applier:
         self._answers.append(answer)
         return answer
 
-    def _apply_own(self, entry: Entry, data: bytes, pending: Pending, begin_ns: int) -> int:
+    def _apply_own(self, entry: Entry, data: bytes, pending: Pending, started_ns: int) -> int:
         """Apply an entry that this process proposed. Returns the time as `_apply_remote` does."""
         kind = pending.kind
         if self._auth.enabled or kind >= kinds.AUTH_FIRST:
@@ -322,16 +322,16 @@ class Applier:
         else:
             answer = self._answer_of(kind, pending.request)
             if self.machine.unfinished is not None:
-                self._unfinished = _Unfinished(entry, kind, pending.request, pending, begin_ns)
-                return begin_ns
+                self._unfinished = _Unfinished(entry, kind, pending.request, pending, started_ns)
+                return started_ns
             self._dones.append(pending.done)
             self._answers.append(answer)
-        return self._executed(kind, pending.request, data, answer, pending, begin_ns)
+        return self._executed(kind, pending.request, data, answer, pending, started_ns)
 
-    def _apply_remote(self, entry: Entry, data: bytes, begin_ns: int) -> int:
+    def _apply_remote(self, entry: Entry, data: bytes, started_ns: int) -> int:
         """Apply an entry proposed by another member or before a restart. Its request has already been validated.
 
-        Returns the time at which it finished, or `begin_ns` if it is unfinished.
+        Returns the time at which it finished, or `started_ns` if it is unfinished.
         """
         scanner, audit = self._scanner, self.audit
         write = scanner.scan(data)
@@ -354,9 +354,9 @@ class Applier:
             error.__traceback__ = None
             answer = error
         if self.machine.unfinished is not None:
-            self._unfinished = _Unfinished(entry, kind, request, None, begin_ns)
-            return begin_ns
-        return self._executed(kind, request, data, answer, None, begin_ns)
+            self._unfinished = _Unfinished(entry, kind, request, None, started_ns)
+            return started_ns
+        return self._executed(kind, request, data, answer, None, started_ns)
 
     def _execute(self, kind: int, request: object, answer: bool) -> object:
         machine = self.machine
@@ -397,9 +397,9 @@ class Applier:
 class _Unfinished:
     """A partly applied entry. `pending` is its proposal, or None if this process did not propose it."""
 
-    def __init__(self, entry: Entry, kind: int, request: object, pending: Pending | None, begin_ns: int) -> None:
+    def __init__(self, entry: Entry, kind: int, request: object, pending: Pending | None, started_ns: int) -> None:
         self.entry = entry
         self.kind = kind
         self.request = request
         self.pending = pending
-        self.begin_ns = begin_ns
+        self.started_ns = started_ns

@@ -36,7 +36,7 @@ from quorate.raft.types import (
 )
 from quorate.server.audit.recorder import Recorder
 from quorate.server.shared import entry as kinds
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.storage import schema
 
 _CALLER: Final = "etcdserver/server.go"
@@ -55,13 +55,13 @@ class MembershipApplier:
     on_version: Callable[[bool], None]
     """Called when the cluster version is set. The argument is True if the version was lowered."""
 
-    def __init__(self, parts: ServerParts) -> None:
-        self._log = parts.log
-        self._backend = parts.backend
-        self._node = parts.node
-        self._transport = parts.transport
-        self._cluster = parts.cluster
-        self._shadow = parts.cluster
+    def __init__(self, components: ServerComponents) -> None:
+        self._log = components.log
+        self._backend = components.backend
+        self._node = components.node
+        self._transport = components.transport
+        self._cluster = components.cluster
+        self._shadow = components.cluster
         self.conf_state = ConfState()
         self.removed = False
 

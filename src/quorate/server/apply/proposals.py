@@ -43,7 +43,7 @@ class Pending:
         data: bytes,
         tick: int,
         info: AuthInfo,
-        begun_ns: int,
+        arrived_ns: int,
     ) -> None:
         self.kind = kind
         self.request = request
@@ -51,7 +51,7 @@ class Pending:
         self.data = data
         self.tick = tick
         self.info = info
-        self.begun_ns = begun_ns
+        self.arrived_ns = arrived_ns
         self.origin: Origin | None = None  # with `unix_ms`, set if the member has an audit log
         self.unix_ms = 0
 
@@ -119,7 +119,7 @@ class Proposals:
         done: Completion,
         max_bytes: int,
         info: AuthInfo,
-        begun_ns: int,
+        arrived_ns: int,
         leading: bool = False,
     ) -> bool:
         """Queue a proposal. Returns False, and queues nothing, if the entry would be longer than `max_bytes`.
@@ -133,15 +133,15 @@ class Proposals:
         origin: Origin | None = None
         who, when, unix_ms = b"", b"", 0
         if origins is not None:
-            origins.update_time(begun_ns)
+            origins.update_time(arrived_ns)
             origin, unix_ms = origins.of_call(done), origins.unix_ms
             who, when = origin.header, origins.time_header
         data = entry_data(kind, raw, header, who, when)
         if len(data) - len(who) - len(when) > max_bytes:
             return False
-        pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, begun_ns)
+        pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, arrived_ns)
         pending.origin, pending.unix_ms = origin, unix_ms
-        done.waits(begun_ns)
+        done.waits(arrived_ns)
         self.budget.used += len(data)
         if leading:
             self.leading.append(data)

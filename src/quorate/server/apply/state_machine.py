@@ -31,11 +31,11 @@ from quorate.server.kv.txn import Execution, put_in
 from quorate.server.kv.writes import Change, LeaseRevocation, RangeDeletion, Write
 from quorate.server.shared.alarm import NONE, Alarms
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.encode import MESSAGE_MAX, Headers, Parts, put_fields, range_fields, revision_header
+from quorate.server.shared.encode import MESSAGE_MAX, Headers, MessageBuilder, put_fields, range_fields, revision_header
 from quorate.server.shared.entry import TXN
 from quorate.storage.schema import encode_alarm
 
-WHOLE_BYTES: Final = 1 << 20  # a larger response is returned as `Parts` instead of being joined
+WHOLE_BYTES: Final = 1 << 20  # a larger response is returned as `MessageBuilder` instead of being joined
 
 
 class StateMachine:
@@ -140,7 +140,7 @@ class StateMachine:
 
     def _else_get(self, write: KeyWrite, answer: bool, fits: bool) -> object:
         """Finish a scanned transaction whose compare has failed."""
-        response = Parts(self._response_max)
+        response = MessageBuilder(self._response_max)
         if answer and write.gets:
             found = self._store.range(write.key, b"", 0, 0, False)
             response.begin(3)
@@ -194,7 +194,7 @@ class StateMachine:
         return self._run(txn, Execution(self._store, self._lessor, txn, request, answer, self._response_max), fits)
 
     def _run(self, txn: WriteTxn, write: Write, fits: bool) -> object:
-        """Execute a write, or its first chunk. Return the response, which may be `Parts`."""
+        """Execute a write, or its first chunk. Return the response, which may be `MessageBuilder`."""
         write.changes = self.changes
         if write.step(self.part_keys):
             txn.pause()
@@ -217,7 +217,7 @@ class StateMachine:
         txn.end()
         return self._respond(write.response, fits)
 
-    def _respond(self, response: Parts, fits: bool) -> object:
+    def _respond(self, response: MessageBuilder, fits: bool) -> object:
         """Return the response to an executed write, given its fields after the header."""
         if not fits:
             self.on_full()

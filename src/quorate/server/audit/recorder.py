@@ -30,7 +30,7 @@ from quorate.server.audit.origin import Origin, Origins
 from quorate.server.audit.rules import Rule, is_selected
 from quorate.server.kv.writes import Change
 from quorate.server.shared import entry as kinds
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import ServerCall
 
 FLUSH_NS: Final = 100 * MILLISECOND
@@ -78,7 +78,7 @@ class Recorder:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         auth: AuthStore,
         access: Access,
         position: Callable[[], Position],
@@ -86,14 +86,14 @@ class Recorder:
         sink: Sink,
     ) -> None:
         """`position` returns the last entry whose effects are in the state."""
-        self.origins = Origins(parts.loop, parts.member_id)
+        self.origins = Origins(components.loop, components.member_id)
         self.rules = rules
         self.sink = sink
         self.changes: list[Change] = []  # the state machine adds to this list
-        self._loop = parts.loop
-        self._log = parts.log
-        self._store = parts.store
-        self._raft_storage = parts.raft_storage
+        self._loop = components.loop
+        self._log = components.log
+        self._store = components.store
+        self._raft_storage = components.raft_storage
         self._auth = auth
         self._access = access
         self._position = position
@@ -111,7 +111,7 @@ class Recorder:
         # The current entry, or the last one.
         self._term = 0
         self._index = 0
-        self._revision = parts.store.current_rev
+        self._revision = components.store.current_rev
         self._before = self._revision  # the revision before the entry
         self._part = 0
         self._user = ""

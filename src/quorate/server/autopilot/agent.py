@@ -20,15 +20,15 @@ from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
 from quorate.server.kv.quota import Quota
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 
 class Agent:
     """Reports this member's state, and runs its automatic defragmentations."""
 
-    def __init__(self, parts: ServerParts, applier: Applier, quota: Quota) -> None:
+    def __init__(self, components: ServerComponents, applier: Applier, quota: Quota) -> None:
         self.defragmenting = False  # on a leader's command
-        self._parts = parts
+        self._components = components
         self._applier = applier
         self._quota = quota
         self._ticket = 0
@@ -43,16 +43,18 @@ class Agent:
 
     def respond(self, poll: Poll) -> MemberReport | None:
         """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
-        parts = self._parts
-        if poll.cluster_id != parts.cluster.cluster_id or poll.member_id != parts.member_id:
+        components = self._components
+        if poll.cluster_id != components.cluster.cluster_id or poll.member_id != components.member_id:
             return None
-        if not poll.term == parts.node.raft.term == self._applier.applied_term:
+        if not poll.term == components.node.raft.term == self._applier.applied_term:
             return None
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._ticket, self._ticket_term)
-        if commanded and parts.config.autopilot and not parts.backend.defragmenting:
+        if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
-            parts.backend.defragment(partial(self._finished, poll.ticket, parts.store.compactor.bytes_deleted))
-        self._ticket, self._ticket_term = parts.loop.random_bits(63) + 1, poll.term
+            components.backend.defragment(
+                partial(self._finished, poll.ticket, components.store.compactor.bytes_deleted)
+            )
+        self._ticket, self._ticket_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._ticket
         return report
@@ -67,43 +69,43 @@ class Agent:
 
     def report(self) -> MemberReport:
         """Return this member's state, without a ticket."""
-        parts = self._parts
+        components = self._components
         try:
-            disk_free = parts.disk.free_space(parts.backend.path)
+            disk_free = components.disk.free_space(components.backend.path)
         except OSError:
             disk_free = 0
         return MemberReport(
-            member_id=parts.member_id,
-            enabled=parts.config.autopilot,
+            member_id=components.member_id,
+            enabled=components.config.autopilot,
             applied_index=self._applier.applied_index,
-            size=parts.backend.size(),
-            in_use=parts.backend.size_of_data(),
+            size=components.backend.size(),
+            in_use=components.backend.size_of_data(),
             quota=self._quota.limit_bytes,
             refused_cost=self._quota.refused_cost,
             disk_free=disk_free,
-            compact_revision=parts.store.compact_rev,
+            compact_revision=components.store.compact_rev,
             compacting=self.compacting(),
-            deleted=parts.store.compactor.bytes_deleted - self._defragmented,
-            defragmenting=parts.backend.defragmenting,
+            deleted=components.store.compactor.bytes_deleted - self._defragmented,
+            defragmenting=components.backend.defragmenting,
             finished_ticket=self._finished_ticket,
             error=self._error,
         )
 
     def compacting(self) -> bool:
         """Return whether a compaction is running, or its deletions are not committed yet."""
-        compactor = self._parts.store.compactor
+        compactor = self._components.store.compactor
         if compactor.busy():
             return True
         if compactor.bytes_deleted != self._committed and not self._committing:
             self._committing = True
-            self._parts.backend.commit(partial(self._note_commit, compactor.bytes_deleted))
+            self._components.backend.commit(partial(self._note_commit, compactor.bytes_deleted))
         return self._committing
 
     def pace_compaction(self) -> None:
         """Near the quota, make a running compaction outpace the writes. A busy member gives it too few steps."""
-        store, quota = self._parts.store, self._quota.limit_bytes
+        store, quota = self._components.store, self._quota.limit_bytes
         puts, self._puts = store.counts.puts - self._puts, store.counts.puts
-        near = quota > 0 and 100 * self._parts.backend.size_of_data() >= quota * policy.TARGET_PERCENT
+        near = quota > 0 and 100 * self._components.backend.size_of_data() >= quota * policy.TARGET_PERCENT
         store.compactor.owed = store.compactor.owed + policy.PACE * puts if near and store.compactor.busy() else 0
 
     def _note_commit(self, deleted: int) -> None:

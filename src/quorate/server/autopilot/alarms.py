@@ -16,16 +16,16 @@ from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.shared.alarm import NOSPACE
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import ALARM
-from quorate.server.shared.parts import ServerParts
 
 
 class Disarmer:
     """Proposes to disarm alarms, each at most once at a time."""
 
-    def __init__(self, parts: ServerParts, proposer: Proposer, journal: Journal) -> None:
-        self._cluster = parts.cluster
-        self._alarms = parts.alarms
+    def __init__(self, components: ServerComponents, proposer: Proposer, journal: Journal) -> None:
+        self._cluster = components.cluster
+        self._alarms = components.alarms
         self._proposer = proposer
         self._journal = journal
         self._in_flight: dict[int, list[Callable[[], None]]] = {}  # by the ID in the alarm: the callbacks

@@ -11,7 +11,7 @@ from quorate.proto.autopilot_peer_pb2 import MemberReport
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 BACKOFF_NS: Final = 5 * SECOND  # after a defragmentation that failed or gained nothing; doubles each time
 BACKOFF_MAX_NS: Final = 10 * MINUTE
@@ -27,13 +27,13 @@ class _Running:
 class RollingDefrag:
     """The leader's state of the automatic defragmentations."""
 
-    def __init__(self, parts: ServerParts, journal: Journal) -> None:
+    def __init__(self, components: ServerComponents, journal: Journal) -> None:
         self.running: _Running | None = None
-        self._parts = parts
+        self._components = components
         self._journal = journal
         self._done: set[int] = set()  # the members that have had their turn in this pass over the cluster
         self._backoff: dict[int, tuple[int, int]] = {}  # by member ID: its length, and when it ends
-        self._healthy_ns = parts.loop.monotonic_ns()  # when no defragmentation last waited for an unhealthy member
+        self._healthy_ns = components.loop.monotonic_ns()  # when no defragmentation last waited for an unhealthy member
 
     def reset(self) -> None:
         """Forget the pass, because the leader has changed."""
@@ -41,7 +41,7 @@ class RollingDefrag:
             self._journal.end(self.running.action, "unknown", "the leader changed")
         self.running = None
         self._done.clear()
-        self._healthy_ns = self._parts.loop.monotonic_ns()
+        self._healthy_ns = self._components.loop.monotonic_ns()
 
     def follow(self, current: Round) -> None:
         """Record the outcome of the running defragmentation, if it has ended."""
@@ -49,7 +49,7 @@ class RollingDefrag:
             return
         before, action = self.running.before, self.running.action
         member_id, report = before.member_id, current.reports.get(before.member_id)
-        if self._parts.cluster.member(member_id) is None or member_id in current.upstream:
+        if self._components.cluster.member(member_id) is None or member_id in current.upstream:
             self._journal.end(action, "unknown", "the member was removed or replaced")
         elif report is None or (report.defragmenting and report.finished_ticket != before.ticket):
             return
@@ -66,13 +66,13 @@ class RollingDefrag:
         self.running = None
 
     def _back_off(self, member_id: int) -> None:
-        self._backoff = {known: each for known, each in self._backoff.items() if self._parts.cluster.member(known)}
+        self._backoff = {known: each for known, each in self._backoff.items() if self._components.cluster.member(known)}
         length_ns = min(BACKOFF_MAX_NS, 2 * self._backoff.get(member_id, (0, 0))[0] or BACKOFF_NS)
-        self._backoff[member_id] = (length_ns, self._parts.loop.monotonic_ns() + length_ns)
+        self._backoff[member_id] = (length_ns, self._components.loop.monotonic_ns() + length_ns)
 
     def due(self, current: Round, growth: float, unhealthy: list[int]) -> list[MemberReport]:
         """Return the members that should and may be defragmented. Warn about those that may not."""
-        journal, now_ns = self._journal, self._parts.loop.monotonic_ns()
+        journal, now_ns = self._journal, self._components.loop.monotonic_ns()
         due = []
         for member_id, report in sorted(current.reports.items()):
             if not report.enabled or report.defragmenting:
@@ -104,7 +104,7 @@ class RollingDefrag:
         waiting = [each for each in due if each.member_id not in self._done]
         if not waiting:
             return {}
-        report = min(waiting, key=lambda each: each.member_id == self._parts.member_id)
+        report = min(waiting, key=lambda each: each.member_id == self._components.member_id)
         self._done.add(report.member_id)
         reason = policy.defrag_reason(report, growth, bool(current.alarms))
         detail = f"{human_bytes(report.size)} with {human_bytes(report.in_use)} in use"

@@ -25,7 +25,7 @@ from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.alarm import CORRUPT
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 POLL_NS: Final = 1 * SECOND
 BUSY_POLL_NS: Final = 100 * MILLISECOND  # while an action is in progress, or the database grows quickly
@@ -52,23 +52,29 @@ class Autopilot:
     """One member's autopilot. Without --autopilot, only `agent` does anything."""
 
     def __init__(
-        self, parts: ServerParts, raft: RaftLoop, applier: Applier, proposer: Proposer, members: Members, quota: Quota
+        self,
+        components: ServerComponents,
+        raft: RaftLoop,
+        applier: Applier,
+        proposer: Proposer,
+        members: Members,
+        quota: Quota,
     ) -> None:
-        self.enabled = parts.config.autopilot
-        self.journal = Journal(parts)
-        self.agent = Agent(parts, applier, quota)
-        self._parts = parts
+        self.enabled = components.config.autopilot
+        self.journal = Journal(components)
+        self.agent = Agent(components, applier, quota)
+        self._components = components
         self._raft = raft
         self._members = members
-        self._poller = Poller(parts, self.agent, self._act)
-        self._defrag = RollingDefrag(parts, self.journal)
-        self._space = Space(parts, proposer, self.journal)
-        self._disarmer = Disarmer(parts, proposer, self.journal)
-        self._old_rev = Delayed(parts.config.autopilot_keep_ns)
+        self._poller = Poller(components, self.agent, self._act)
+        self._defrag = RollingDefrag(components, self.journal)
+        self._space = Space(components, proposer, self.journal)
+        self._disarmer = Disarmer(components, proposer, self.journal)
+        self._old_rev = Delayed(components.config.autopilot_keep_ns)
         self._old_commit = Delayed(LAG_NS)
         self._growth = 0.0  # of the data in bytes per second, not counting compactions
-        self._size = parts.backend.size_of_data()
-        self._sized_ns = parts.loop.monotonic_ns()
+        self._size = components.backend.size_of_data()
+        self._sized_ns = components.loop.monotonic_ns()
         self._term = 0  # in which this member polls; 0 if it does not lead
         self._poll_ns = 0  # when the next round is due
         self._promoting = False
@@ -85,7 +91,7 @@ class Autopilot:
         """Wrap the callback of a member's removal, so that the member's NOSPACE alarm is disarmed first."""
 
         def removed(error: RpcError | None) -> None:
-            wanted = self.enabled and error is None and member_id != self._parts.member_id
+            wanted = self.enabled and error is None and member_id != self._components.member_id
             if wanted and policy.has_room(self.agent.report()):
                 self._disarmer.disarm(member_id, None, partial(then, None))
             else:
@@ -98,8 +104,8 @@ class Autopilot:
     def tick(self) -> None:
         if not self.enabled:
             return
-        now_ns = self._parts.loop.monotonic_ns()
-        self._old_rev.note(now_ns, self._parts.store.current_rev)
+        now_ns = self._components.loop.monotonic_ns()
+        self._old_rev.note(now_ns, self._components.store.current_rev)
         self._old_commit.note(now_ns, self._raft.committed_index)
         self._measure_growth(now_ns)
         self.agent.pace_compaction()
@@ -112,7 +118,7 @@ class Autopilot:
             self.journal.end_round()
         current = self._poller.round
         if current is not None:
-            if now_ns - current.began_ns >= self._parts.config.election_ns // 2:
+            if now_ns - current.started_ns >= self._components.config.election_ns // 2:
                 self._poller.end()
         elif term and now_ns >= self._poll_ns:
             self._poller.begin(term, {})
@@ -122,8 +128,8 @@ class Autopilot:
         return raft.term if raft.leads_now() and raft.term_begun and not raft.stopping else 0
 
     def _measure_growth(self, now_ns: int) -> None:
-        size, took_ns = self._parts.backend.size_of_data(), now_ns - self._sized_ns
-        if took_ns > 0 and size >= self._size and not self._parts.store.compactor.busy():
+        size, took_ns = self._components.backend.size_of_data(), now_ns - self._sized_ns
+        if took_ns > 0 and size >= self._size and not self._components.store.compactor.busy():
             rate = (size - self._size) * SECOND / took_ns
             self._growth += (rate - self._growth) * min(1.0, took_ns / GROWTH_NS)
             if self._growth < 1:
@@ -137,9 +143,9 @@ class Autopilot:
         # While NOSPACE is raised, the data cannot grow.
         growth = 0.0 if current.alarms else self._growth
         healthy = self._healthy(current)
-        members = [each.id for each in self._parts.cluster.member_list()]
+        members = [each.id for each in self._components.cluster.member_list()]
         unhealthy = [each for each in members if each not in healthy]
-        unhealthy += [member_id for _, member_id in self._parts.alarms.list(CORRUPT)]
+        unhealthy += [member_id for _, member_id in self._components.alarms.list(CORRUPT)]
         self._defrag.follow(current)
         self._disarmer.after_round(current)
         self._promote(healthy)
@@ -152,14 +158,14 @@ class Autopilot:
         self.journal.end_round()
         growing = any(policy.fills_within(each, growth, policy.GROWING_S) for each in current.reports.values())
         busy = compacting or defragmenting or growing
-        self._poll_ns = current.began_ns + (BUSY_POLL_NS if busy else POLL_NS)
+        self._poll_ns = current.started_ns + (BUSY_POLL_NS if busy else POLL_NS)
         if tickets:
             self._poller.begin(current.term, tickets)
 
     def _healthy(self, current: Round) -> list[int]:
         """Return the members that have responded and keep up with the Raft log."""
         wanted = self._old_commit.value or self._raft.committed_index
-        progress = self._parts.node.status().progress
+        progress = self._components.node.status().progress
         upstream = [each for each in current.upstream if each in progress and progress[each].match >= wanted]
         return upstream + [each.member_id for each in current.reports.values() if each.applied_index >= wanted]
 
@@ -175,9 +181,9 @@ class Autopilot:
 
     def _promote(self, healthy: list[int]) -> None:
         """Promote a learner that was added for promotion, has published its name and has caught up."""
-        if self._promoting or self._parts.loop.monotonic_ns() < self._promote_ns:
+        if self._promoting or self._components.loop.monotonic_ns() < self._promote_ns:
             return
-        for member in self._parts.cluster.member_list():
+        for member in self._components.cluster.member_list():
             if member.is_learner and wants_promotion(member.id) and member.name and member.id in healthy:
                 self._promoting = True
                 action = self.journal.begin("promote", "caught-up", member.id, f"learner {member.name}")
@@ -190,5 +196,5 @@ class Autopilot:
             self.journal.end(action, "done", "a client promoted it first")
             return
         if error is not None:
-            self._promote_ns = self._parts.loop.monotonic_ns() + PROMOTE_RETRY_NS
+            self._promote_ns = self._components.loop.monotonic_ns() + PROMOTE_RETRY_NS
         self.journal.proposed(action, error)

@@ -9,7 +9,7 @@ from quorate.base.units import MINUTE
 from quorate.errors import RpcError
 from quorate.membership.member import hex_id
 from quorate.proto.autopilot_pb2 import AutopilotAction, AutopilotWarning
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 ACTIONS_MAX: Final = 100
 REPEAT_NS: Final = 10 * MINUTE  # a warning is logged at most this often
@@ -31,13 +31,13 @@ _CALLER: Final = "server/autopilot/journal.py"
 class Journal:
     """What this member's autopilot has done since it started, and what it warns about now."""
 
-    def __init__(self, parts: ServerParts) -> None:
+    def __init__(self, components: ServerComponents) -> None:
         self.actions: deque[AutopilotAction] = deque(maxlen=ACTIONS_MAX)
         self.counts = dict.fromkeys(COUNTED, 0)
         self.warnings: dict[tuple[str, int], AutopilotWarning] = {}  # by kind and member ID
-        self._loop = parts.loop
-        self._log = parts.log
-        self._cluster = parts.cluster
+        self._loop = components.loop
+        self._log = components.log
+        self._cluster = components.cluster
         self._raised: dict[tuple[str, int], AutopilotWarning] = {}  # in the current round
         self._logged_ns: dict[tuple[str, int], int] = {}
 

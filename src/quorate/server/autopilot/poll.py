@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.autopilot.agent import Agent
 from quorate.server.shared.alarm import NOSPACE
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 
 @dataclass
@@ -23,7 +23,7 @@ class Round:
     """The members' responses to one round of polls."""
 
     term: int
-    began_ns: int
+    started_ns: int
     alarms: list[int]  # the IDs in the NOSPACE alarms that were raised before the round began
     reports: dict[int, MemberReport] = field(default_factory=dict)
     upstream: list[int] = field(default_factory=list)  # the members that do not know the route
@@ -40,28 +40,30 @@ class Round:
 class Poller:
     """Runs one round at a time, and passes it to `then` when it ends."""
 
-    def __init__(self, parts: ServerParts, agent: Agent, then: Callable[[Round], None]) -> None:
+    def __init__(self, components: ServerComponents, agent: Agent, then: Callable[[Round], None]) -> None:
         self.round: Round | None = None  # in progress
-        self._parts = parts
+        self._components = components
         self._agent = agent
         self._then = then
         self._in_flight: set[int] = set()
 
     def begin(self, term: int, tickets: dict[int, int]) -> None:
         """Poll all members. Those with a ticket, given by member ID, are commanded to defragment."""
-        parts = self._parts
-        alarms = [member_id for _, member_id in parts.alarms.list(NOSPACE)]
-        members = [each.id for each in parts.cluster.member_list() if each.id not in self._in_flight]
-        current = self.round = Round(term, parts.loop.monotonic_ns(), alarms, waiting=set(members))
+        components = self._components
+        alarms = [member_id for _, member_id in components.alarms.list(NOSPACE)]
+        members = [each.id for each in components.cluster.member_list() if each.id not in self._in_flight]
+        current = self.round = Round(term, components.loop.monotonic_ns(), alarms, waiting=set(members))
         for member_id in members:
             ticket = tickets.get(member_id, 0)
-            poll = Poll(cluster_id=parts.cluster.cluster_id, member_id=member_id, term=term, ticket=ticket)
-            if member_id == parts.member_id:
+            poll = Poll(cluster_id=components.cluster.cluster_id, member_id=member_id, term=term, ticket=ticket)
+            if member_id == components.member_id:
                 self._note(current, member_id, self._agent.respond(poll))
             else:
                 self._in_flight.add(member_id)
                 then = partial(self._responded, current, member_id)
-                parts.transport.poll_member(member_id, poll.SerializeToString(), parts.config.request_timeout_ns, then)
+                components.transport.poll_member(
+                    member_id, poll.SerializeToString(), components.config.request_timeout_ns, then
+                )
 
     def _responded(self, current: Round, member_id: int, status: int, body: bytes) -> None:
         self._in_flight.discard(member_id)

@@ -22,8 +22,8 @@ from quorate.server.autopilot import policy
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
 from quorate.server.consensus.proposer import Proposer
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import COMPACTION
-from quorate.server.shared.parts import ServerParts
 
 RESAMPLE_NS: Final = 1 * MINUTE  # how long the prefix in the warning is kept
 RETRY_NS: Final = 2 * SECOND  # after a failed compaction
@@ -32,8 +32,8 @@ RETRY_NS: Final = 2 * SECOND  # after a failed compaction
 class Space:
     """The leader's quota warnings and compactions."""
 
-    def __init__(self, parts: ServerParts, proposer: Proposer, journal: Journal) -> None:
-        self._parts = parts
+    def __init__(self, components: ServerComponents, proposer: Proposer, journal: Journal) -> None:
+        self._components = components
         self._proposer = proposer
         self._journal = journal
         self._scan: Reclaimable | None = None
@@ -60,8 +60,8 @@ class Space:
         if not high:
             self._sampled_ns = 0
             return
-        if self._writes is None and (not self._sampled_ns or current.began_ns - self._sampled_ns > RESAMPLE_NS):
-            self._writes = RecentWrites(self._parts.store)
+        if self._writes is None and (not self._sampled_ns or current.started_ns - self._sampled_ns > RESAMPLE_NS):
+            self._writes = RecentWrites(self._components.store)
             self._sample(self._writes)
         if self._sampled_ns:
             report = min(high, key=lambda each: (each.quota, each.member_id))
@@ -72,11 +72,11 @@ class Space:
         if writes is not self._writes:
             return
         if writes.step():
-            self._parts.loop.scheduler.submit(CLIENT, partial(self._sample, writes))
+            self._components.loop.scheduler.submit(CLIENT, partial(self._sample, writes))
             return
         name, percent = writes.top()
         self._prefix = f" {percent}% of the recently written bytes went to {quote(name)}." if name else ""
-        self._writes, self._sampled_ns = None, self._parts.loop.monotonic_ns()
+        self._writes, self._sampled_ns = None, self._components.loop.monotonic_ns()
 
     # -- Compaction
 
@@ -88,7 +88,7 @@ class Space:
         if self._proposing:
             return True
         # During a compaction the sizes are out of date, but the scan for the next one can already run.
-        compacting = current.compacting(self._parts.store.compact_rev)
+        compacting = current.compacting(self._components.store.compact_rev)
         reports = list(current.reports.values())
         full = [each for each in reports if policy.needs_compaction(each, growth, bool(current.alarms))]
         if compacting:
@@ -114,7 +114,7 @@ class Space:
             self._nothing_to_compact(current, report)
             return False
         self._stuck_ns = 0
-        if current.began_ns < self._retry_ns or self._parts.alarms.corrupt:
+        if current.started_ns < self._retry_ns or self._components.alarms.corrupt:
             return False
         detail = (
             f"to revision {scan.revision}, which frees {human_bytes(scan.size)}; "
@@ -129,14 +129,14 @@ class Space:
     def _compacted(self, action: AutopilotAction, error: RpcError | None) -> None:
         self._proposing = False
         if error is not None:
-            self._retry_ns = self._parts.loop.monotonic_ns() + RETRY_NS
+            self._retry_ns = self._components.loop.monotonic_ns() + RETRY_NS
         self._journal.proposed(action, error)
 
     def _nothing_to_compact(self, current: Round, report: MemberReport) -> None:
         """Warn that live keys fill the quota, once even the history that was too recent has proved too small."""
-        self._stuck_ns = self._stuck_ns or current.began_ns
+        self._stuck_ns = self._stuck_ns or current.started_ns
         full = report.in_use >= min(policy.share(report, policy.FULL_PERCENT), policy.room_limit(report))
-        if full and current.began_ns - self._stuck_ns > self._parts.config.autopilot_keep_ns + SECOND:
+        if full and current.started_ns - self._stuck_ns > self._components.config.autopilot_keep_ns + SECOND:
             text = (
                 f"live keys fill {_usage(report.in_use, report)} on {self._journal.name(report.member_id)}, and "
                 "autopilot never deletes keys. Find them with `quorate du` and delete some, or raise "
@@ -148,7 +148,7 @@ class Space:
         scan = self._scan
         # A scan that an earlier, fuller state has driven too far would compact more than needed.
         if scan is None or scan.stale() or wanted < scan.size // 2:
-            scan = self._scan = Reclaimable(self._parts.store)
+            scan = self._scan = Reclaimable(self._components.store)
         self._wanted, self._last_rev = wanted, last_rev
         if not self._scanning:
             self._scan_step()
@@ -162,7 +162,7 @@ class Space:
         scan.step(self._wanted, self._last_rev)
         if not scan.done(self._wanted, self._last_rev):
             self._scanning = True
-            self._parts.loop.scheduler.submit(CLIENT, self._scan_step)
+            self._components.loop.scheduler.submit(CLIENT, self._scan_step)
 
 
 def _usage(size: int, report: MemberReport) -> str:

@@ -1,4 +1,4 @@
-"""Opens or creates a member's files, and builds the parts of a server from them.
+"""Opens or creates a member's files, and builds the components of a server from them.
 
 A start is a restart if a WAL segment exists. No other file affects that decision.
 
@@ -70,8 +70,8 @@ from quorate.server.boot.join import (
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.wal import check_commit, newest_recorded, raise_commit, read_metadata
 from quorate.server.shared.alarm import Alarms
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.transport import Transport
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt import Db
@@ -127,7 +127,7 @@ class BootstrapOptions:
 
 
 class Bootstrap:
-    """One start of one member. `run` returns the parts. If it raises, it has closed everything that it opened."""
+    """One start of one member. `run` returns the components. If it raises, it has closed everything that it opened."""
 
     def __init__(
         self,
@@ -151,14 +151,14 @@ class Bootstrap:
         self.storage = MemoryStorage()
         self.db_path = f"{config.snap_dir}/db"
 
-    def run(self) -> ServerParts:
+    def run(self) -> ServerComponents:
         """Open or create everything. Raises StartError, CorruptError, OSError."""
         with self._opened:
-            parts = self._run()
+            components = self._run()
             self._opened.pop_all()
-            return parts
+            return components
 
-    def _run(self) -> ServerParts:
+    def _run(self) -> ServerComponents:
         config = self.config
         refuse_half_restored(self.disk, config.data_dir)
         touch_directory(self.disk, config.data_dir, self.log, "cannot access data directory")
@@ -174,10 +174,10 @@ class Bootstrap:
         _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
         release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
-        parts = self._parts(cluster)
+        components = self._components(cluster)
         if known and config.initial_corrupt_check:
-            check_history(parts.store, cluster, self.probe, config.request_timeout_ns, self.log)
-        return parts
+            check_history(components.store, cluster, self.probe, config.request_timeout_ns, self.log)
+        return components
 
     # -- The first start
 
@@ -494,7 +494,7 @@ class Bootstrap:
         self.storage.set_hard_state(state)
         self.storage.append(entries)
 
-    def _parts(self, cluster: Cluster) -> ServerParts:
+    def _components(self, cluster: Cluster) -> ServerComponents:
         config, backend = self.config, self.backend
         lessor = Lessor(
             backend,
@@ -511,7 +511,7 @@ class Bootstrap:
         store.backend.evict_map()
         alarms = Alarms(backend)
         alarms.recover()
-        return ServerParts(
+        return ServerComponents(
             loop=self.loop,
             disk=self.disk,
             log=self.log,

@@ -32,9 +32,9 @@ from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.authorizer import Authorizer
 from quorate.server.read.reads import Reads
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import LEASE_CHECKPOINT, LEASE_GRANT, LEASE_REVOKE, RequestIds
 from quorate.server.shared.lease_lists import LeaseView, ListJob, key_fields, status_fields
-from quorate.server.shared.parts import ServerParts
 from quorate.wire.rpc import ServerCall
 
 SCAN_NS: Final = 500 * MILLISECOND
@@ -56,7 +56,7 @@ class Leasing:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         raft: RaftLoop,
         applier: Applier,
         proposer: Proposer,
@@ -65,12 +65,12 @@ class Leasing:
         leader_requests: LeaderRequests,
         ids: RequestIds,
     ) -> None:
-        self._loop = parts.loop
-        self._log = parts.log
-        self._config = parts.config
-        self._lessor = parts.lessor
-        self._transport = parts.transport
-        self._stats = parts.stats
+        self._loop = components.loop
+        self._log = components.log
+        self._config = components.config
+        self._lessor = components.lessor
+        self._transport = components.transport
+        self._stats = components.stats
         self._raft = raft
         self._applier = applier
         self._proposer = proposer
@@ -84,10 +84,10 @@ class Leasing:
         self._revoking = 0
         self._in_revoke = False
         self._ticks = 0
-        self._scan_ticks = max(1, SCAN_NS // parts.config.tick_ns)
+        self._scan_ticks = max(1, SCAN_NS // components.config.tick_ns)
         self._early: list[_Renewal] = []  # renewals that came before the lessor was promoted
         self._unverified = False  # the process has stalled since leadership was last verified
-        self.last_tick_ns = parts.loop.monotonic_ns()
+        self.last_tick_ns = components.loop.monotonic_ns()
         applier.on_revoked = self._revoked
 
     # -- Requests that go through the Raft log. `raw` is the message as received.

@@ -31,8 +31,8 @@ from quorate.server.consensus.leader_requests import Counts, LeaderRequest, Lead
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.read.reads import Reads
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import CLUSTER_MEMBER_ATTR_SET, RequestIds
-from quorate.server.shared.parts import ServerParts
 
 HEALTHY_NS: Final = 5 * SECOND  # a peer counts as active once it has been connected for this long
 NEEDED_NS: Final = 60 * SECOND  # how long a removed member waits for the others to confirm its removal
@@ -56,7 +56,7 @@ class Members:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         raft: RaftLoop,
         applier: Applier,
         proposer: Proposer,
@@ -64,15 +64,15 @@ class Members:
         leader_requests: LeaderRequests,
         ids: RequestIds,
     ) -> None:
-        self._loop = parts.loop
-        self._log = parts.log
-        self._config = parts.config
-        self._cluster = parts.cluster
-        self._node = parts.node
-        self._transport = parts.transport
-        self._stats = parts.stats
-        self._ticks = parts.ticks
-        self._began_ns = parts.loop.monotonic_ns()
+        self._loop = components.loop
+        self._log = components.log
+        self._config = components.config
+        self._cluster = components.cluster
+        self._node = components.node
+        self._transport = components.transport
+        self._stats = components.stats
+        self._ticks = components.ticks
+        self._started_ns = components.loop.monotonic_ns()
         self._raft = raft
         self._applier = applier
         self._proposer = proposer
@@ -142,7 +142,7 @@ class Members:
             return errors.MEMBER_NOT_ENOUGH_STARTED
         # A member that is down does not contribute to quorum. Just after a start, peers may simply not be connected
         # yet.
-        sure = member is None or self._loop.monotonic_ns() - self._began_ns >= HEALTHY_NS
+        sure = member is None or self._loop.monotonic_ns() - self._started_ns >= HEALTHY_NS
         if sure and member_id != cluster.local_id and self._transport.active_since_ns(member_id) == 0:
             return None
         if self._active_voters() - 1 < 1 + (len(cluster.voters()) - 1) // 2:

@@ -28,8 +28,8 @@ from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.snapshots import Snapshots
 from quorate.server.read.reads import Reads
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import CLUSTER_VERSION_SET, DOWNGRADE_INFO_SET
-from quorate.server.shared.parts import ServerParts
 from quorate.storage import schema
 from quorate.version import ETCD_VERSION
 
@@ -44,17 +44,17 @@ class Versions:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         raft: RaftLoop,
         applier: Applier,
         snapshots: Snapshots,
         proposer: Proposer,
         reads: Reads,
     ) -> None:
-        self._log = parts.log
-        self._cluster = parts.cluster
-        self._backend = parts.backend
-        self._transport = parts.transport
+        self._log = components.log
+        self._cluster = components.cluster
+        self._backend = components.backend
+        self._transport = components.transport
         self._raft = raft
         self._snapshots = snapshots
         self._proposer = proposer

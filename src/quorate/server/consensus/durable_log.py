@@ -12,7 +12,7 @@ from typing import Final
 from quorate.errors import CorruptError
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.server.consensus.periods import Periods
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.storage.wal_record import WalSnapshot
 
 # The weight of the latest fsync in the moving average of their durations: 1/8.
@@ -22,12 +22,12 @@ _AVERAGE_SHIFT: Final = 3
 class DurableLog:
     """`durable_index` is the last entry that would survive a crash."""
 
-    def __init__(self, parts: ServerParts) -> None:
-        config = parts.config
-        self._loop = parts.loop
-        self._wal = parts.wal
-        self._storage = parts.raft_storage
-        self._stats = parts.stats
+    def __init__(self, components: ServerComponents) -> None:
+        config = components.config
+        self._loop = components.loop
+        self._wal = components.wal
+        self._storage = components.raft_storage
+        self._stats = components.stats
         self._syncing = False
         self._on_loop = False  # all fsyncs must run on the loop
         self._waiting: Callable[[], None] | None = None  # called when the fsync in the WAL thread ends
@@ -36,7 +36,7 @@ class DurableLog:
         self._inline_entries = config.sync_inline_entries
         self._inline_bytes = config.sync_inline_bytes
         self.fsyncs = Periods()
-        self.durable_index = parts.raft_storage.last_index()
+        self.durable_index = components.raft_storage.last_index()
 
     def check_end(self, seen: int) -> None:
         """Refuse to lead with a truncated log, because new entries would reuse indexes that were already applied."""
@@ -64,7 +64,7 @@ class DurableLog:
         if record.index >= self._storage.snapshot().index:
             self._wal.save_snapshot(record)
 
-    def begin_behind(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
+    def restart_after_snapshot(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
         """Restart the in-memory log after a snapshot from the leader. All arguments are already durable in the WAL."""
         self._storage.apply_snapshot(snapshot)
         if state is not None:
@@ -87,26 +87,26 @@ class DurableLog:
 
     def sync(self, entries: list[Entry]) -> None:
         """Make everything durable now; `entries` were saved last."""
-        start_ns = self.fsyncs.begun_ns = self._loop.monotonic_ns()
+        started_ns = self.fsyncs.started_ns = self._loop.monotonic_ns()
         self._wal.sync()
-        self.synced(entries, self._loop.monotonic_ns() - start_ns)
+        self.synced(entries, self._loop.monotonic_ns() - started_ns)
         self._stats.syncs_inline_total += 1
 
     def sync_in_thread(self, done: Callable[[object, BaseException | None], None]) -> None:
         """Make everything durable in the WAL thread. `done` gets the duration, for `synced`, or the error."""
         self._syncing = True
         self._stats.syncs_worker_total += 1
-        self.fsyncs.begun_ns = self._loop.monotonic_ns()
+        self.fsyncs.started_ns = self._loop.monotonic_ns()
         self._loop.sync(self._timed_sync, done)
 
     def _timed_sync(self) -> int:
-        start_ns = self._loop.monotonic_ns()
+        started_ns = self._loop.monotonic_ns()
         self._wal.sync()
-        return self._loop.monotonic_ns() - start_ns
+        return self._loop.monotonic_ns() - started_ns
 
     def synced(self, entries: list[Entry], took_ns: int) -> None:
         self._syncing = False
-        self.fsyncs.add(self.fsyncs.begun_ns, self.fsyncs.begun_ns + took_ns)
+        self.fsyncs.add(self.fsyncs.started_ns, self.fsyncs.started_ns + took_ns)
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
             waiting()

@@ -20,24 +20,24 @@ class Periods:
         self._count = 0
         self._sum_ns = 0
         self._forgotten_ns = 0  # the total length of those that are no longer kept
-        self.begun_ns = -1  # the start of the current period; negative if there is none
+        self.started_ns = -1  # the start of the current period; negative if there is none
 
-    def add(self, start_ns: int, end_ns: int) -> None:
+    def add(self, from_ns: int, to_ns: int) -> None:
         """Record a period, which ends the current one."""
         place = self._count % KEPT
         if self._count >= KEPT:
             self._forgotten_ns = self._sums[place]
-        self._sum_ns += end_ns - start_ns
-        self._ends[place] = end_ns
+        self._sum_ns += to_ns - from_ns
+        self._ends[place] = to_ns
         self._sums[place] = self._sum_ns
         self._count += 1
-        self.begun_ns = -1
+        self.started_ns = -1
 
-    def within(self, start_ns: int, end_ns: int, current: bool) -> int:
+    def within(self, from_ns: int, to_ns: int, current: bool) -> int:
         """Return how much of a time span the periods cover. With `current`, the unfinished period counts too."""
-        covered = self._until(end_ns) - self._until(start_ns)
-        if current and self.begun_ns >= 0:
-            covered += max(0, end_ns - max(start_ns, self.begun_ns))
+        covered = self._until(to_ns) - self._until(from_ns)
+        if current and self.started_ns >= 0:
+            covered += max(0, to_ns - max(from_ns, self.started_ns))
         return covered
 
     def _until(self, at_ns: int) -> int:

@@ -21,7 +21,7 @@ from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.quota import Quota
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.alarm import NOSPACE
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 _NO_LIMIT: Final = (1 << 63) - 1
 
@@ -49,13 +49,19 @@ class Proposer:
     """Queues proposals for the next run of the Raft loop."""
 
     def __init__(
-        self, parts: ServerParts, raft: RaftLoop, applier: Applier, auth: AuthStore, access: Access, quota: Quota
+        self,
+        components: ServerComponents,
+        raft: RaftLoop,
+        applier: Applier,
+        auth: AuthStore,
+        access: Access,
+        quota: Quota,
     ) -> None:
-        self._loop = parts.loop
-        self._config = parts.config
-        self._node = parts.node
-        self._alarms = parts.alarms
-        self._member_id = parts.member_id
+        self._loop = components.loop
+        self._config = components.config
+        self._node = components.node
+        self._alarms = components.alarms
+        self._member_id = components.member_id
         self._raft = raft
         self._proposals = raft.proposals
         self._applier = applier

@@ -74,8 +74,8 @@ from quorate.server.consensus.durable_log import DurableLog
 from quorate.server.consensus.periods import Periods
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import SnapshotEvents, Snapshots
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
-from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.timeouts import Timeouts
 from quorate.storage.wal_record import WalSnapshot
 
@@ -115,7 +115,7 @@ class RaftLoop(SnapshotEvents):
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         durable_log: DurableLog,
         applier: Applier,
         snapshots: Snapshots,
@@ -124,26 +124,28 @@ class RaftLoop(SnapshotEvents):
         headers: Headers,
         events: RaftEvents,
     ) -> None:
-        config = parts.config
-        self._loop = parts.loop
-        self._log = parts.log
-        self._node = parts.node
-        self._member_id = parts.member_id
-        self._ticks = parts.ticks
-        self._timeouts = Timeouts(parts.member_id, config.election_ticks, config.tick_ns, parts.transport, parts.ticks)
+        config = components.config
+        self._loop = components.loop
+        self._log = components.log
+        self._node = components.node
+        self._member_id = components.member_id
+        self._ticks = components.ticks
+        self._timeouts = Timeouts(
+            components.member_id, config.election_ticks, config.tick_ns, components.transport, components.ticks
+        )
         self._conf_state = ConfState()
         self._led_since_tick = 0  # when the current leader was elected
         self.term = 0
         self.leader = 0  # 0: no known leader
         self.leading = False  # as of the last Ready; see `leads_now`
-        self.committed_index = parts.raft_storage.snapshot().index
+        self.committed_index = components.raft_storage.snapshot().index
         self.sole_voter = False  # in the applied configuration; updated by `_configure`
         self.term_begun = False  # set by `_note_applied`, cleared by `_forget_term`; implies `leading`
         self.can_read_locally = False  # `sole_voter` and `term_begun`
         self._timeout_ticks = config.request_timeout_ticks
-        self._transport = parts.transport
-        self._stats = parts.stats
-        self._watch_hub = parts.watch_hub
+        self._transport = components.transport
+        self._stats = components.stats
+        self._watch_hub = components.watch_hub
         self._durable_log = durable_log
         self._applier = applier
         self._membership = applier.membership
@@ -201,11 +203,11 @@ class RaftLoop(SnapshotEvents):
         if self.reads.waiting():
             self._ask_reads()
         node = self._node
-        end_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
+        deadline_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
         while node.has_ready() and not self.halted and not self._must_wait():
             if not self._process_ready(node.ready()):
                 break
-            if self._loop.monotonic_ns() > end_ns:
+            if self._loop.monotonic_ns() > deadline_ns:
                 self.schedule()
                 break
         self._settle_reads()
@@ -353,7 +355,7 @@ class RaftLoop(SnapshotEvents):
         self._watch_hub.flush()
         self._applied()
         if applier.unfinished() and not was_unfinished:
-            self.apply_backlogs.begun_ns = self._loop.monotonic_ns()
+            self.apply_backlogs.started_ns = self._loop.monotonic_ns()
             self._resume_soon()
 
     def _applied(self) -> None:
@@ -383,8 +385,8 @@ class RaftLoop(SnapshotEvents):
         self._running = False
         if self._applier.unfinished():
             self._resume_soon()
-        elif self.apply_backlogs.begun_ns >= 0:
-            self.apply_backlogs.add(self.apply_backlogs.begun_ns, self._loop.monotonic_ns())
+        elif self.apply_backlogs.started_ns >= 0:
+            self.apply_backlogs.add(self.apply_backlogs.started_ns, self._loop.monotonic_ns())
         self.schedule()  # not immediately: the backend may need to commit before the next large entry
 
     def _resume_soon(self) -> None:
@@ -408,7 +410,7 @@ class RaftLoop(SnapshotEvents):
         self._in_flight = None
         self._running = True
         try:
-            self._durable_log.begin_behind(ready.snapshot, ready.hard_state, ready.entries)
+            self._durable_log.restart_after_snapshot(ready.snapshot, ready.hard_state, ready.entries)
             self.committed_index = max(self.committed_index, ready.snapshot.index)
             self._node.restoring(True)
             self._transport.send(ready.messages)

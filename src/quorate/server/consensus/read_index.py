@@ -14,8 +14,8 @@ from typing import Final
 from quorate.base.gotext import format_duration
 from quorate.errors import LEADER_CHANGED, TIMEOUT, RpcError
 from quorate.interfaces import Callback, Completion
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import RequestIds
-from quorate.server.shared.parts import ServerParts
 
 RETRY_NS: Final = 500_000_000
 
@@ -30,13 +30,13 @@ class Read:
     """One waiting read: a request with its completion, or a callback."""
 
     def __init__(
-        self, request: object, done: Completion | None, then: Callback | None, tick: int, begun_ns: int = 0
+        self, request: object, done: Completion | None, then: Callback | None, tick: int, arrived_ns: int = 0
     ) -> None:
         self.request = request
         self.done = done
         self.then = then
         self.tick = tick
-        self.begun_ns = begun_ns
+        self.arrived_ns = arrived_ns
 
     def fail(self, error: RpcError) -> None:
         if self.then is not None:
@@ -48,12 +48,12 @@ class Read:
 class ReadIndex:
     """The reads that wait, in three stages: gathered, asked (one batch), and confirmed but not yet applied."""
 
-    def __init__(self, parts: ServerParts, ids: RequestIds) -> None:
-        config = parts.config
+    def __init__(self, components: ServerComponents, ids: RequestIds) -> None:
+        config = components.config
         self._tick_ns = config.tick_ns
-        self._log = parts.log
-        self._stats = parts.stats
-        self._ticks = parts.ticks
+        self._log = components.log
+        self._stats = components.stats
+        self._ticks = components.ticks
         self._newest = b""  # the context of the latest request
         self._ids = ids
         self._timeout_ticks = config.request_timeout_ticks

@@ -16,7 +16,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.loading import Loading
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
@@ -52,29 +52,43 @@ class ReceivedSnapshot:
     """
 
     def __init__(
-        self, parts: ServerParts, snapshot: Snapshot, stored: Callable[[], None], loaded: Callable[[str], None]
+        self,
+        components: ServerComponents,
+        snapshot: Snapshot,
+        stored: Callable[[], None],
+        loaded: Callable[[str], None],
     ) -> None:
         """`loaded` is given the path of the database."""
-        config = parts.config
+        config = components.config
         self.snapshot = snapshot
         self.durable = False
         self.dropped = False  # the member is stopping
         self.leases = LeaseTable(config.min_lease_ttl_s)
         self.loading: Loading | None = None
-        self._loop = parts.loop
-        self._parts = parts
+        self._loop = components.loop
+        self._components = components
         self._slice = config.load_slice
         self._stored = stored
         self._loaded = loaded
         path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
-        self._received = ReceivedDb(parts.disk, path, parts.log)
+        self._received = ReceivedDb(components.disk, path, components.log)
         self._next_lease = b""
 
     def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:
         """Make the snapshot durable, with the hard state and entries that came with it."""
-        parts = self._parts
-        directory = parts.config.snap_dir
-        job = partial(save_received, parts.disk, directory, parts.wal, parts.log, self.snapshot, state, entries, times)
+        components = self._components
+        directory = components.config.snap_dir
+        job = partial(
+            save_received,
+            components.disk,
+            directory,
+            components.wal,
+            components.log,
+            self.snapshot,
+            state,
+            entries,
+            times,
+        )
         self._loop.work(job, self._recorded)
 
     def _recorded(self, _result: object, error: BaseException | None) -> None:

@@ -34,7 +34,7 @@ from quorate.raft.types import NO_LIMIT, Entry, HardState, Snapshot
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.membership import stored_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 from quorate.storage import schema, snapfile
 from quorate.storage.purge import Purge
 from quorate.storage.view import ReadView
@@ -79,19 +79,19 @@ class Snapshots:
 
     events: SnapshotEvents  # set by the Raft loop, which is created later
 
-    def __init__(self, parts: ServerParts, applier: Applier) -> None:
-        self._parts = parts
-        self._loop = parts.loop
-        self._disk = parts.disk
-        self._log = parts.log
-        self._config = parts.config
-        self._storage = parts.raft_storage
-        self._wal = parts.wal
-        self._backend = parts.backend
-        self._cluster = parts.cluster
-        self._transport = parts.transport
+    def __init__(self, components: ServerComponents, applier: Applier) -> None:
+        self._components = components
+        self._loop = components.loop
+        self._disk = components.disk
+        self._log = components.log
+        self._config = components.config
+        self._storage = components.raft_storage
+        self._wal = components.wal
+        self._backend = components.backend
+        self._cluster = components.cluster
+        self._transport = components.transport
         self._applier = applier
-        self.index = parts.raft_storage.snapshot().index  # of the newest snapshot, finished or not
+        self.index = components.raft_storage.snapshot().index  # of the newest snapshot, finished or not
         self.busy = False
         self.wanted = False  # take a snapshot even if few entries have been applied
         self._purging = 0  # purges in progress
@@ -102,7 +102,7 @@ class Snapshots:
         self._made = Snapshot()
         self._appended_bytes = 0  # the log's `appended_bytes` at the newest snapshot
         self._received: list[ReceivedSnapshot] = []  # the first is being installed, and the others wait
-        self.times = snapfile.SaveTimes(parts.loop.monotonic_ns)
+        self.times = snapfile.SaveTimes(components.loop.monotonic_ns)
 
     def applied(self) -> None:
         """Take a snapshot when enough entries have been applied since the last one."""
@@ -184,7 +184,7 @@ class Snapshots:
         """
         storage = self._storage
         common = storage.last_index()
-        for member_id, progress in self._parts.node.status().progress.items():
+        for member_id, progress in self._components.node.status().progress.items():
             known = progress.match if progress.state == REPLICATE else progress.next - 1
             if known + 1 >= storage.first_index() and self._transport.active_since_ns(member_id) != 0:
                 common = min(common, known)
@@ -248,7 +248,7 @@ class Snapshots:
         fields["incoming-leader-snapshot-index"] = snapshot.index
         fields["incoming-leader-snapshot-term"] = snapshot.term
         self._log.info(_CALLER, "applying snapshot", **fields)
-        received = ReceivedSnapshot(self._parts, snapshot, self._stored, self._loaded)
+        received = ReceivedSnapshot(self._components, snapshot, self._stored, self._loaded)
         self._received.append(received)
         received.start(state, entries, self.times)
 
@@ -277,16 +277,16 @@ class Snapshots:
             self._received[0].load()
 
     def _load(self, received: ReceivedSnapshot) -> None:
-        parts, snapshot, backend = self._parts, received.snapshot, self._backend
+        components, snapshot, backend = self._components, received.snapshot, self._backend
         for bucket in schema.BUCKETS:
             backend.create_bucket(bucket)
         self._cluster.load(backend)  # first, because the applier completes it
         self._applier.start(snapshot)
         assert received.loading is not None
-        leases = parts.lessor.replace(received.leases)
-        index = parts.store.restore_from(backend, received.loading)
+        leases = components.lessor.replace(received.leases)
+        index = components.store.restore_from(backend, received.loading)
         shrink(self._loop, index, leases)
-        parts.alarms.recover()
+        components.alarms.recover()
         if self._applier.audit is not None:
             self._applier.audit.snapshot_installed()
         if snapshot.data:

@@ -9,7 +9,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.raft.types import NONE
 from quorate.server.consensus.raft_loop import RaftLoop
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 TRANSFER_TIMEOUT: Final = RpcError(errors.UNKNOWN, "etcdserver: request timed out, leader transfer took too long")
 
@@ -17,12 +17,12 @@ TRANSFER_TIMEOUT: Final = RpcError(errors.UNKNOWN, "etcdserver: request timed ou
 class Transfers:
     """The leadership transfers in progress. A transfer is complete when the target is seen as the leader."""
 
-    def __init__(self, parts: ServerParts, raft: RaftLoop) -> None:
-        self._loop = parts.loop
-        self._timeout_ns = parts.config.request_timeout_ns
-        self._cluster = parts.cluster
-        self._node = parts.node
-        self._transport = parts.transport
+    def __init__(self, components: ServerComponents, raft: RaftLoop) -> None:
+        self._loop = components.loop
+        self._timeout_ns = components.config.request_timeout_ns
+        self._cluster = components.cluster
+        self._node = components.node
+        self._transport = components.transport
         self._raft = raft
         self._waiting: list[tuple[int, int, Callback]] = []  # target, deadline, callback
         self._asked: set[int] = set()  # voters that were offered leadership during shutdown

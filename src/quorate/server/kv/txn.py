@@ -423,7 +423,7 @@ class Execution(Write):
         scan = self._scan
         if scan is None:
             rows = min(limit, PART_ROWS)
-            self._scan = scan = RangeScan(self._store, request, rows, self._txn.walked(), True)
+            self._scan = scan = RangeScan(self._store, request, rows, self._txn.count_cursor_read(), True)
             response.begin(3)
             response.begin(1)
             response.add(revision_header(scan.rev))

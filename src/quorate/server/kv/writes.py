@@ -10,7 +10,7 @@ from typing import Final
 from quorate.base.protowire import varint_field
 from quorate.lease.lessor import Lease, Lessor
 from quorate.mvcc.store import Deletion, WriteTxn
-from quorate.server.shared.encode import Parts, prevs_fields
+from quorate.server.shared.encode import MessageBuilder, prevs_fields
 
 _SORT_BATCH_SIZE: Final = 2_000  # keys
 
@@ -30,7 +30,7 @@ class Write:
 
     def __init__(self, response_max: int) -> None:
         """`response_max` is the maximum length of the response in bytes."""
-        self.response = Parts(response_max)
+        self.response = MessageBuilder(response_max)
         self.changes: list[Change] | None = None  # if set, the write adds its operations
 
     def step(self, limit: int) -> int:

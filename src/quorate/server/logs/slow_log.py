@@ -27,7 +27,7 @@ from quorate.server.kv.txn import is_read_only
 from quorate.server.logs.prototext import LONGEST, Loggable, loggable
 from quorate.server.logs.sampling import Sampler
 from quorate.server.shared import entry as kinds
-from quorate.server.shared.encode import Parts
+from quorate.server.shared.encode import MessageBuilder
 from quorate.server.shared.stats import ServerStats
 
 TRACE_NS: Final = 100_000_000
@@ -117,24 +117,26 @@ class SlowLog:
             fields: dict[str, object] = {"took": format_duration(took_ns), "request": _Request(kind, request, data)}
             self._log.warn(_UTIL, "failed to apply request", **fields, response=size, error=_inner(kind, error))
 
-    def read(self, request: object, response_bytes: int, begun_ns: int, run_ns: int, end_ns: int = 0) -> None:
-        """Log a slow read that arrived at `begun_ns`, started at `run_ns` and finished at `end_ns`, by default now."""
-        now_ns = end_ns or self._loop.monotonic_ns()
+    def read(self, request: object, response_bytes: int, arrived_ns: int, started_ns: int, ended_ns: int = 0) -> None:
+        """Log a slow read. `ended_ns` defaults to now."""
+        now_ns = ended_ns or self._loop.monotonic_ns()
         ranged = isinstance(request, (KeyRead, pb.RangeRequest))
-        if self._count_slow(now_ns, now_ns - begun_ns):
+        if self._count_slow(now_ns, now_ns - arrived_ns):
             message = _parsed(request)
             text = Loggable(message) if isinstance(message, Message) else ""
             prefix = "read-only range " if ranged else "read-only txn "
-            self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - begun_ns)
-        if now_ns - begun_ns > TRACE_NS and self._traces.accepts(now_ns, now_ns - begun_ns):
+            self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - arrived_ns)
+        if now_ns - arrived_ns > TRACE_NS and self._traces.accepts(now_ns, now_ns - arrived_ns):
             waited = "agreement among raft nodes before linearized reading"
-            steps = [(waited, run_ns - begun_ns), ("range keys from in-memory index tree", now_ns - run_ns)]
+            steps = [(waited, started_ns - arrived_ns), ("range keys from in-memory index tree", now_ns - started_ns)]
             self._trace("range" if ranged else "transaction", _detail(_parsed(request), response_bytes), steps)
 
-    def write(self, kind: int, request: object, response: object, begun_ns: int, apply_ns: int, end_ns: int) -> None:
-        """Log the trace of a write that arrived at `begun_ns` and took more than TRACE_NS."""
-        if kind in _TRACED and self._traces.accepts(end_ns, end_ns - begun_ns):
-            steps = [("process raft request", apply_ns - begun_ns), ("apply request", end_ns - apply_ns)]
+    def write(
+        self, kind: int, request: object, response: object, arrived_ns: int, started_ns: int, ended_ns: int
+    ) -> None:
+        """Log the trace of a write that arrived at `arrived_ns` and took more than TRACE_NS."""
+        if kind in _TRACED and self._traces.accepts(ended_ns, ended_ns - arrived_ns):
+            steps = [("process raft request", started_ns - arrived_ns), ("apply request", ended_ns - started_ns)]
             self._trace(_TRACED[kind], _detail(_parsed(request), _size(response)), steps)
 
     def _count_slow(self, now_ns: int, took_ns: int) -> bool:
@@ -158,7 +160,7 @@ class SlowLog:
 
     def _trace(self, operation: str, detail: str, steps: list[tuple[str, int]]) -> None:
         number = self._loop.random_bits(31)
-        end_ns = self._loop.time_ns()
+        ended_ns = self._loop.time_ns()
         total_ns = sum([took_ns for _, took_ns in steps])
         least_ns = TRACE_NS // (len(steps) + 1)
         reported = [
@@ -169,8 +171,8 @@ class SlowLog:
         fields: dict[str, object] = {
             "detail": detail,
             "duration": format_duration(total_ns),
-            "start": Moment(end_ns - total_ns),
-            "end": Moment(end_ns),
+            "start": Moment(ended_ns - total_ns),
+            "end": Moment(ended_ns),
             "steps": reported,
             "step_count": len(reported),
         }
@@ -178,7 +180,7 @@ class SlowLog:
 
 
 def _size(response: object) -> int:
-    if isinstance(response, Parts):
+    if isinstance(response, MessageBuilder):
         return response.length
     return len(response) if isinstance(response, bytes) else 0
 

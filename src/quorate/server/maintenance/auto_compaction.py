@@ -12,9 +12,9 @@ from quorate.base.units import HOUR, SECOND
 from quorate.errors import COMPACTED, RpcError
 from quorate.proto.rpc_pb2 import CompactionRequest
 from quorate.server.consensus.proposer import Proposer
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import COMPACTOR_PERIODIC, COMPACTOR_REVISION
 from quorate.server.shared.entry import COMPACTION
-from quorate.server.shared.parts import ServerParts
 
 REVISION_INTERVAL_NS: Final = 300 * SECOND
 SAMPLES_PER_INTERVAL: Final = 10
@@ -28,13 +28,13 @@ class AutoCompaction:
     keeps enough samples for the oldest to be a whole period old.
     """
 
-    def __init__(self, parts: ServerParts, proposer: Proposer) -> None:
-        self._loop = parts.loop
-        self._log = parts.log
+    def __init__(self, components: ServerComponents, proposer: Proposer) -> None:
+        self._loop = components.loop
+        self._log = components.log
         self._proposer = proposer
-        by_revision = parts.config.auto_compaction_mode == COMPACTOR_REVISION
+        by_revision = components.config.auto_compaction_mode == COMPACTOR_REVISION
         self._mode = COMPACTOR_REVISION if by_revision else COMPACTOR_PERIODIC
-        self._retention = parts.config.auto_compaction_retention
+        self._retention = components.config.auto_compaction_retention
         self._compact_ns = min(self._retention, HOUR)  # the compaction interval in periodic mode
         self._look_ns = max(1, self._compact_ns // SAMPLES_PER_INTERVAL)
         if by_revision:

@@ -28,8 +28,8 @@ from quorate.mvcc.hash import RevisionHash
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.read.reads import Reads
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import ALARM
-from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.peer_hash import PeerHash
 
 GatheredCallback = Callable[[list[PeerHash]], None]
@@ -41,18 +41,18 @@ _SERVER: Final = "etcdserver/server.go"
 class Corruption:
     """The checks of one server. `tick` is called every tick."""
 
-    def __init__(self, parts: ServerParts, proposer: Proposer, reads: Reads) -> None:
-        self.log = parts.log
-        self.store = parts.store
+    def __init__(self, components: ServerComponents, proposer: Proposer, reads: Reads) -> None:
+        self.log = components.log
+        self.store = components.store
         self.reads = reads
-        self.member_id = parts.member_id
+        self.member_id = components.member_id
         self.checked_rev = 0
         """The newest compaction whose hash all members have been seen to share."""
 
-        self._loop = parts.loop
-        self._config = parts.config
-        self._cluster = parts.cluster
-        self._transport = parts.transport
+        self._loop = components.loop
+        self._config = components.config
+        self._cluster = components.cluster
+        self._transport = components.transport
         self._proposer = proposer
         self._periodic_ns = 0  # when the next pass is due; 0: never
         self._compact_ns = 0

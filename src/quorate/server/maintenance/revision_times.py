@@ -16,7 +16,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.read.reads import Reads
-from quorate.server.shared.parts import ServerParts
+from quorate.server.shared.components import ServerComponents
 
 APART_NS: Final = 1 * SECOND
 NOTES_MAX: Final = 20_000
@@ -97,12 +97,12 @@ class RevisionTimes:
 class RevisionNotes:
     """Samples revisions while the member is up to date. A read index confirms that after any interruption."""
 
-    def __init__(self, parts: ServerParts, raft: RaftLoop, reads: Reads) -> None:
+    def __init__(self, components: ServerComponents, raft: RaftLoop, reads: Reads) -> None:
         self.times = RevisionTimes()
-        self._loop = parts.loop
-        self._member_id = parts.member_id
-        self._store = parts.store
-        self._transport = parts.transport
+        self._loop = components.loop
+        self._member_id = components.member_id
+        self._store = components.store
+        self._transport = components.transport
         self._raft = raft
         self._reads = reads
         self._up_to_date = False

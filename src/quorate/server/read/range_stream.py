@@ -213,7 +213,7 @@ class RangeStream(Job):
             records = records[:-1]
         if records:
             message.add(records)
-        self._full = cursor.finished or message.number == self._wanted or not self._hold(message.size)
+        self._full = cursor.finished or message.number == self._wanted or not self._try_charge(message.size)
 
     def _count(self, cursor: IndexCursor) -> bool:
         """Count the rest of the range after the last record was read. Returns False if more steps are needed."""
@@ -226,7 +226,7 @@ class RangeStream(Job):
         cursor.close()
         return True
 
-    def _hold(self, size: int) -> bool:
+    def _try_charge(self, size: int) -> bool:
         """Charge the message to the budget. Returns False if the message must end here."""
         more = max(0, size - SHORT_RESPONSE_BYTES) - self._held
         if more <= 0:

@@ -26,12 +26,12 @@ from quorate.server.kv.range_scan import Position, RangeScan
 from quorate.server.kv.ranges import run_get
 from quorate.server.kv.txn import Check, Planning, is_serializable
 from quorate.server.read.responses import Response, Responses
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers, kvs_fields, kvs_length, range_end_fields, revision_header
 from quorate.server.shared.entry import RANGE
-from quorate.server.shared.parts import ServerParts
 from quorate.wire.rpc import ServerCall
 
-SLOWER: Final = 10  # a record takes this many times longer to send as JSON
+JSON_COST_FACTOR: Final = 10  # a record takes this many times longer to send as JSON
 
 
 class Reads:
@@ -39,22 +39,22 @@ class Reads:
 
     def __init__(
         self,
-        parts: ServerParts,
+        components: ServerComponents,
         raft: RaftLoop,
         applier: Applier,
         headers: Headers,
         authorizer: Authorizer,
         responses: Responses,
     ) -> None:
-        self.store = parts.store
+        self.store = components.store
         self.headers = headers
         self.authorizer = authorizer
         self.responses = responses
-        self.part_rows = parts.config.range_part_rows
-        self._loop = parts.loop
-        self._stats = parts.stats
-        self._ticks = parts.ticks
-        self._lessor = parts.lessor
+        self.part_rows = components.config.range_part_rows
+        self._loop = components.loop
+        self._stats = components.stats
+        self._ticks = components.ticks
+        self._lessor = components.lessor
         self._raft = raft
         self._waiting = raft.reads
         self._applier = applier
@@ -109,7 +109,7 @@ class Reads:
         """Let a request with its completion, or a callback, wait for the next read index."""
         read = Read(request, done, then, self._ticks.now, self._loop.monotonic_ns())
         if done is not None:
-            done.waits(read.begun_ns)
+            done.waits(read.arrived_ns)
         if self._raft.stopping:
             read.fail(STOPPED)
             return
@@ -120,9 +120,9 @@ class Reads:
 
     def run(self, reads: list[Read]) -> None:
         """Run confirmed reads for one time slice, and leave the rest for the next iteration."""
-        end_ns = self._loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
+        ended_ns = self._loop.scheduler.slice_end(CLIENT, CLIENT_SLICE_NS)
         for place, read in enumerate(reads):
-            if place & 7 == 7 and self._loop.monotonic_ns() > end_ns:
+            if place & 7 == 7 and self._loop.monotonic_ns() > ended_ns:
                 self._waiting.put_back(reads[place:])
                 self._raft.schedule()
                 return
@@ -133,78 +133,78 @@ class Reads:
             elif done is not None:
                 try:
                     if isinstance(read.request, KeyRead):
-                        self._get(read.request, done, read.begun_ns)
+                        self._get(read.request, done, read.arrived_ns)
                     elif isinstance(read.request, RangeRequest):
-                        self._range(read.request, done, read.begun_ns)
+                        self._range(read.request, done, read.arrived_ns)
                     else:
-                        self._txn(cast(TxnRequest, read.request), done, read.begun_ns)
+                        self._txn(cast(TxnRequest, read.request), done, read.arrived_ns)
                 except Exception as error:
                     if is_fatal(error):
                         raise
                     done.on_exception(error)
 
-    def _range(self, request: RangeRequest, done: Completion, begun_ns: int) -> None:
-        """Serve a range. `begun_ns` is its arrival time if it has waited, otherwise 0."""
+    def _range(self, request: RangeRequest, done: Completion, arrived_ns: int) -> None:
+        """Serve a range. `arrived_ns` is its arrival time if it has waited, otherwise 0."""
         key, end = request.key, request.range_end
         refused = self.authorizer.read_error(done, key, end)
         if refused is not None:
             done.fail(refused)
             return
-        start_ns = self._loop.monotonic_ns()
-        done.runs(start_ns)
+        started_ns = self._loop.monotonic_ns()
+        done.runs(started_ns)
         try:
             if end:
                 rows = self.part_rows
                 if isinstance(done, ServerCall) and not done.wants_length():
-                    rows = max(1, rows // SLOWER)
+                    rows = max(1, rows // JSON_COST_FACTOR)
                 scan = RangeScan(self.store, request, rows)
                 if self._loop.scheduler.busy():
                     scan.begin_short()
-                _RangeJob(self, request, done, begun_ns or start_ns, start_ns, scan).begin()
+                _RangeJob(self, request, done, arrived_ns or started_ns, started_ns, scan).begin()
                 return
             response = run_get(self.store, self.headers, request, key)
         except RpcError as error:
             error.__traceback__ = None
-            self._stats.failed_range_seconds.observe((self._loop.monotonic_ns() - start_ns) / 1e9)
-            self.responses.answered(request, False, begun_ns or start_ns)
+            self._stats.failed_range_seconds.observe((self._loop.monotonic_ns() - started_ns) / 1e9)
+            self.responses.answered(request, False, arrived_ns or started_ns)
             done.fail(error)
             return
-        self._respond(request, done, response, begun_ns, start_ns)
+        self._respond(request, done, response, arrived_ns, started_ns)
 
-    def _get(self, request: KeyRead, done: Completion, begun_ns: int) -> None:
+    def _get(self, request: KeyRead, done: Completion, arrived_ns: int) -> None:
         refused = self.authorizer.read_error(done, request.key, b"")
         if refused is not None:
             done.fail(refused)
             return
-        start_ns = self._loop.monotonic_ns()
-        done.runs(start_ns)
+        started_ns = self._loop.monotonic_ns()
+        done.runs(started_ns)
         found = self.store.range(request.key, b"", 0, 0, False)
         response = self.headers.get_response(found.rev, found.kvs[0] if found.kvs else None)
-        self._respond(request, done, response, begun_ns, start_ns)
+        self._respond(request, done, response, arrived_ns, started_ns)
 
-    def _respond(self, request: object, done: Completion, response: bytes, begun_ns: int, start_ns: int) -> None:
+    def _respond(self, request: object, done: Completion, response: bytes, arrived_ns: int, started_ns: int) -> None:
         """Record the duration of a read of one key, and send its response."""
-        end_ns = self._loop.monotonic_ns()
-        self._stats.range_seconds.observe((end_ns - start_ns) / 1e9)
-        self._stats.answered(RANGE, True, end_ns - (begun_ns or start_ns))
-        if end_ns - (begun_ns or start_ns) > self._slow_ns:
-            self.responses.slow.read(request, len(response), begun_ns or start_ns, start_ns)
-        done.sends(end_ns)
+        ended_ns = self._loop.monotonic_ns()
+        self._stats.range_seconds.observe((ended_ns - started_ns) / 1e9)
+        self._stats.answered(RANGE, True, ended_ns - (arrived_ns or started_ns))
+        if ended_ns - (arrived_ns or started_ns) > self._slow_ns:
+            self.responses.slow.read(request, len(response), arrived_ns or started_ns, started_ns)
+        done.sends(ended_ns)
         done.complete(response)
 
-    def _txn(self, request: TxnRequest, done: Completion, begun_ns: int) -> None:
+    def _txn(self, request: TxnRequest, done: Completion, arrived_ns: int) -> None:
         refused = self.authorizer.txn_error(done, request)
         if refused is not None:
             done.fail(refused)
             return
-        start_ns = self._loop.monotonic_ns()
-        done.runs(start_ns)
-        job = _TxnJob(self, request, done, begun_ns or start_ns, start_ns, Check(self.store, self._lessor))
+        started_ns = self._loop.monotonic_ns()
+        done.runs(started_ns)
+        job = _TxnJob(self, request, done, arrived_ns or started_ns, started_ns, Check(self.store, self._lessor))
         try:
             job.plan()
         except RpcError as error:
             error.__traceback__ = None
-            self.responses.answered(request, False, begun_ns or start_ns)
+            self.responses.answered(request, False, arrived_ns or started_ns)
             done.fail(error)
             return
         job.begin()
@@ -218,11 +218,11 @@ class _RangeJob(Response):
         reads: Reads,
         request: RangeRequest,
         done: Completion,
-        begun_ns: int,
-        start_ns: int,
+        arrived_ns: int,
+        started_ns: int,
         scan: RangeScan,
     ) -> None:
-        super().__init__(reads.responses, request, done, begun_ns, start_ns)
+        super().__init__(reads.responses, request, done, arrived_ns, started_ns)
         self._scan = scan
         self._left: Position | None = None  # where the buffered records end, if the rest must be read again
         self.add(reads.headers.header(scan.rev))
@@ -243,11 +243,11 @@ class _RangeJob(Response):
                 self._left = place
             if self._left is not None:
                 self.length += kvs_length(records)
-            self.take(scan.grown())
+            self.charge(scan.grown())
         if not scan.finished:
             return self.length > self.portion and self.call is not None and not self.call.wants_length()
         shared = self.shared
-        shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self.start_ns) / 1e9)
+        shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self.started_ns) / 1e9)
         end = range_end_fields(scan.more, scan.count)
         if self._left is None:
             self.add(end)
@@ -262,10 +262,10 @@ class _RangeJob(Response):
         fields = kvs_fields(records)
         call = self.call
         if call is None or not self._scan.in_key_order:
-            self.take(len(fields))
+            self.charge(len(fields))
         elif call.wants_length():
             memory = self.shared.memory
-            if not self.hold(len(fields), KEPT_RANGE_BYTES if memory.used <= memory.limit // 2 else 0):
+            if not self.try_charge(len(fields), KEPT_RANGE_BYTES if memory.used <= memory.limit // 2 else 0):
                 return False
         self.add(fields)
         return True
@@ -292,11 +292,11 @@ class _TxnJob(Response):
         reads: Reads,
         request: TxnRequest,
         done: Completion,
-        begun_ns: int,
-        start_ns: int,
+        arrived_ns: int,
+        started_ns: int,
         check: Check,
     ) -> None:
-        super().__init__(reads.responses, request, done, begun_ns, start_ns)
+        super().__init__(reads.responses, request, done, arrived_ns, started_ns)
         self._reads = reads
         self._check = check
         self._planning: Planning | None = Planning(reads.store, request, False)
@@ -330,7 +330,7 @@ class _TxnJob(Response):
                 records = scan.step()
                 rows += max(len(records), scan.work() - before) + 1
                 fields = kvs_fields(records)
-                self.take(len(fields) + scan.grown())
+                self.charge(len(fields) + scan.grown())
                 self._fields.append(fields)
             if scan.finished:
                 self._end_range(scan)

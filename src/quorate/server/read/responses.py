@@ -22,9 +22,9 @@ from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
-from quorate.server.shared.encode import MESSAGE_MAX, Parts
+from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.encode import MESSAGE_MAX, MessageBuilder
 from quorate.server.shared.entry import RANGE
-from quorate.server.shared.parts import ServerParts
 from quorate.server.shared.stats import READONLY_TXN
 from quorate.wire.rpc import ServerCall
 
@@ -38,18 +38,18 @@ _ALL: Final = 1 << 62
 class Responses:
     """The state that all responses of a member share."""
 
-    def __init__(self, parts: ServerParts, slow: SlowLog) -> None:
-        self.loop = parts.loop
-        self.stats = parts.stats
+    def __init__(self, components: ServerComponents, slow: SlowLog) -> None:
+        self.loop = components.loop
+        self.stats = components.stats
         self.slow = slow
-        self.slow_ns = min(parts.config.warning_apply_ns, TRACE_NS)  # a slower read is logged
-        self.memory = parts.budgets.responses
+        self.slow_ns = min(components.config.warning_apply_ns, TRACE_NS)  # a slower read is logged
+        self.memory = components.budgets.responses
         self._waste: list[object] = []
 
-    def answered(self, request: object, success: bool, begun_ns: int) -> None:
-        """Record the latency of a read that arrived at `begun_ns`."""
+    def answered(self, request: object, success: bool, arrived_ns: int) -> None:
+        """Record the latency of a read that arrived at `arrived_ns`."""
         kind = RANGE if isinstance(request, RangeRequest) else READONLY_TXN
-        self.stats.answered(kind, success, self.loop.monotonic_ns() - begun_ns)
+        self.stats.answered(kind, success, self.loop.monotonic_ns() - arrived_ns)
 
     def keep(self, call: ServerCall, client: str, size: int) -> None:
         """Charge a complete response to the budget for as long as its call is still sending it."""
@@ -72,13 +72,13 @@ class Responses:
         if self._waste:
             self.loop.scheduler.submit(BACKGROUND, self._free)
 
-    def deliver(self, done: Completion, response: Parts) -> None:
+    def deliver(self, done: Completion, response: MessageBuilder) -> None:
         """Send the large response of a write that has been applied."""
         _ReadyResponse(self, done, response, written=True).begin()
 
     def send(self, done: Completion, fields: list[bytes]) -> None:
         """Send a response, possibly a large one, whose fields are already encoded."""
-        response = Parts(MESSAGE_MAX)
+        response = MessageBuilder(MESSAGE_MAX)
         for part in fields:
             response.add(part)
         _ReadyResponse(self, done, response, written=False).begin()
@@ -87,13 +87,13 @@ class Responses:
 class Response(Job):
     """A response being built. `gather` runs until the response is complete or can start to be sent."""
 
-    def __init__(self, shared: Responses, request: object, done: Completion, begun_ns: int, start_ns: int) -> None:
+    def __init__(self, shared: Responses, request: object, done: Completion, arrived_ns: int, started_ns: int) -> None:
         self.client = done.peer() if isinstance(done, ServerCall) else ""
         self.shared = shared
         self.request = request
         self.done = done
-        self.begun_ns = begun_ns
-        self.start_ns = start_ns
+        self.arrived_ns = arrived_ns
+        self.started_ns = started_ns
         self.call = done if isinstance(done, ServerCall) and done.portion() > 0 else None  # set if it can stream
         self.portion = self.call.portion() if self.call is not None else _ALL
         self.parts: deque[bytes] = deque()
@@ -113,13 +113,13 @@ class Response(Job):
 
         If other jobs are waiting, only one step runs now, because many clients may request large ranges at once.
         """
-        end_ns = self.start_ns + STEP_NS
+        deadline_ns = self.started_ns + STEP_NS
         try:
             for _ in range(1 if self.shared.loop.scheduler.busy() else INLINE_STEPS):
                 state = self.step()
                 if state == DONE:
                     return
-                if state == BLOCKED or self.shared.loop.monotonic_ns() >= end_ns:
+                if state == BLOCKED or self.shared.loop.monotonic_ns() >= deadline_ns:
                     break
         except Exception as error:
             if is_fatal(error):
@@ -153,7 +153,7 @@ class Response(Job):
         except RpcError as error:
             error.__traceback__ = None
             if self.request is not None:
-                self.shared.answered(self.request, False, self.begun_ns)
+                self.shared.answered(self.request, False, self.arrived_ns)
             self.close()
             self.done.fail(error)
             return DONE
@@ -166,12 +166,12 @@ class Response(Job):
         """Pin the revision, so that reading can continue later."""
         raise NotImplementedError
 
-    def take(self, size: int) -> None:
+    def charge(self, size: int) -> None:
         """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
-        if not self.hold(size, self.shared.memory.limit // RESPONSES_SHARES):
+        if not self.try_charge(size, self.shared.memory.limit // RESPONSES_SHARES):
             raise self.shared.memory.reject()
 
-    def hold(self, size: int, share: int) -> bool:
+    def try_charge(self, size: int, share: int) -> bool:
         """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
         more = max(0, self.needed + size - self.short) - self.held
         if more > 0 and not self.shared.memory.take(self.client, more, share):
@@ -191,7 +191,9 @@ class Response(Job):
     def close(self) -> None:
         """Free the response and return its bytes to the budget."""
         if self._unlogged_ns and self.call is not None:
-            self.shared.slow.read(self.request, self.call.sent_bytes, self.begun_ns, self.start_ns, self._unlogged_ns)
+            self.shared.slow.read(
+                self.request, self.call.sent_bytes, self.arrived_ns, self.started_ns, self._unlogged_ns
+            )
             self._unlogged_ns = 0
         self.release(self.needed)
         self.shared.throw_away(self.parts)
@@ -219,13 +221,13 @@ class Response(Job):
     def note(self, now_ns: int) -> None:
         """Record the read's latency, and log it if it was slow."""
         shared = self.shared
-        shared.answered(self.request, True, self.begun_ns)
-        if now_ns - self.begun_ns <= shared.slow_ns:
+        shared.answered(self.request, True, self.arrived_ns)
+        if now_ns - self.arrived_ns <= shared.slow_ns:
             return
         if self.call is not None and not self.call.wants_length() and self.length > self.portion:
             self._unlogged_ns = now_ns
         else:
-            shared.slow.read(self.request, self.length, self.begun_ns, self.start_ns, now_ns)
+            shared.slow.read(self.request, self.length, self.arrived_ns, self.started_ns, now_ns)
 
     def _answer(self) -> int:
         """Send the response if it is short. Otherwise start streaming or joining it."""
@@ -316,14 +318,14 @@ class Response(Job):
 class _ReadyResponse(Response):
     """A large response that is already complete."""
 
-    def __init__(self, shared: Responses, done: Completion, response: Parts, written: bool) -> None:
+    def __init__(self, shared: Responses, done: Completion, response: MessageBuilder, written: bool) -> None:
         now_ns = shared.loop.monotonic_ns()
         super().__init__(shared, None, done, now_ns, now_ns)
         self.parts.extend(response.parts)
         self.length = response.length
         self.length_max = response.length_max
         self._written = written
-        self._fits = self.hold(response.length, shared.memory.limit)
+        self._fits = self.try_charge(response.length, shared.memory.limit)
 
     def note(self, now_ns: int) -> None:
         """Record nothing, because this is not a range or a read-only transaction."""

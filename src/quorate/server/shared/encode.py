@@ -26,7 +26,7 @@ BATCH_BYTES: Final = 256 << 10  # bytes per step, unless a single element is lar
 _TXN_PUT: Final = [bytes((0x10, 1, 0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11)]
 
 
-class Parts:
+class MessageBuilder:
     """A message under construction, kept as a list of parts. A nested message's length is filled in when it ends.
 
     Data beyond `length_max` is counted but not kept, because such a message will not be sent.

@@ -92,7 +92,7 @@ class ListJob(Job):
             part = next(self._parts, None)
             if part is None:
                 return self._end(None)
-            self._hold(len(part) or SORTED_BYTES)
+            self._charge(len(part) or SORTED_BYTES)
         except RpcError as error:
             error.__traceback__ = None
             self._made = []
@@ -101,7 +101,7 @@ class ListJob(Job):
             self._made.append(part)
         return MORE
 
-    def _hold(self, size: int) -> None:
+    def _charge(self, size: int) -> None:
         """Charge the budget, unless the list is short."""
         self._length += size
         if self._length > SHORT_RESPONSE_BYTES:

@@ -34,16 +34,16 @@ class Timeouts:
         """
         if led_since_tick - 2 * self._election_ticks < start_tick < led_since_tick:
             return TIMEOUT_DUE_TO_LEADER_FAIL
-        start_ns = now_ns - (self._ticks.now - start_tick) * self._tick_ns
+        started_ns = now_ns - (self._ticks.now - start_tick) * self._tick_ns
         if leader == self._member_id:
-            connected = sum(member == leader or self._connected(member, start_ns) for member in members)
+            connected = sum(member == leader or self._connected(member, started_ns) for member in members)
             if connected < len(members) // 2 + 1:
                 return TIMEOUT_DUE_TO_CONNECTION_LOST
-        elif leader != 0 and not self._connected(leader, start_ns):
+        elif leader != 0 and not self._connected(leader, started_ns):
             return TIMEOUT_DUE_TO_CONNECTION_LOST
         return TIMEOUT
 
-    def _connected(self, member_id: int, start_ns: int) -> bool:
-        """Return whether a member has been connected continuously since before `start_ns`."""
+    def _connected(self, member_id: int, started_ns: int) -> bool:
+        """Return whether a member has been connected continuously since before `started_ns`."""
         since_ns = self._transport.active_since_ns(member_id)
-        return 0 < since_ns < start_ns
+        return 0 < since_ns < started_ns

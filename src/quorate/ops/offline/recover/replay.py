@@ -33,9 +33,9 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
     """Apply the entries up to `last_index` and commit the database. Raises StartError, CorruptError, OSError."""
     loop = _BlockingLoop()
     config = ServerConfig(data_dir=data_dir, quota_bytes=-1)
-    parts = Bootstrap(loop, disk, NullLog(), config, BootstrapOptions(new_cluster=False)).run()
+    components = Bootstrap(loop, disk, NullLog(), config, BootstrapOptions(new_cluster=False)).run()
     try:
-        applier, log = Server(parts).applier, parts.raft_storage
+        applier, log = Server(components).applier, components.raft_storage
         first, last = log.first_index(), min(last_index, log.last_index())
         if first <= last:
             applier.apply(log.entries(first, last + 1, NO_LIMIT))
@@ -44,11 +44,11 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
             applier.resume()
             loop.iterate()
         committed: list[None] = []
-        parts.backend.commit(partial(committed.append, None))
+        components.backend.commit(partial(committed.append, None))
         loop.run_until(lambda: bool(committed))
-        return Replayed(parts.store.current_rev, parts.cluster.membership())
+        return Replayed(components.store.current_rev, components.cluster.membership())
     finally:
-        parts.close()
+        components.close()
 
 
 class _Timer(Timer):

@@ -1,4 +1,4 @@
-"""`ServerParts`: what a start produces, and what the constructors in `server` take their dependencies from."""
+"""`ServerComponents`: what a start produces, and what the constructors in `server` take their dependencies from."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from quorate.storage.wal import Wal
 
 
 @dataclass
-class ServerParts:
-    """The parts of a member, built by `boot.bootstrap` or by a test.
+class ServerComponents:
+    """The components of a member, built by `boot.bootstrap` or by a test.
 
     `backend` is open and its buckets exist. `lessor.recover()`, `store.restore()` and `alarms.recover()` have been
     called, in this order. `cluster` is loaded from the backend and attached to it. `raft_storage` holds the WAL's
     snapshot, hard state and entries. `node` uses it, with `applied` set to the snapshot's index, so that every later
-    entry is delivered again. The server takes ownership of the parts, and sets `backend.before_commit`.
+    entry is delivered again. The server takes ownership of the components, and sets `backend.before_commit`.
     """
 
     loop: Loop
