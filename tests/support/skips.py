@@ -15,7 +15,7 @@ import pytest
 # The start of the test's node ID, and a part of the skip's reason.
 ALLOWED = [
     ("tests/", "QUORATE_SLOW=1 (make slow) runs it"),
-    # These run in the interpreted pass, and are skipped in the compiled one.
+    # `make test` runs these interpreted, so they must not be marked `long`.
     ("tests/", "which compiled classes do not permit"),
     # Upstream cannot do this over HTTP/1.1; the test still runs against Quorate.
     ("tests/compat/gateway/test_streams.py", "upstream streams in both directions only over HTTP/2"),

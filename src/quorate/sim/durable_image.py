@@ -131,6 +131,7 @@ class FileImage:
         self.size = 0
         self.filled = 0
         self.reserve(self.durable_size)
-        self.size = self.filled = self.durable_size
+        self.size = self.durable_size
+        self.filled = min(self.size, (max(self.durable, default=-1) + 1) * SECTOR)
         for sector, data in self.durable.items():
             self.images[-1][sector * SECTOR : (sector + 1) * SECTOR] = data

@@ -60,10 +60,16 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, compiled in pip's isolated build environment."""
+    """The wheel, built in pip's isolated environment. It reuses the object files of `make build` if there are any."""
     folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", folder, sdist, QUORATE_OPT="0")
-    (made,) = folder.iterdir()
+    run("tar", "-xf", sdist, "-C", folder)
+    (tree,) = folder.iterdir()
+    cached = [*ROOT.glob("build/c-*"), *ROOT.glob("build/temp.*")]
+    for each in cached:
+        shutil.copytree(each, tree / "build" / each.name)
+    variables = {} if cached else {"QUORATE_OPT": "0"}
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", folder, tree, **variables)
+    (made,) = folder.glob("*.whl")
     return made
 
 

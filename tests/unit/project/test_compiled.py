@@ -94,6 +94,7 @@ RULES = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", RULES)
 def test_compiled_modules_avoid_miscompiled_constructs(rule: Callable[[ast.AST], Found]) -> None:
     found = []

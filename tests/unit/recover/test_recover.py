@@ -135,6 +135,7 @@ def test_recovery_raises_the_revision_by_the_bump(bump: int) -> None:
     assert keys_of_sole_member(disk) == [b"1", b"2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wal_dir", ["", pytest.param("/wal", marks=pytest.mark.slow)])
 def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: str) -> None:
     outcomes = []

@@ -43,6 +43,7 @@ def run_get(store: Store, headers: Headers, request: RangeRequest, key: bytes) -
     """Return the whole response to a request for the single key `key`. Raises COMPACTED or FUTURE_REV.
 
     A limit and a sort order do not affect one key. For its current record this copies the value once instead of twice.
+    Kubernetes' gets come this way, because they have a limit, which `key_read` does not scan.
     """
     if store.paused or request.revision > 0 or request.keys_only or request.count_only or is_filtered(request):
         answer = run_range(store, request)
