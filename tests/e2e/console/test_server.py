@@ -435,7 +435,7 @@ def test_console_keeps_serving_after_its_stdout_is_closed(member: Member) -> Non
         assert served.get("session")["write"] is False
 
 
-def test_token_is_passed_to_the_browser_in_a_private_file(member: Member, tmp_path: Path) -> None:
+def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_path: Path) -> None:
     """All users can see a browser's command line. The console must also serve while the browser command blocks."""
     seen, leave = tmp_path / "seen", tmp_path / "leave"
     os.mkfifo(leave)

@@ -676,7 +676,7 @@ class HashRecorder:
     def __init__(self) -> None:
         self.seen: list[str] = []
 
-    def with_status(self, endpoint: str) -> HashRecorder:
+    def of(self, endpoint: str) -> HashRecorder:
         self.seen.append(f"asked {endpoint}")
         return self
 
