@@ -3,8 +3,8 @@
 With QUORATE_PURE=1 nothing is compiled and the package runs interpreted. QUORATE_OPT sets the C optimization level for
 all modules. By default only the hot modules are fully optimized, which halves the build time.
 
-A build reuses what an earlier one has left in build/. mypyc translates a library again only if one of its modules has
-changed, or a type or constant that they import. A C file is compiled again only if its text, headers or flags differ.
+A build reuses the object files in build/: a C file is compiled again only if its text, headers or flags differ. mypyc
+always runs, because compiled modules also embed the constants that they import from interpreted ones.
 """
 
 import hashlib
@@ -69,7 +69,8 @@ def extensions() -> list[Extension]:
             ("native", [name for name in compiled_modules(ROOT) if name not in client]),
         )
     ]
-    options = ["--follow-imports=silent", "--explicit-package-bases", f"--cache-dir={TARGET}/mypy"]
+    # With its cache, mypyc 2.5 leaves out C files that the cached modules need, and the library fails to load.
+    options = ["--follow-imports=silent", "--explicit-package-bases", f"--cache-dir={os.devnull}"]
     made = mypycify(
         [*options, *(file for files, _ in groups for file in files)],
         debug_level="0",
