@@ -159,7 +159,7 @@ def test_agent_verification_does_not_report_a_concurrent_auth_snapshot_as_missin
         agent.wait(lambda history: history.snapshots[-1].reason == "auth")
         revision = client.put("key", "value").header.revision
         agent.settle()
-        hashed = client.hash_kv(revision)
+        hashed = client.hash_kv(revision=revision)
     (history,) = load_histories(open_archive(path).store)
     first = history.snapshots[0].name
     job = Job(str(path), str(tmp_path), "all:1d", history.name, first, 0, revision, hashed.hash, -1)
@@ -327,7 +327,9 @@ def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
         backing_up(path, member.endpoint) as paused,
         backing_up(path, member.endpoint) as other,
     ):
+        other.wait(lambda history: len(history.heads) == 2)  # Until now, only the first agent may have been running.
         paused.process.send_signal(signal.SIGSTOP)
+        other.settle()
         time_us = now_us() + LAG_US + 1
         revision = client.put("a", "1").header.revision
         other.wait(lambda history: history.head.time_us > time_us)

@@ -14,13 +14,14 @@ from tests.e2e.tls.forge import TRUE, Template, extension, name, pem, seq
 
 
 def write_chain(path, length):
-    """Write a key and a chain of CA certificates, the last of which is self-signed. Return the path."""
+    """Write a chain of CA certificates that ends with a self-signed one, and its key. Return both paths."""
     is_ca = {"basic constraints": extension("2.5.29.19", seq(TRUE), TRUE)}
     labels = [f"{path.name} {depth}" for depth in range(length)]
     chain = [Template(name(label), label, 1, is_ca) for label in labels]
     signed = [each.signed_by(signer) for each, signer in zip(chain, [*chain[1:], chain[-1]], strict=True)]
-    path.write_bytes(b"".join(map(pem, signed)) + chain[0].key_pem())
-    return str(path)
+    path.write_bytes(b"".join(map(pem, signed)))
+    path.with_suffix(".key").write_bytes(chain[0].key_pem())
+    return str(path), str(path.with_suffix(".key"))
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -32,13 +33,13 @@ def test_openssl_checks_at_most_two_certificates_of_an_untrusted_chain(tmp_path,
         return accept(connection)
 
     monkeypatch.setattr(engine, "_accept", record_depth)
-    trusted = write_chain(tmp_path / "trusted", 1)
-    info = TlsInfo(cert_file=trusted, key_file=trusted, trusted_ca_file=trusted, client_cert_auth=True)
+    trusted, key = write_chain(tmp_path / "trusted", 1)
+    info = TlsInfo(cert_file=trusted, key_file=key, trusted_ca_file=trusted, client_cert_auth=True)
     server = ServerContext(info, NullLog())
     session = server.engine().session()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode, context.maximum_version = False, ssl.CERT_NONE, version
-    context.load_cert_chain(write_chain(tmp_path / "unknown", 22))
+    context.load_cert_chain(*write_chain(tmp_path / "unknown", 22))
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(incoming, outgoing)
     while not session.handshake():
