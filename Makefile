@@ -7,7 +7,7 @@ ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.37
 NEWEST := 3.14
-NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python$(NEWEST)
+NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
 
 # These run a module or pytest from the source tree, with members from the compiled build.
 MODULE := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" PYTHONPATH=src:. $(BIN)/python -m
@@ -267,5 +267,5 @@ $(CACHE)/kubernetes-%:
 $(CACHE)/minio/bin/minio:
 	micromamba create -q -y -p $(CACHE)/minio -c conda-forge minio-server
 
-$(NEWEST_PYTHON):
-	micromamba create -q -y -p $(CACHE)/python-$(NEWEST) -c conda-forge python=$(NEWEST)
+$(CACHE)/python-%/bin/python:
+	micromamba create -q -y -p $(CACHE)/python-$* -c conda-forge python=$*

@@ -291,7 +291,7 @@ HISTORY: Final = (
     Fault(
         "two-votes-a-term",
         "A member votes for every candidate until a leader is known.",
-        Seeds(2, "--faults isolate-leader,partition"),
+        Seeds(15, "--faults isolate-leader,partition"),
         (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
     ),
     Fault(

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.mutation.__main__ import run_mutation
-from tests.mutation.fault import Fault, compiled_source
+from tests.mutation.fault import MAX_SEEDS, Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
 # One mutation for each kind of simulator check. The first few seeds detect them all.
@@ -31,5 +32,6 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.name in QUICK], ids=lambda fault: fault.name)
 def test_simulator_detects_the_mutation(fault: Fault, source: Path) -> None:
-    outcome = run_mutation(fault, source)
+    from_known_seed = replace(fault.finder, options=f"{fault.finder.options} --seeds {fault.finder.found}..{MAX_SEEDS}")
+    outcome = run_mutation(replace(fault, finder=from_known_seed), source)
     assert outcome.found, outcome.output
