@@ -80,7 +80,7 @@ def test_revision_at_and_times_of_map_between_times_and_revisions() -> None:
 def test_revision_times_are_converted_to_the_clock_of_the_client(
     ahead_s: int, login_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The member's clock may be skewed. The time spent connecting and logging in must not count as skew."""
+    """The client corrects for the member's clock skew, and must not mistake its own login time for skew."""
     api = ApiHarness()
     member_ns = api.server.loop.time_ns()
     for second in (5, 8):
@@ -115,7 +115,7 @@ def test_revision_times_are_exact_for_recent_revisions_and_coarser_for_old_ones(
     revision, noted_ns = times.at(20 * APART_NS)
     assert 0 < revision <= 10
     assert noted_ns == revision * 2 * APART_NS
-    times.note(100 * APART_NS, 150)  # the clock was set back
+    times.note(100 * APART_NS, 150)  # simulate a system clock that jumps back from second 299 to second 100
     assert times.at(101 * APART_NS) == (150, 100 * APART_NS)
 
 
@@ -144,7 +144,8 @@ def test_revisions_written_while_member_was_down_have_no_time() -> None:
     assert [times.at(second * APART_NS)[0] for second in (1, 3, 4, 29, 30, 45, 62, 70)] == [5, 6, 0, 0, 9, 10, 10, 0]
     for second in range(61, 70):
         times.note(second * APART_NS, second)
-    assert times.at(20 * APART_NS) == (0, 0)  # the downtime is still known after old samples were dropped
+    # Second 20 is in the member's downtime. It must map to no revision even after old samples were dropped.
+    assert times.at(20 * APART_NS) == (0, 0)
 
 
 @pytest.mark.process

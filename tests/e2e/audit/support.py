@@ -25,7 +25,7 @@ def lines(member: Member) -> list[dict[str, Any]]:
 
 
 def enable_auth(member: Member, *users: str) -> None:
-    """Add root and some users, each of whom may read and write under /NAME/."""
+    """Enable authentication with root and `users`. Each of `users` may read and write under /<user name>/."""
     with Client(member.endpoint, timeout_s=25) as client:
         for user in ("root", *users):
             client.user_add(user, f"{user}-secret")

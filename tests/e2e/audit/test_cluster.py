@@ -36,7 +36,7 @@ def started(kinds: list[str], *flags: str) -> Iterator[Cluster]:
 
 
 def write(cluster: Cluster, user: str, first: int, acknowledged: list[Write], stop: threading.Event) -> None:
-    """Put distinct keys, directly and in transactions."""
+    """Put new keys as `user` until `stop` is set, and append each successful write to `acknowledged`."""
     endpoints = [member.endpoint for member in cluster.members]
     with Client(endpoints[first:] + endpoints[:first], user=user, password=f"{user}-secret", timeout_s=2) as client:
         for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
@@ -85,7 +85,8 @@ def test_every_acknowledged_write_is_recorded_once(rounds: int) -> None:
             assert len({line["term"] for line in puts}) > rounds
             counts = Counter((line["key"], line["user"], line["revision"]) for line in puts)
             assert set(counts.values()) == {1}
-            # If writing the audit log stalls, a database commit stops waiting for it. The member must then log a gap.
+            # A killed member can lose audit records, because database commits do not wait for a stalled audit log. The
+            # member must then write a "gap" record that covers the revisions of the lost records.
             gaps = [range(line["first_revision"], line["revision"] + 1) for line in found if line.get("event") == "gap"]
             missing = set(acknowledged) - counts.keys()
             assert [each for each in missing if not any(each[2] in gap for gap in gaps)] == []
@@ -134,7 +135,7 @@ def test_upstream_members_apply_raft_entries_that_carry_audit_metadata(version: 
 
 
 @pytest.mark.slow
-def test_blame_fills_audit_gap_after_snapshot_from_other_members() -> None:
+def test_blame_queries_other_members_when_a_snapshot_left_a_gap_in_the_audit_log() -> None:
     with started(["quorate"] * 3, "--snapshot-count=10", "--snapshot-catchup-entries=2") as cluster:
         lagging, other, _ = cluster.members
         lagging.stop()

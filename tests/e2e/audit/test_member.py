@@ -52,7 +52,7 @@ def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def test_blame_names_the_deleter_and_follows_read_permissions(audited: Member) -> None:
+def test_blame_shows_who_deleted_a_key_and_respects_read_permissions(audited: Member) -> None:
     with client(audited, "alice") as alice, client(audited, "bob") as bob, Client(audited.endpoint, **ROOT) as root:
         alice.txn([], [ops.put("/alice/k", "1")])
         with pytest.raises(EtcdError):
@@ -66,7 +66,8 @@ def test_blame_names_the_deleter_and_follows_read_permissions(audited: Member) -
     rows = [re.split(r"  +", row.strip()) for row in shown.splitlines()[3:]]
     assert [(row[2], *row[4:]) for row in rows] == [
         ("alice", "delete 1 key", "/alice/ (prefix)"),
-        ("root", "delete", "/alice/k"),  # the deleted range is hidden, because alice may not read all of it
+        # Root deleted the prefix "/". Alice may not read all of it, so blame shows only the key she asked for.
+        ("root", "delete", "/alice/k"),
         ("bob", "DENIED: put", "/alice/k"),
         ("alice", "put in a transaction", "/alice/k"),
     ]
@@ -94,7 +95,7 @@ def test_gateway_lock_and_election_calls_are_recorded_with_their_caller(audited:
     assert not any(secret in text for secret in ("-secret", "$2", b64("$2a")[:3], token.partition(".")[0]))
 
 
-def test_logins_refusals_and_administration_are_recorded(audited: Member) -> None:
+def test_audit_log_records_logins_denied_requests_and_admin_operations(audited: Member) -> None:
     name = 'eve\n{"v":1}\x1b[2J'
     with Client(audited.endpoint, user=name, password="guess-secret") as eve, pytest.raises(EtcdError):
         eve.put("/x", "")

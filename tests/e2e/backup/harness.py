@@ -60,9 +60,9 @@ def _run_in_process(words: list[str]) -> subprocess.CompletedProcess[str]:
 
 
 def quorate(*words: object) -> subprocess.CompletedProcess[str]:
-    """Run a backup, restore or undo command in this process, because starting Python costs more than the command.
+    """Run a backup, restore or undo command in the test process, to avoid the startup time of a new interpreter.
 
-    `backup run` gets its own process with a timeout, because it exits only after an error.
+    The exception is `backup run`. It runs until it fails, so it is started as a subprocess with a timeout.
     """
     texts = list(map(str, words))
     done = run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else _run_in_process(texts)
@@ -87,7 +87,7 @@ def keygen(path: Path) -> str:
 
 
 class AgentProcess:
-    """`quorate backup run` with a directory as its archive."""
+    """A backup agent process (`quorate backup run`) that writes its archive to a local directory."""
 
     def __init__(self, archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> None:
         self.archive = archive
@@ -128,7 +128,7 @@ class AgentProcess:
         return until(holds, 60, lambda: self.log)
 
     def settle(self) -> None:
-        """Wait until all changes so far are archived: the agent has polled again, and finished any new snapshot."""
+        """Wait until the backup agent has archived all changes so far, and has no snapshot upload in progress."""
         for _ in range(2):
             since_us = now_us()
             self.wait(lambda history, since_us=since_us: history.head.snapshot and history.head.time_us > since_us)
@@ -137,7 +137,7 @@ class AgentProcess:
 
 @contextmanager
 def backing_up(archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> Iterator[AgentProcess]:
-    """Run a backup agent. The block starts when the agent has archived the cluster's current state."""
+    """Run a backup agent during a `with` block, which is entered once the cluster's current state is archived."""
     agent = AgentProcess(archive, endpoints, *flags, default_intervals=default_intervals).start()
     since_us = now_us()
     try:
@@ -175,7 +175,7 @@ def content_of_cluster(client) -> Content:
         {each.key: each for each in found.kvs},
         {lease: client.lease_time_to_live(lease).grantedTTL for lease in client.leases()},
         {name: client.user_get(name) for name in client.users()},
-        # etcd 3.6 and later report a permission for root that is not stored.
+        # Ignore the root role's permissions: etcd 3.6 and later report one that is not stored in the database.
         {name: client.role_get(name) if name != "root" else [] for name in client.roles()},
     )
 

@@ -1,4 +1,4 @@
-"""S3 servers on loopback: MinIO, and moto behind a wrapper that injects faults."""
+"""Local S3 servers for the backup tests: a real MinIO server, and the S3 mock moto with fault injection."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Fault = Callable[[Request, Callable[[], Response]], Response]
 
 
 def use_dummy_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replace the machine's cloud and proxy settings, so that nothing looks for credentials or other hosts."""
+    """Set dummy AWS credentials and clear proxy settings, so that tests use no real account or remote host."""
     for name in list(os.environ):
         if name.startswith(("AWS_", "AZURE_", "GOOGLE_")) or name.upper().endswith("_PROXY"):
             monkeypatch.delenv(name)
@@ -98,7 +98,7 @@ def running_minio(folder: Path) -> Iterator[S3]:
 
 
 class FaultyS3(S3):
-    """moto, with `fault` applied to every request. It checks no credentials."""
+    """A mock S3 server (moto) that passes every request through the `fault` hook. It accepts any credentials."""
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         self.fault: Fault | None = None
@@ -149,7 +149,8 @@ def cut_off(size: int) -> Fault:
 
     def fault(_: Request, forward: Callable[[], Response]) -> Response:
         response = forward()
-        response.response = [response.get_data()[:size]]  # Content-Length still has the full size
+        # Truncate only the body. The Content-Length header still announces the full size.
+        response.response = [response.get_data()[:size]]
         return response
 
     return fault

@@ -1,4 +1,4 @@
-"""Corrupt backup archives, encryption, and the errors for invalid input."""
+"""Tests of how the backup commands handle corrupt archives, encrypted archives and invalid input."""
 
 from __future__ import annotations
 
@@ -47,13 +47,16 @@ KEY, VALUE, USER = b"/confidential-key", b"confidential-value", "confidential-us
 class Recorded:
     archive: Path
     identity: Path
-    states: list  # the time and the cluster's content, after each step
+    states: list  # one (time, cluster content) pair for each step of the `recorded` fixture
     deleted: int  # the revision that deleted KEY
 
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory):
-    """An encrypted archive by consecutive agents, with snapshots caused by a new user and by --snapshot-interval."""
+    """Build an encrypted backup archive by running three backup agents, one after another.
+
+    Besides the initial snapshot, the archive has snapshots triggered by adding a user and by --snapshot-interval.
+    """
     folder, states = tmp_path_factory.mktemp("recorded"), []
     flags = [f"--recipient={keygen(folder / 'key')}"]
     with running("quorate", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
@@ -73,7 +76,8 @@ def recorded(tmp_path_factory):
             step(agent, b"3")
         with backing_up(folder / "archive", member.endpoint, *flags, "--snapshot-interval=1s") as agent:
             agent.wait(lambda history: "-age-" in history.head.snapshot)
-            agent.stop()  # SIGKILL could leave an uploaded object that the archive's head file does not list
+            # Stop the agent cleanly. A killed agent could upload an object without listing it in the head file.
+            agent.stop()
         with backing_up(folder / "archive", member.endpoint, *flags) as agent:
             step(agent, b"4")
             step(agent, b"5")
@@ -96,7 +100,7 @@ def truncate(path):
 
 
 def depends_on(item, history, content):
-    """Return whether a revision cannot be restored exactly without an object."""
+    """Return whether the archive object `item` is needed to restore the cluster state `content` exactly."""
     base = [each for each in history.snapshots if each.revision <= content.revision][-1]
     if isinstance(item, Snapshot):
         return item == base and item.reason != "age"
@@ -195,10 +199,10 @@ def test_restore_selects_latest_state_a_time_or_the_state_before_a_delete(record
     assert restored("--to", shown[-2]).revision <= restored("--to", shown[-1]).revision
 
 
-def test_restore_to_a_relative_time_prints_the_time_it_used_for_the_other_members(recorded, tmp_path, monkeypatch):
+def test_restore_to_a_relative_time_prints_the_absolute_time(recorded, tmp_path, monkeypatch):
     time_us, content = recorded.states[0]
     used = show_time(time_us, "microseconds")
-    # The clock advances each time it is read, so evaluating --to again would give a later time.
+    # This fake clock advances a minute on each read, so the test fails if restore evaluates --to more than once.
     clock = (datetime.fromisoformat(used) + timedelta(minutes=minutes) for minutes in count(10))
     monkeypatch.setattr(archive_cli, "datetime", Mock(now=lambda: next(clock)))
     flags = [f"--identity={recorded.identity}", f"--data-dir={tmp_path}/data", "--name=a"]
@@ -327,7 +331,8 @@ def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
         backing_up(path, member.endpoint) as paused,
         backing_up(path, member.endpoint) as other,
     ):
-        other.wait(lambda history: len(history.heads) == 2)  # Until now, only the first agent may have been running.
+        # Each agent writes its own head file to the archive, so two head files mean that both agents are running.
+        other.wait(lambda history: len(history.heads) == 2)
         paused.process.send_signal(signal.SIGSTOP)
         other.settle()
         time_us = now_us() + LAG_US + 1

@@ -1,4 +1,8 @@
-"""A backup history belongs to one cluster, and members restored from different states cannot form a cluster."""
+"""Tests that backup and restore never mix the data of different clusters.
+
+A backup agent must not append to another cluster's backup history. Members that were restored from different revisions
+must not form one cluster.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +77,8 @@ def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(
             assert "the cluster is at 1" in agent.log
             assert before == {each: content for each, content in listing(path).items() if each.suffix != ".json"}
 
-        # The new cluster passes the archive's revision and Raft index, so only the content of its writes differs.
+        # Advance the wiped cluster beyond the archive's revision and Raft index. The agent can then tell that this is a
+        # different cluster only by comparing its writes with the archived writes.
         put(member, "different", 9)
         with BlockingClient(member.endpoint) as client:
             for _ in range(50):
@@ -83,7 +88,8 @@ def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(
             member.start()
         assert "other changes at revision 6" in refusal(path, member)
 
-        # etcdutl keeps the cluster ID, and --mark-compacted prevents a comparison with the archived revisions.
+        # A cluster restored by etcdutl with --mark-compacted has the same cluster ID, and no old revisions to compare
+        # with the archive. The agent must still refuse it, because its Raft log does not continue the archived one.
         succeeds("restore", path, "--output", tmp_path / "out.db", "--revision=4")
         wipe(member)
         restore_with_upstream(tmp_path / "out.db", member, "--bump-revision=1000", "--mark-compacted")
@@ -108,7 +114,8 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             with backing_up(path, member.endpoint, "--new-history") as agent:
                 new = put(member, "new")
                 agent.wait(lambda history: history.head.revision == new and history.head.verified_us)
-            with backing_up(path, member.endpoint):  # --new-history is needed only for the first run
+            # An earlier agent has already started the new backup history, so --new-history is no longer needed.
+            with backing_up(path, member.endpoint):
                 expected = content_of_cluster(client)
         assert first.items() <= listing(path).items()
         assert [each.head.keep for each in load_histories(open_archive(path).store)] == ["all:forever"] * 2
@@ -118,7 +125,8 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
         restore(open_archive(path), output, revision=old)
         assert content_of_file(output).keys[b"key"].value == b"old2"
 
-        # Clients have seen revision `new`, so another restore of the first history must go beyond it.
+        # Clients have already seen the revisions of the first restored cluster. A second restore must therefore bump
+        # the revision twice as far, so that clients never see the revision decrease.
         wipe(member)
         printed = json.loads(succeeds("restore", path, *member_flags(member), f"--revision={old - 1}", "-w", "json"))
         assert printed["bump_revision"] == 2 * BUMP
@@ -148,7 +156,8 @@ def test_members_restored_from_different_states_reject_each_other(kind, tmp_path
         until(lambda: "cluster ID mismatch" in different.log_tail(100_000), why=different.log_tail)
         assert different.etcdctl("get", "key", "--dial-timeout=1s", "--command-timeout=1s").returncode != 0
 
-        # A member restored later gets the same cluster ID, although the others already back up to a new history.
+        # Restore the rejected member again, now from the same revision as the other two members. It must be able to
+        # join them, even though their backup agent has started a new history in the archive.
         with backing_up(path, agreeing[0].endpoint, "--new-history"):
             wipe(different)
             succeeds("restore", path, *member_flags(different), f"--revision={revision}")
@@ -188,7 +197,8 @@ def test_agent_does_not_write_to_the_cluster_and_serves_metrics(kind, tmp_path):
 
     with closing(Member(kind)) as member, BlockingClient(member.start().endpoint) as client:
         revision = put(member, "value", 3)
-        client.compact(revision)  # upstream then answers HashKV from a cache
+        # Cover the case in which upstream etcd answers HashKV from the hash that it cached during a compaction.
+        client.compact(revision)
         before = content_of_cluster(client)
         with backing_up(tmp_path / "archive", member.endpoint, f"--listen-metrics=127.0.0.1:{port}") as agent:
             until(lambda: metrics()["last_verification_timestamp_seconds"], why=lambda: agent.log)

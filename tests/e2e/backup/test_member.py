@@ -1,4 +1,8 @@
-"""`etcd --backup-url`: settings, supervision of the agent, takeover, and --backup-restore-if-empty."""
+"""Tests of the backup agent that a member runs when it is started with --backup-url.
+
+They cover the --backup-* settings, restarts of the agent, backup failover between members, and
+--backup-restore-if-empty.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +98,7 @@ def content(member: Member) -> tuple[list, dict[int, int]]:
 
 
 def wait_archived(member: Member, revision: int) -> None:
-    """Wait until the member's own agent has uploaded a revision, and a snapshot to restore it from."""
+    """Wait until the member's backup agent has uploaded a full snapshot and all changes up to `revision`."""
 
     def is_archived() -> bool:
         names = ("active", "last_snapshot_timestamp_seconds", "revision")
@@ -216,7 +220,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
     member.kill()
     until(lambda: not is_running(agent), why="the agent outlives its member")
 
-    # This agent floods its stdout, never reads its stdin, and never exits.
+    # Simulate a broken backup agent that floods its stdout, never reads its stdin, and never exits.
     (tmp_path / "sitecustomize.py").write_text(
         "import os, sys\n"
         "while 'quorate.ops.backup.agent.sidecar' in sys.orig_argv:\n"
@@ -234,8 +238,9 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
 
 
 def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member: Member, tmp_path: Path) -> None:
-    """The server's certificate is not valid for clients or for the loopback address."""
-    # A verification fails if it overlaps the snapshot for a change of users. Short intervals make that likely.
+    """The agent must connect even if the member's certificate is valid neither for client auth nor for 127.0.0.1."""
+    # Clear the environment so that the agent uses its default intervals. Adding a user triggers a snapshot, and with
+    # the short test intervals the agent's archive verification could overlap that snapshot and fail.
     member.env = {}
     certs(tmp_path, "m1")
     key, cert, archive = tmp_path / "key.pem", tmp_path / "cert.pem", tmp_path / "archive"
@@ -346,7 +351,8 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
     for loss in range(3):
         revision = put(member, f"key {loss}", 600)
         expected = content(member)
-        os.kill(agent_of(member), signal.SIGTERM)  # systemd sends SIGTERM to every process of a service
+        # Send SIGTERM to the backup agent as well as to the member, as systemd does when it stops a service.
+        os.kill(agent_of(member), signal.SIGTERM)
         member.stop()
         if loss == 1:  # simulate the files that an interrupted restore leaves
             Path(member.data_dir, STAGING, "data").mkdir(parents=True)
@@ -391,7 +397,8 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
         original.stop()
         before = files_in(archive)
 
-        # Without --backup-restore-if-empty, the member starts empty with its old ID. It must not change the archive.
+        # Without --backup-restore-if-empty, a member that lost its data starts empty but with its old cluster ID. Its
+        # backup agent must leave the existing archive unchanged.
         shutil.rmtree(original.data_dir)
         original.start()
         until(lambda: "is not this cluster's" in log_of(original), why=original.log_tail)
@@ -416,7 +423,7 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
 
 @pytest.mark.oracle
 @pytest.mark.slow
-def test_backup_moves_to_other_follower_on_stop_when_leader_is_upstream(tmp_path: Path) -> None:
+def test_backup_moves_to_other_follower_in_cluster_with_upstream_leader(tmp_path: Path) -> None:
     with closing(Cluster(["upstream", "quorate", "quorate"])) as cluster:
         upstream, *followers = cluster.members
         for each in followers:
@@ -427,7 +434,10 @@ def test_backup_moves_to_other_follower_on_stop_when_leader_is_upstream(tmp_path
         revision = put(upstream, "before")
 
         def roles() -> list[Member]:
-            """Return the uploading member and the standby member, or [] until both report the latest revision."""
+            """Return the two followers as [uploading member, standby member].
+
+            Return [] unless exactly one of them is uploading and both report the latest revision as backed up.
+            """
             informed = all(each.metric("quorate_backup_revision") == revision for each in followers)
             active = [each.metric("quorate_backup_active") for each in followers]
             return {(1, 0): followers, (0, 1): followers[::-1]}.get(tuple(active), []) if informed else []
@@ -439,7 +449,7 @@ def test_backup_moves_to_other_follower_on_stop_when_leader_is_upstream(tmp_path
         assert log_of(other).count("the uploading agent has stopped") > before
 
 
-def test_a_failed_spawn_is_retried_with_backoff() -> None:
+def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:
     class Unstartable(Child):
         def spawn(self):
             raise OSError("out of memory")
@@ -451,7 +461,7 @@ def test_a_failed_spawn_is_retried_with_backoff() -> None:
     assert [call.args[0] / 1e9 for call in loop.later.call_args_list] == [0.25, 0.5, 1, 2, 4, 8, 16, 30, 30]
 
 
-def test_only_one_of_two_uploading_followers_returns_to_standby(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_when_two_backup_agents_both_upload_only_one_goes_to_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     async def polls_until_relief(own: str, other: str) -> int:
         heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
         monkeypatch.setattr(standby, "read_heads", heads)
@@ -460,5 +470,6 @@ def test_only_one_of_two_uploading_followers_returns_to_standby(monkeypatch: pyt
 
     monkeypatch.setattr(standby, "TICK_S", 0)
     monkeypatch.setattr(standby, "_role", AsyncMock(return_value=(False, True, 1)))
-    # The agent that goes to standby uploads once more, so the other agent must wait at least two polls longer.
+    # Agent "b" must go to standby at least two polls before agent "a" would. "b" uploads once more as it stops, and
+    # with a smaller margin "a" would see that upload and go to standby too.
     assert asyncio.run(polls_until_relief("b", "a")) + 1 < asyncio.run(polls_until_relief("a", "b"))

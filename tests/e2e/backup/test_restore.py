@@ -46,7 +46,7 @@ RESTORES = 200 if os.environ.get("QUORATE_SLOW") == "1" else 30
 
 
 class Workload:
-    """Random writes. After each, it records the keys and the HashKV that the cluster reports."""
+    """Makes random writes, and records the cluster's keys and HashKV after each write for comparison with restores."""
 
     def __init__(self, client, seed):
         self.client = client
@@ -105,7 +105,11 @@ class Workload:
 
 
 def upstream_hash(path, compacted):
-    """Return upstream's HashKV of a snapshot. The archive learns of a compaction up to a second late."""
+    """Return the hash that upstream's `etcdutl hashkv` computes for a snapshot file compacted at `compacted`.
+
+    The backup agent notices a compaction up to a second late, so the file may have an older compact revision. In that
+    case, `compacted` is first written to the file.
+    """
     with reading(OsDisk(), str(path), NullLog()) as (_, tx):
         known = compact_revision(tx)
     assert known <= compacted
@@ -162,7 +166,8 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
             client.put(b"round", b"%d" % number)
             work.record()
         agent.settle()
-        # A HashKV call may fail when the leader is killed, and is retried. The agent's verification must still pass.
+        # The agent verifies the archive against the cluster's HashKV. Killing the leader can make that call fail, but
+        # the agent must retry the call instead of reporting a verification error.
         agent.wait(lambda history: history.head.verified_us)
         assert [head.verify_error for head in agent.history().heads if head.verify_error] == []
         assert "restores with the hash" not in agent.log
@@ -192,7 +197,7 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
+def test_loss_of_all_disks_loses_at_most_two_seconds_of_writes(kind, tmp_path):
     acknowledged = []  # the time of each write
 
     def write(client):
@@ -212,7 +217,8 @@ def test_loss_of_all_disks_loses_at_most_two_seconds(kind, tmp_path):
             writer.start()
             try:
                 until(lambda: len(acknowledged) > 300)
-                # Kill everything just before the next upload, when the most writes are not archived yet.
+                # Test the worst case: kill all processes just before the agent's next upload, when it is furthest
+                # behind.
                 archived = agent.history().head.revision
                 agent.wait(lambda history: history.head.revision > archived)
                 time.sleep(0.85)
@@ -263,7 +269,10 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_agent_archives_very_large_watch_responses_without_a_new_snapshot(kind, tmp_path):
-    """Large values make the agent request watch fragments, and a large deletion makes it lift its size limit."""
+    """The backup agent must handle watch responses that exceed its message size limit.
+
+    For large values, it requests fragmented responses. For a deletion of many keys, it lifts the limit.
+    """
     path, rng = tmp_path / "archive", random.Random(1)
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=60) as client:
         with backing_up(path, member.endpoint) as agent:
@@ -311,7 +320,8 @@ def test_backup_of_older_etcd_with_authentication_restores_to_quorate(version, t
             client.user_grant_role("root", "root")
             client.auth_enable()
         with BlockingClient(member.endpoint, user="root", password="secret") as client:
-            # A verification fails if it overlaps the snapshot for a change of users. Short intervals make that likely.
+            # Use the agent's default intervals. Changing a user triggers a snapshot, and with the short test intervals
+            # the agent's archive verification could overlap that snapshot and fail.
             with backing_up(
                 path, member.endpoint, "--user=root:secret", "--verify-interval=1s", default_intervals=True
             ) as agent:

@@ -1,4 +1,7 @@
-"""Directories and S3 buckets: what both guarantee, the commands on MinIO, and faults injected in front of moto."""
+"""Tests of the two kinds of backup store: local directories and S3 buckets.
+
+The S3 tests run against a MinIO server, or against the S3 mock moto when they inject faults.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +66,7 @@ def moto() -> Iterator[FaultyS3]:
 
 @pytest.fixture(params=["directory", "s3"])
 def store_at(request: pytest.FixtureRequest, tmp_path: Path) -> Opener:
-    """Opens a prefix of a new directory or bucket."""
+    """Return a function that opens a backup store at a given prefix in a new directory or S3 bucket."""
     if request.param == "directory":
         return lambda prefix: open_store(f"{tmp_path}/{prefix}")
     server = request.getfixturevalue("minio")
@@ -187,7 +190,7 @@ OPERATIONS: list[Callable[[Store], object]] = [
 ]
 
 
-def test_missing_bucket_is_not_a_missing_object(minio: S3) -> None:
+def test_missing_bucket_is_not_reported_as_a_missing_object(minio: S3) -> None:
     for operation in OPERATIONS:
         with pytest.raises(StoreError, match=r"s3://absent/etcd.*NoSuchBucket.*create the bucket"):
             operation(open_store(minio.url("absent")))
@@ -325,7 +328,8 @@ def test_private_ca_is_trusted_only_if_it_is_given(monkeypatch: pytest.MonkeyPat
             open_store(server.url("absent")).folders()
 
 
-# Injected S3 faults. moto runs in a thread of this process, so these tests also need obstore to release the GIL.
+# Tests that inject faults into the S3 mock, moto. The mock runs in a thread of the test process, so it can respond only
+# if the S3 client library, obstore, releases the GIL while it waits.
 
 
 @pytest.mark.parametrize("fault", [refuse(500, "InternalError"), refuse(503, "SlowDown")], ids=["500", "503"])
@@ -361,7 +365,9 @@ def test_refused_deletion_of_one_object_is_reported(moto: FaultyS3) -> None:
 
 
 def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stores, "RETRIES", 0)  # obstore also stops retrying late in a long download
+    # Disable the retries of the S3 library (obstore), so that Quorate's own code must resume the download. This
+    # simulates a long download, late in which obstore no longer retries.
+    monkeypatch.setattr(stores, "RETRIES", 0)
     store = open_store(moto.url(moto.new_bucket()))
     put(store, "h/a", LARGE)
     moto.fault = cut_off(3 * CHUNK_BYTES)
@@ -371,7 +377,9 @@ def test_interrupted_download_resumes_while_it_makes_progress(moto: FaultyS3, mo
         content(store, "h/a")
 
 
-def test_resumed_download_does_not_mix_two_versions(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resumed_download_does_not_mix_two_versions_of_an_object(
+    moto: FaultyS3, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(stores, "RETRIES", 0)
     store = open_store(moto.url(moto.new_bucket()))
     put(store, "h/a", LARGE)
@@ -448,7 +456,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         moto.fault = limited(hang, 1, lambda request: request.method == "PUT")
         assert hanging.wait(60)
         revision = write(member, "c")
-        # The hanging upload must not block the agent's event loop.
+        # The agent must still serve metrics while its upload hangs, which shows that its event loop is not blocked.
         with urlopen(f"http://{metrics}/metrics", timeout=60) as response:
             assert response.status == 200
         released.set()
@@ -458,7 +466,7 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
     assert ([window["last_revision"] for window in listed["windows"]], listed["gaps"]) == ([revision], [])
     assert json.loads(succeeds("restore", url, f"--output={tmp_path}/db", "-w", "json"))["keys"] == 4
     succeeds("backup", "verify", url)
-    # The second fault also shortens Content-Length, so its response looks complete.
+    # Both faults truncate the body to 10 bytes. The second also sets Content-Length to 10, which hides the truncation.
     for fault in (cut_off(10), lambda _, forward: Response(forward().get_data()[:10])):
         moto.fault = limited(fault, 1000, lambda request: "/snapshots/" in request.path)
         done = run(*QUORATE, "backup", "verify", url)

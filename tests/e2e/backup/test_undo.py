@@ -71,14 +71,17 @@ def now() -> str:
 
 
 def run_suggested_command(stdout: str) -> str:
-    """Run the command on the last line of the output in a shell."""
+    """Take the command that `quorate undo` suggests on the last line of `stdout`, and run it in a shell."""
     script = f'quorate() {{ {shlex.join(QUORATE)} "$@"; }}; {stdout.splitlines()[-1]} --yes'
     return subprocess.run(["bash", "-c", script], env=environment(), check=True, capture_output=True, text=True).stdout
 
 
 @contextmanager
 def prompting(*words: object):
-    """Run a command until it prompts. Yield a function that types a reply, and returns the exit status and output."""
+    """Run a command until it prompts for confirmation, and yield a function that answers the prompt.
+
+    The yielded function returns the command's exit status and output.
+    """
     keyboard, terminal = pty.openpty()
     pipe, command = subprocess.PIPE, [*QUORATE, *map(str, words)]
     with subprocess.Popen(command, stdin=terminal, stdout=pipe, stderr=pipe, env=environment()) as process:
@@ -164,7 +167,7 @@ def test_undo_restores_lease_attachments_and_skips_keys_of_revoked_leases(member
     assert "Nothing to do" in succeeds(*command, "--lease-ttl=5m")
 
 
-def test_a_namespace_selects_exactly_its_keys(member: Member, client) -> None:
+def test_undo_with_namespace_flag_reverts_only_keys_of_that_kubernetes_namespace(member: Member, client) -> None:
     inside = ["pods/shop/a", "example.com/widgets/shop/a", "services/specs/shop/a", "namespaces/shop", "z/shop/a"]
     outside = ["pods/shop2/a", "pods/other/shop", "namespaces/shop2", "clusterroles/shop", "health", "pods"]
     outside += ["example.com/shop/a", "example.com/gadgets/shop", "services/specs/other/shop"]
@@ -221,7 +224,7 @@ def test_undo_from_archive_of_another_cluster_requires_history_flag(tmp_path: Pa
         with backing_up(tmp_path / "archive", first.endpoint):
             flags = ("--prefix=/p/", f"--revision={revision}", f"--from={tmp_path}/archive", "--yes")
         first.stop()
-        first.data_dir += "-empty"  # the member restarts with the same cluster ID but no data
+        first.data_dir += "-empty"  # switch to an empty data directory; the cluster ID stays the same
         with running("upstream") as second:
             for other, why in ((first.start(), "another one with the same ID"), (second, "it belongs to cluster")):
                 with BlockingClient(other.endpoint) as target:

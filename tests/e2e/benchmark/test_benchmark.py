@@ -139,7 +139,7 @@ def test_lease_keepalive_uses_one_lease_per_client(bench: Bench, client: Blockin
         client.lease_revoke(lease)
 
 
-def test_errors_are_counted(bench: Bench, client: BlockingClient) -> None:
+def test_benchmark_report_counts_failed_requests(bench: Bench, client: BlockingClient) -> None:
     out = bench("put", "--total=5", "--val-size=2000000")
     assert "Error distribution:\n  [5]\tetcdserver: request is too large\n" in out
 

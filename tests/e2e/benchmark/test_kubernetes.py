@@ -1,4 +1,4 @@
-"""`python -m bench.kubernetes` at tiny sizes: its rows, its checks and its cleanup."""
+"""Runs `python -m bench.kubernetes` with tiny workloads to test its report, response validation and cleanup."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ pytestmark = [
 def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
     """Run the benchmark, and check afterwards that it left no temporary directory."""
     command = [sys.executable, "-m", "bench.kubernetes", f"--json={folder / 'results.json'}", *arguments]
-    # Share the file that reserves ports with the other tests, although TMPDIR differs.
+    # Tests reserve ports in a shared file in TMPDIR. The benchmark gets its own TMPDIR, so link that file into it to
+    # avoid port conflicts with concurrent tests.
     registry = f"quorate-test-ports-{os.getuid()}"
     (folder / registry).symlink_to(Path(tempfile.gettempdir(), registry))
     with subprocess.Popen(command, cwd=ROOT, env=environment({"TMPDIR": str(folder)})) as process:
@@ -45,7 +46,8 @@ def benchmark(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[bytes]
 def test_interrupted_run_keeps_its_results_and_leaves_no_process(tmp_path: Path) -> None:
     saved = tmp_path / "results.json"
     with benchmark(tmp_path, "single/put/64", "--keys=64", "--rounds=1", "--scale=100") as process:
-        until(lambda: saved.exists() or process.poll() is not None, 600)  # the first run compiles the load generator
+        # The timeout is long because the benchmark compiles its load generator on the first run.
+        until(lambda: saved.exists() or process.poll() is not None, 600)
         children = psutil.Process(process.pid).children(recursive=True)
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130

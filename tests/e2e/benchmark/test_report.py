@@ -1,4 +1,4 @@
-"""The benchmark report has the text and the calculations of etcd's pkg/report."""
+"""Tests that the benchmark report has the same format and statistics as etcd's Go package pkg/report."""
 
 from __future__ import annotations
 

@@ -73,7 +73,7 @@ def measure_outage_s(made: Cluster, limit_s: float = 15) -> float:
 
 
 def measure_outages(kind: str, members: int, kills: int) -> list[float]:
-    """Kill the leader of one cluster `kills` times, and return each outage in election timeouts."""
+    """Kill a cluster's leader `kills` times, and return each write outage as a multiple of the election timeout."""
     made = Cluster([kind] * members)
     found = []
     try:

@@ -169,7 +169,7 @@ class Cluster:
         return [member for member in self.running() if member is not leader]
 
     def hashes(self) -> dict[str, tuple[int, int]]:
-        """Return the revision and HashKV of each running member. HashKV can be slow if the disk is busy."""
+        """Return the revision and key-value hash (HashKV) of each running member."""
         found = {}
         for member in self.running():
             got = self.call(member, "Maintenance/HashKV", HashKVRequest())
@@ -187,14 +187,17 @@ class Cluster:
 
 
 def metric_sum(member: Member, name: str, **labels: str) -> float:
-    """Return the sum of a metric's series that have these labels. It parses no other metric, so polling is cheap."""
+    """Return the sum of all series of the metric `name` that have the given labels.
+
+    Only the lines of this metric are parsed, so the function is fast enough for polling.
+    """
     series = re.findall(rf"\n{name}(\{{.*\}})? (\S+)", member.get("/metrics").decode())
     wanted = [f'{label}="{text}"' for label, text in labels.items()]
     return sum(float(number) for found, number in series if all(each in found for each in wanted))
 
 
 def peer_get(member: Member, path: str, headers: dict[str, str] | None = None) -> tuple[int, dict[str, str], bytes]:
-    """GET from a member's peer port."""
+    """Send an HTTP GET to a member's peer port, and return the status, headers and body."""
     request = urllib.request.Request(member.peer_url + path, headers=headers or {})
     try:
         with urllib.request.urlopen(request, timeout=5) as response:

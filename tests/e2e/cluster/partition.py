@@ -39,7 +39,7 @@ class Network:
         self._thread.start()
 
     def add_proxy(self, member: Member) -> None:
-        """Listen on the member's advertised peer port, and make the member listen on another port."""
+        """Put a proxy on the member's advertised peer port, and move the member's own listener to another port."""
         member.peer_listen_port = free_port()
         asyncio.run_coroutine_threadsafe(self._listen(member), self._loop).result(5)
 

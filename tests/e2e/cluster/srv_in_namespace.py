@@ -1,6 +1,7 @@
-"""Starts a mixed cluster from SRV records. test_discovery runs this in a network namespace (unshare -rmn).
+"""Starts a cluster of Quorate and upstream etcd members from DNS SRV records.
 
-In the namespace, the test's DNS server on port 53 can be the system resolver. Upstream etcd has no other way to use it.
+test_discovery runs this script in a network namespace (unshare -rmn). Upstream etcd uses only the system resolver, and
+inside the namespace the test's DNS server can listen on port 53 and act as that resolver.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Autopilot in members that run as processes. tests/sim/test_autopilot.py covers its rules."""
+"""End-to-end tests of autopilot, which compacts and defragments members automatically.
+
+The rules that decide when autopilot acts are tested in tests/sim/test_autopilot.py.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ def report(members: list[Member]) -> AutopilotReport:
 
 
 def defragmented(members: list[Member]) -> list[int]:
-    """Return the IDs of the defragmented members, in order."""
+    """Return the IDs of the members that autopilot has defragmented, earliest first."""
     actions = reversed(report(members).actions)
     return [each.member_id for each in actions if (each.action, each.outcome) == ("defragment", "done")]
 
@@ -40,7 +43,7 @@ def fragment(made: Cluster, member: Member) -> None:
     made.ctl(member, "compact", "31")
 
 
-def test_defragmentation_is_reported_logged_and_counted() -> None:
+def test_defragmentation_is_reported_logged_and_counted_in_metrics() -> None:
     with cluster(["quorate"], ["--autopilot", QUOTA]) as made:
         (member,) = made.members
         fragment(made, member)
@@ -54,7 +57,7 @@ def test_defragmentation_is_reported_logged_and_counted() -> None:
 
 @pytest.mark.slow
 @pytest.mark.oracle
-def test_upstream_members_follow_but_are_not_defragmented() -> None:
+def test_autopilot_compacts_upstream_members_but_does_not_defragment_them() -> None:
     made = Cluster(["quorate", "quorate", "upstream"], [QUOTA])
     leader, follower, upstream = made.members
     upstream.flags = []
@@ -63,7 +66,8 @@ def test_upstream_members_follow_but_are_not_defragmented() -> None:
         return report([leader]).actions
 
     for member in made.members:
-        member.env["ETCD_AUTOPILOT"] = "true"  # upstream etcd gets the variable too, as it would after a rollback
+        # Set the variable for the upstream member too, as if it were left over after a rollback from Quorate to etcd.
+        member.env["ETCD_AUTOPILOT"] = "true"
     try:
         made.start()
         ids = {member.name: int(made.id_of(member), 16) for member in made.members}
@@ -78,7 +82,8 @@ def test_upstream_members_follow_but_are_not_defragmented() -> None:
         ]
         assert Path(leader.log_path).read_text().count("quorate maintain") == 1
 
-        # Upstream applies autopilot's compaction. Only Quorate's members have the small quota.
+        # Fill the leader's database toward its quota until autopilot compacts. The upstream member, which has the
+        # larger default quota, must apply that compaction too.
         while made.status(leader)["dbSize"] < 18_000_000 and not any(each.action == "compact" for each in actions()):
             made.puts(leader, ["key"] * 8, "v" * 100_000)
         until(lambda: ("compact", "done") in [(each.action, each.outcome) for each in actions()], 60)

@@ -55,11 +55,12 @@ def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> Non
         corrupted.flags.remove(INITIAL_CHECK)
         leader = made.members[0]
         made.move_leader(leader)
-        corrupted.start(wait=False)  # the CORRUPT alarm may be raised before the member reports healthy
+        # Do not wait for the member to become healthy: once the CORRUPT alarm is raised, its health check fails.
+        corrupted.start(wait=False)
         corrupted_id = made.id_of(corrupted)
         until(lambda: "CORRUPT" in made.ctl(leader, "alarm", "list"))
         assert "same compact revision then hashes must match" in leader.log_tail(100_000)
-        # Go's protobuf text format separates fields with one or two spaces, depending on the build.
+        # Compare word by word, because etcdctl separates the fields with one or two spaces, depending on its build.
         assert made.ctl(leader, "alarm", "list").split() == [f"memberID:{int(corrupted_id, 16)}", "alarm:CORRUPT"]
         for member in made.members:
             with pytest.raises(CommandError, match="etcdserver: corrupt cluster"):

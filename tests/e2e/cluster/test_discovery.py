@@ -114,7 +114,8 @@ def can_unshare() -> bool:
 
 @pytest.mark.skipif(not can_unshare(), reason="needs a network namespace to replace upstream etcd's DNS resolver")
 def test_mixed_cluster_bootstraps_from_srv_records() -> None:
-    upstream_binary("etcd")  # skips this test if etcd is not built, which the child process cannot do
+    # Skip the test here if upstream etcd is not built, because the subprocess below cannot skip a pytest test.
+    upstream_binary("etcd")
     command = ["unshare", "-rmn", sys.executable, "-m", "tests.e2e.cluster.srv_in_namespace"]
     env = {**os.environ, "PYTHONPATH": os.pathsep.join((str(ROOT / "src"), str(ROOT)))}
     done = subprocess.run(command, cwd=ROOT, env=env, check=False, capture_output=True, text=True, timeout=90)
@@ -259,6 +260,7 @@ def test_v2_discovery_errors_match_etcd_3_5(v2_service: Member) -> None:
         flags = [f"--discovery={v2_url(v2_service, 'full', '1')}"]
         assert_one_cluster(stack.enter_context(discovered_cluster(["quorate"], flags)), 1)
         for token, size in (("full", ""), ("none", ""), ("bad", "some")):
-            # One error text contains the service's index, so nothing may be written between the two starts.
+            # One error message includes the discovery service's current index, which every write changes. Set up the
+            # token only once, so that Quorate and etcd 3.5 log the same index.
             flags = [f"--discovery={v2_url(v2_service, token, size)}", "--discovery-fallback=exit"]
             assert logged_errors("quorate", flags, stack) == logged_errors("3.5", flags, stack)

@@ -1,4 +1,4 @@
-"""Five Quorate members: failures under write load, and the responses of a member without quorum."""
+"""Tests of how a five-member Quorate cluster handles member failures under write load, and the loss of quorum."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 ELECTION_S = 1.0
-BUSY_MARGIN_S = 3.0  # extra failover time on a busy machine; tests/sim/test_failover.py checks the exact limit
+# Extra time that a failover may take on a busy test machine. tests/sim/test_failover.py checks the exact limit.
+BUSY_MARGIN_S = 3.0
 LONG_ELECTION_S = 30
 FAULTS = ["kill", "stop", "cut"]
 PUT = ("KV/Put", PutRequest, PutResponse)
@@ -53,7 +54,7 @@ def five_members() -> Iterator[CuttableCluster]:
 
 
 def inject_fault(made: CuttableCluster, member: Member, fault: str) -> float:
-    """Inject a fault, and return a time at which it is in effect. Puts sent before that prove nothing."""
+    """Kill, pause or partition a member, and return the time just after the fault took effect."""
     if fault == "kill":
         member.kill()
     elif fault == "stop":
@@ -75,10 +76,11 @@ def end_fault(made: CuttableCluster, member: Member, fault: str) -> None:
 
 
 def test_writes_continue_without_an_election_when_a_follower_fails() -> None:
-    """The election timeout is so long that a busy machine neither causes an election nor delays a write that long."""
+    """Uses a very long election timeout, so that a slow test machine cannot cause an election or a false failure."""
     with closing(CuttableCluster(["quorate"] * 5, [f"--election-timeout={LONG_ELECTION_S * 1000}"])) as made:
         follower, leader, *_ = made.members
-        follower.flags = []  # with the default timeout, this member starts the first election soon
+        # Give one member the short default election timeout, so that the cluster elects its first leader quickly.
+        follower.flags = []
         made.start().move_leader(leader)
         term = made.raft_status(leader).raftTerm
         for fault in FAULTS:

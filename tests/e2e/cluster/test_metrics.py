@@ -1,6 +1,6 @@
-"""Metrics of a three-member cluster: the series of the dashboard and alerts exist, and change as expected.
+"""Tests that a cluster exports the metrics used by the dashboard and alerts, and that their values react to events.
 
-The expected changes are also checked against upstream etcd.
+The tests of changing values also run against upstream etcd, to confirm the expectations.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-# The series used by etcd's own dashboard and alerts (contrib/mixin in etcd 3.6).
+# MIXIN lists the series used by etcd's own dashboard and alerts (contrib/mixin in etcd 3.6). ERRORS matches the gRPC
+# status codes that they count as failures.
 ERRORS = "Unknown|FailedPrecondition|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"
 MIXIN = [
     "etcd_server_has_leader",
@@ -56,9 +57,10 @@ MIXIN = [
     "etcd_server_proposals_applied_total",
 ]
 
-# These metrics appear only after the first alarm or receive failure.
+# A member exports these metrics only after its first alarm, or its first failure to receive from a peer.
 CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
-# These metrics appear only with --backup-url. `missing` reports a series as `name[matchers]`.
+# A member exports the backup metrics only with --backup-url, so they may be absent in these tests. The "[" is appended
+# to match the results of `missing()`, which have the form `name[matchers]`.
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 
 
@@ -91,7 +93,7 @@ def quorate() -> Iterator[Cluster]:
         yield running
 
 
-def test_every_expression_of_dashboard_and_alerts_finds_its_series(quorate: Cluster) -> None:
+def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cluster) -> None:
     scraped = merged(quorate.running())
     expressions = dashboard() + alerts()
     assert len(expressions) > 40

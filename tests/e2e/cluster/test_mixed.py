@@ -1,4 +1,4 @@
-"""Mixed clusters of Quorate and upstream etcd: each can join the other, lead, and send snapshots."""
+"""Tests of clusters with both Quorate and upstream etcd members. Either kind can join, lead and send snapshots."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_rolling_replacement_from_etcd_3_5_to_quorate_to_etcd_3_7_keeps_all_keys
 
 
 def test_member_migrated_from_etcd_3_5_lists_client_urls_of_all_members() -> None:
-    """etcd 3.5 stores the client URLs of the initial members only in its WAL, and not in its database."""
+    """Quorate must read the initial members' client URLs from the WAL, because etcd 3.5's database lacks them."""
     with cluster(["3.5"] * 3, [NO_RECONFIG_CHECK]) as made:
         fill(made, made.members[0], 20, "a")
         migrated = made.members[1]
@@ -141,7 +141,8 @@ def test_member_migrated_from_etcd_3_5_lists_client_urls_of_all_members() -> Non
 
 
 def test_delete_with_an_explicitly_empty_range_end_deletes_one_key_on_every_member() -> None:
-    # etcd before 3.7.5 can read such a range end as "all following keys", so it must not reach the Raft log.
+    # etcd before 3.7.5 can interpret an explicitly encoded empty range_end as "all following keys". Quorate must
+    # therefore drop the empty field before it writes the request to the Raft log.
     delete = b"\x0a\x01a\x12\x00"  # an encoded DeleteRangeRequest with key "a" and range_end ""
     txn = b"\x12\x07\x1a\x05" + delete.replace(b"a", b"b")  # an encoded TxnRequest with the same deletion for key "b"
     with cluster(["quorate", "upstream"]) as made:

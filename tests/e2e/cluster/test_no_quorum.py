@@ -29,7 +29,8 @@ def log_of(member: Member) -> str:
 
 
 def restart_alone(made: Cluster) -> Member:
-    made.members[0].stop()  # a killed member may not know that its last entries are committed
+    # Stop this member cleanly. If it were killed, it might restart without knowing that its last entries are committed.
+    made.members[0].stop()
     for member in made.members:
         member.kill()
     survivor = made.members[0]
@@ -85,7 +86,7 @@ def test_clients_fail_over_to_a_member_that_has_quorum(without_quorum: Cluster) 
     with running("quorate") as healthy:
         endpoints = [without_quorum.members[0].endpoint, healthy.endpoint]
         upstream = (upstream_release("3.7", "etcdctl"), f"--endpoints={','.join(endpoints)}")
-        # Etcdctl picks one of the endpoints at random.
+        # etcdctl picks an endpoint at random, so run it repeatedly to make it likely to try the member without quorum.
         for etcdctl in [upstream] * 8 + [(*QUORATE, "ctl", upstream[1])] * 2:
             done = run(*etcdctl, "put", "k", "v")
             assert done.returncode == 0, done.stderr
@@ -93,7 +94,7 @@ def test_clients_fail_over_to_a_member_that_has_quorum(without_quorum: Cluster) 
             assert client.put("k", "last").header.revision == 12
 
 
-def test_the_member_is_alive_but_not_ready(without_quorum: Cluster) -> None:
+def test_member_without_quorum_is_alive_but_not_ready(without_quorum: Cluster) -> None:
     survivor = without_quorum.members[0]
     assert survivor.get("/livez") == b"ok\n"
     with pytest.raises(urllib.error.HTTPError, match="503") as caught:
@@ -110,7 +111,7 @@ def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_top_reports_the_lost_quorum(without_quorum: Cluster) -> None:
+def test_top_command_reports_the_lost_quorum(without_quorum: Cluster) -> None:
     with Terminal(
         [*QUORATE, f"--endpoints={without_quorum.members[0].url}", "top", "--interval=500ms"], environment()
     ) as screen:
@@ -140,7 +141,7 @@ def test_a_member_that_was_never_ready_serves_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_authentication_applies_without_quorum() -> None:
+def test_authentication_is_enforced_without_quorum() -> None:
     with cluster(["quorate", "upstream", "upstream"], FAST) as made:
         for words in ("put k v", "user add root:secret", "user grant-role root root", "auth enable"):
             made.retry(made.members[0], *words.split())

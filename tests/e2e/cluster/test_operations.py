@@ -195,7 +195,7 @@ def membership_change_results(kind: str) -> dict[str, str]:
                 made.call(first, "Cluster/MemberAdd", MemberAddRequest(peerURLs=[second.peer_url]))
             return "already exists" in str(raised.value)
 
-        until(accepts_changes)  # the members must have been connected for 5 s
+        until(accepts_changes)  # membership changes are rejected until the members have been connected for 5 s
         attempt(made, "add with a URL in use", "add", "x", f"--peer-urls={second.peer_url}")
         attempt(made, "add a fourth", "add", "m4", "--peer-urls=http://127.0.0.1:1")
         attempt(made, "add a fifth, the fourth not started", "add", "m5", "--peer-urls=http://127.0.0.1:2")

@@ -1,4 +1,7 @@
-"""`quorate recover` on the directories of Quorate and of upstream etcd, which must both start on the result."""
+"""Tests of `quorate recover` on data directories written by Quorate and by upstream etcd.
+
+Both servers must be able to start on a recovered directory.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ def names_of(made: Cluster, member: Member) -> list[str]:
 
 
 def append_uncommitted(member: Member, key: str, wal_dir: str = "") -> None:
-    """Add a put to a stopped member's WAL, as if the leader had failed before it sent the commit index."""
+    """Append an uncommitted put to a stopped member's WAL, as if the leader had failed just after replicating it."""
     disk, paths = OsDisk(), Paths(member.data_dir, wal_dir)
     found, snapshot = inspect(disk, "", member.data_dir, wal_dir), newest_snap(disk, paths, NullLog())
     start = WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state) if snapshot else WalSnapshot()
@@ -152,7 +155,7 @@ def test_recover_requires_newest_survivor_and_lost_members_can_rejoin(kind: str,
 
 @SLOW
 @pytest.mark.parametrize("release", ["3.6", "3.5"])
-def test_older_releases_start_on_their_recovered_directory(release: str) -> None:
+def test_older_etcd_releases_start_on_a_recovered_data_directory(release: str) -> None:
     with cluster([release] * 3, FLAGS[:3]) as made:
         survivor = write_and_lose_all(made)
         done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes")
@@ -166,7 +169,10 @@ class Interrupted(BaseException):
 
 
 class InterruptedDisk(OsDisk):
-    """Ends the recovery before a given rename or removal, and ignores the cleanup that a killed process would skip."""
+    """A disk that simulates killing `quorate recover` after `steps` file renames or removals.
+
+    After the interruption, `remove_tree` does nothing, because a killed process could not clean up.
+    """
 
     def __init__(self, steps: int) -> None:
         super().__init__()
@@ -193,7 +199,7 @@ class InterruptedDisk(OsDisk):
 
 @SLOW
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
-def test_a_member_starts_after_an_interruption_at_each_step(kind: str, tmp_path: Path) -> None:
+def test_a_member_starts_after_an_interruption_of_recover_at_any_step(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, FLAGS) as made:
         survivor = write_and_lose_all(made)
         append_uncommitted(survivor, "uncommitted")
@@ -226,7 +232,7 @@ def test_a_member_starts_after_an_interruption_at_each_step(kind: str, tmp_path:
 
 @SLOW
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files for another user")
-def test_files_that_root_creates_belong_to_the_members_user() -> None:
+def test_recover_run_as_root_keeps_file_ownership_of_the_data_directory() -> None:
     with cluster(["upstream"] * 2, FLAGS) as made:
         survivor = write_and_lose_all(made)
         subprocess.run(["chown", "-R", "4321:4321", survivor.data_dir], check=True)
@@ -235,7 +241,7 @@ def test_files_that_root_creates_belong_to_the_members_user() -> None:
 
 
 @SLOW
-def test_the_backup_agent_continues_its_history_although_archived_writes_are_lost(tmp_path: Path) -> None:
+def test_the_backup_agent_continues_after_recover_has_discarded_archived_writes(tmp_path: Path) -> None:
     def archive_until(member: Member) -> None:
         revision = made.ctl_json(member, "put", "archived", "v")["header"]["revision"]
         restorable = rf"(?m)^\s*restorable .*\b{revision} "

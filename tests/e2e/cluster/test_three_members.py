@@ -1,4 +1,4 @@
-"""Three Quorate processes serve requests, survive the loss of any one member, and agree afterwards."""
+"""A three-member Quorate cluster serves requests, and keeps its data consistent after the loss of any one member."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_leader_transfers_leadership_on_sigterm(three_members: Cluster) -> None:
     three_members.agree()
 
 
-def test_nothing_acknowledged_is_lost_when_leaders_are_killed(three_members: Cluster) -> None:
+def test_no_acknowledged_write_is_lost_when_leaders_are_killed(three_members: Cluster) -> None:
     with Load(three_members) as load:
         for _ in range(2):
             leader = three_members.leader()

@@ -31,7 +31,7 @@ def wait_for_version(made: Cluster, version: str) -> None:
 
 
 def restart_as(member: Member, kind: str) -> None:
-    """Restart a member as another kind of server, on the same data directory."""
+    """Restart a member on the same data directory as `kind`, which is Quorate or an upstream etcd release."""
     assert member.stop() in (0, -signal.SIGTERM), member.log_tail()
     member.kind = kind
     member.start()
@@ -84,7 +84,8 @@ def test_switching_members_between_quorate_and_etcd_3_7_under_load_loses_no_writ
 
 
 def test_downgrade_can_be_validated_enabled_and_canceled_with_quorate_or_upstream_leader() -> None:
-    # The two clusters run concurrently, because they mostly wait for the version check, which runs every 4 s.
+    # Test both clusters concurrently to save time. Each mostly waits for the leader's version check, which runs every 4
+    # s.
     with ThreadPoolExecutor() as pool:
         list(pool.map(enable_and_cancel_downgrade, ["quorate", "3.7"]))
 

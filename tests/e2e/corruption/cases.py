@@ -156,13 +156,17 @@ class Case:
             self.verdict = SILENT
 
     def _classify_wal(self, outcome: Outcome, wanted: Dump) -> str:
-        """Classify a start with a corrupt WAL. Only its tail may be lost, by truncation or by a logged repair."""
+        """Return the verdict for a member that started on a corrupt WAL and has different data than expected.
+
+        The verdict is SHORTENED if only the latest writes are missing, and the WAL was truncated or the member logged a
+        repair. Otherwise it is SILENT.
+        """
         rows, all_rows = key_rows(outcome.dump), key_rows(wanted)
         lost = self.corruption is truncate or bool(REPAIR_MESSAGES & set(outcome.warnings))
         return SHORTENED if lost and rows == all_rows[: len(rows)] else SILENT
 
     def _only_unprotected_bytes_matter(self, wanted: Dump, files: Files, path: str, intact: bytes) -> bool:
-        """Return whether the flipped bits in unprotected bytes alone explain the difference in the data."""
+        """Return whether the data differs only because of bit flips in bytes that etcd's file format cannot verify."""
         if self.corruption is not flip:
             return False
         unchecked = unprotected(intact)
@@ -236,7 +240,7 @@ def _hash_of(dump: Dump) -> int:
 
 
 def run(cases: int, seed: int, report: Callable[[Case, int], None]) -> dict[str, Counter[str]]:
-    """Run `cases` cases over all targets, and return the verdict counts by target and kind of corruption."""
+    """Run `cases` corruption cases, and return the count of each verdict by file type and kind of corruption."""
     found: dict[str, Counter[str]] = {}
     for number in range(cases):
         case = Case(seed + number, TARGETS[number % len(TARGETS)]).run()

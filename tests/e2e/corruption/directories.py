@@ -1,4 +1,8 @@
-"""Data directories to corrupt, the state of a member started on one, and the bytes that no check protects."""
+"""Helpers for the file corruption tests.
+
+They build intact data directories, start a member on a directory to dump its state, and find the bytes of a database
+file in which corruption cannot be detected.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,7 @@ class WarningLog(Log):
 
 @dataclass
 class Outcome:
-    """The result of starting a member: a refusal, a dump of its state, or an unexpected exception in `broken`."""
+    """The result of starting a member: it refused to start, it started and was dumped, or it crashed (`broken`)."""
 
     refused: str = ""
     broken: str = ""
@@ -130,10 +134,11 @@ def _write_randomly(node: Node, rng: random.Random, count: int, answers: list[An
 
 @functools.cache
 def base(kind: str) -> Files:
-    """Return the files of a killed member.
+    """Return the files of an intact data directory, as a killed member leaves them.
 
-    "young" has no Raft snapshots, and "old" has some. "received" has a snapshot from the leader whose database is not
-    installed yet. "upstream" was written by upstream etcd, and has snapshots.
+    `kind` selects the directory. "young" has no Raft snapshots, and "old" has some. "received" has a snapshot that the
+    member received from the leader but has not installed yet. "upstream" was written by upstream etcd, and has
+    snapshots.
     """
     if kind == "upstream":
         return _upstream_files()
@@ -158,7 +163,8 @@ def base(kind: str) -> Files:
     node.loop.advance(SECOND)
     early = disk.contents()
     _write_randomly(node, rng, 150, answers)
-    node.loop.advance(SECOND)  # the database commits here, so later writes are only in the WAL
+    # Advance the clock so that the database commits. Writes after this point exist only in the WAL.
+    node.loop.advance(SECOND)
     _write_randomly(node, rng, 30, answers)
     node.loop.run_until(lambda: all(answer.done for answer in answers))
     node.submit(ALARM, AlarmRequest(action=1, memberID=99, alarm=1))
@@ -177,7 +183,7 @@ def _upstream_files() -> Files:
     try:
         member.start()
         with Client(member) as client:
-            client.write_history(0)  # the history includes compactions
+            client.write_history(0)  # write_history() compacts as well as writing keys
             client.write_history(1)
             client.write_history(2)
         member.kill()

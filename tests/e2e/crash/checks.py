@@ -22,7 +22,7 @@ CONFIGURATION = re.compile(r"switched to configuration ([^\"]*)")
 
 
 def check(fleet: Fleet, history: History) -> None:
-    """Check all invariants, and add the writers' record to the history. The writers must be stopped."""
+    """Check all invariants, and add the writers' recorded requests to `history`. Stop the writers first."""
     fleet.leader()
     revision = common_revision(fleet)
     assert revision >= fleet.record.revision, f"at revision {revision}, and {fleet.record.revision} was acknowledged"

@@ -169,10 +169,10 @@ def shrink_to_one(fleet: Fleet) -> None:
 
 @dataclass(frozen=True)
 class Disturbance:
-    """A fault or an operation, and the conditions for using it in a plan.
+    """A fault or an operation that a crash test can apply to the cluster.
 
-    `growth` is the change in cluster size. `quiet` is the probability that the step runs without writes. An idle
-    cluster is a separate case, because its latest commit index may not be on disk yet.
+    `growth` is the change in the number of members. `quiet` is the probability that the disturbance runs without client
+    writes. Idle clusters need their own coverage, because their latest commit index may not be on disk yet.
     """
 
     act: Callable[[Fleet], None]

@@ -25,7 +25,7 @@ CATCHUP_ENTRIES = (1, 10, 100)
 
 
 class Fleet(CuttableCluster):
-    """A cluster whose members get random snapshot settings at each start. `ids` has the current members' IDs."""
+    """The cluster of a crash test. Its members get new random snapshot settings each time they start."""
 
     def __init__(self, kind: str, count: int, rng: random.Random, election_ms: int) -> None:
         super().__init__([kind] * count)

@@ -42,7 +42,10 @@ class Step:
 
 
 def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> Iterator[Step]:
-    """Yield the steps for a cluster of the initial size `members`. It may grow by one, unless that size is 1."""
+    """Yield random disturbances for a cluster that starts with `members` members.
+
+    The cluster never grows beyond `members` + 1, and a single-member cluster never grows.
+    """
     rng = random.Random(seed)
     wanted = [one for one in DISTURBANCES if one.name in only or not only]
     max_members = members + 1 if members > 1 else 1
@@ -113,7 +116,7 @@ def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = F
 
 
 def main() -> int:
-    """Run the crash test from the command line. A failure prints a traceback after the seed and the step."""
+    """Run the crash test from the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.e2e.crash.harness",
         description="Inject faults into a cluster under load, and check that no acknowledged write is lost.",

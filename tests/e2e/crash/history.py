@@ -20,7 +20,10 @@ NOTHING_DELETED = -1
 
 @dataclass
 class Write:
-    """A write request. It puts `tag` and `size` filler bytes to all `keys`, or deletes a key if `tag` is empty."""
+    """A recorded put or delete request.
+
+    A put sets all `keys` to a value made of the unique `tag` and `size` filler bytes. A delete has an empty `tag`.
+    """
 
     keys: tuple[bytes, ...]
     tag: bytes
@@ -77,7 +80,7 @@ class History:
         self._reads: list[Read] = []
 
     def add_record(self, record: Record) -> None:
-        """Move the writers' record into this history. The writers must be stopped."""
+        """Move the requests and responses from `record` into this history. Stop the writer threads first."""
         for write in record.writes:
             if write.tag:
                 self._puts[write.tag] = write
@@ -129,7 +132,10 @@ class History:
         write.seen = kv.mod_revision
 
     def _deletion(self, kv: KeyValue) -> Write:
-        """Return the request that caused a delete event: one acknowledged at that revision, or one with no response."""
+        """Return the delete request that caused a delete event.
+
+        The request either was acknowledged at the event's revision, or never got a response.
+        """
         candidates = self._deletions.get(kv.key, [])
         for revision in (kv.mod_revision, 0):
             for write in candidates:

@@ -22,7 +22,7 @@ class Operator(Worker):
         self.checked = checked
 
     def is_transient(self, error: grpc.RpcError) -> bool:
-        """Also tolerate a rejected compaction, because an earlier compaction may have used a higher revision."""
+        """Return whether an error is expected. A compaction may also fail if its revision is already compacted."""
         return super().is_transient(error) or "has been compacted" in error.details()
 
     def step(self, client: Client) -> None:

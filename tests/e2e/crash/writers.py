@@ -19,7 +19,8 @@ WRITERS = 6
 KEYS_PER_WRITER = 40
 RESPONSE_TIMEOUT_S = 2.0
 TRANSIENT_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
-# Clients also reach a learner, which refuses most requests until it has applied its promotion.
+# Error messages that are expected during a crash test. Clients may connect to a member that is stopping, or to a
+# learner, which rejects most requests until it is promoted.
 TRANSIENT_TEXTS = ("raft: stopped", "etcdserver: rpc not supported for learner")
 
 
@@ -93,9 +94,10 @@ class Worker(threading.Thread):
 
 
 class Writer(Worker):
-    """Writes and reads its own keys, and records the responses.
+    """A client thread that writes and reads its own keys, and records the responses.
 
-    Its name is unique. The part before the dash is its key prefix, which no concurrent writer uses.
+    Each writer has a unique name. The part of the name before the dash is the writer's key prefix, which no concurrent
+    writer uses.
     """
 
     def __init__(
@@ -156,7 +158,7 @@ class Writer(Worker):
         self.record.reads.append(Read(response.header.revision, floor, key, found))
 
     def grant(self, client: Client) -> int:
-        """Grant a lease that outlives the run."""
+        """Grant a lease whose TTL is so long that it does not expire during the crash test."""
         lease = self.rng.randrange(1, 2**62)
         client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=100_000))
         self.record.leases.append(lease)

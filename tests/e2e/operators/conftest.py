@@ -13,7 +13,7 @@ from tests.e2e.operators.site import Site
 
 @pytest.fixture(scope="module", params=["quorate", "upstream"])
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """A deployment for the tests of one module, which run once with Quorate and once with upstream members."""
+    """A deployment shared by a module's tests. The module runs once with Quorate and once with upstream etcd."""
     found = Site(request.param, tmp_path_factory.mktemp(f"site-{request.param}"))
     yield found
     found.close()
@@ -21,7 +21,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 @pytest.fixture(params=["quorate", "upstream"])
 def tool(request: pytest.FixtureRequest) -> str:
-    """Whether the test runs Quorate's or upstream's etcdctl and etcdutl."""
+    """Select whose etcdctl and etcdutl the test runs: "quorate" or "upstream"."""
     chosen: str = request.param
     return chosen
 

@@ -80,7 +80,7 @@ def test_etcdctl_prompts_for_passwords_and_roles_limit_access(nodes: Site, tool:
         assert "etcdserver: permission denied" in missing.stderr
         without_user = nodes.shell(tool, f"{CTL} get app/1")
         assert without_user.code == 1
-        # Without --user, the certificate's common name is the user, who has no permissions.
+        # Without --user, etcdctl is authenticated as its certificate's common name, and that user has no permissions.
         assert "etcdserver: permission denied" in without_user.stderr
     finally:
         nodes.shell(tool, f"{CTL} --user root:secret auth disable")

@@ -155,7 +155,8 @@ def test_connection_requires_certificates_from_the_trusted_ca(pod: Site, tool: s
         f"--cacert={output_dir}/foreign/ca.crt {TLS.split(' ', 1)[1]}",
     )
     scripts = [f"{endpoint}etcdctl --command-timeout=2s --dial-timeout=1s {flags} get /" for flags in untrusted]
-    with ThreadPoolExecutor() as pool:  # each command retries until its timeout
+    # Run the commands in parallel, because each rejected command keeps retrying until it times out.
+    with ThreadPoolExecutor() as pool:
         results = list(pool.map(lambda script: pod.shell(tool, script), scripts))
     for flags, done in zip(untrusted, results, strict=True):
         assert done.code == 1, flags

@@ -1,4 +1,4 @@
-"""Getting-started procedures: one member with two flags, several addresses, and a load balancer."""
+"""Runs the commands of etcd getting-started guides against a single member without TLS."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 CLUSTER = ",".join(f"master0{number}=https://192.168.100.20{number - 1}:2380" for number in (1, 2, 3))
 
-# The active settings in the guide's EnvironmentFile.
+# The settings that are not commented out in the systemd EnvironmentFile of the operator guide.
 ACTIVE = {
     "ETCD_DATA_DIR": "/var/lib/etcd/default.etcd",
     "ETCD_INITIAL_CLUSTER": CLUSTER,
@@ -68,7 +68,10 @@ ENDPOINTS = ",".join(f"https://192.168.100.20{number}:2379" for number in range(
 
 
 def settings(number: int) -> dict[str, str]:
-    """Return one machine's EnvironmentFile. Each member listens on its own address, because all share this host."""
+    """Return the EnvironmentFile settings of member `number`.
+
+    Each member gets its own listen address, because all members run on the same host.
+    """
     address = f"192.168.100.20{number - 1}"
     return ACTIVE | {
         "ETCD_NAME": f"master0{number}",
@@ -90,7 +93,10 @@ def start(site: Site, folder: str, number: int, more: dict[str, str]) -> None:
 
 @pytest.fixture(scope="module")
 def masters(site: Site) -> Site:
-    """Three members that have sent READY=1 to systemd's socket. One of them also uses the COMMENTED settings."""
+    """Start three members, and wait until each has sent READY=1 to the systemd notification socket.
+
+    One member also gets the settings that the operator guide leaves commented out (COMMENTED).
+    """
     site.certificates("cfssl")
     path = str(site.folder / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
@@ -117,7 +123,7 @@ def test_generated_certificates_match_cfssl_profiles(masters: Site) -> None:
         assert (cert.not_valid_after_utc - cert.not_valid_before_utc).days == 43800 // 24
 
 
-def test_member_logs_its_environment_variables_and_ignored_auto_tls(masters: Site) -> None:
+def test_member_logs_its_environment_variables_and_that_it_ignores_auto_tls(masters: Site) -> None:
     log = (masters.members[1].folder / "log").read_text()
     for name in ("ETCD_NAME", "ETCD_INITIAL_CLUSTER", "ETCD_PROXY_FAILURE_WAIT", "ETCD_STRICT_RECONFIG_CHECK"):
         assert f'"variable-name":"{name}"' in log

@@ -32,7 +32,7 @@ def quorate(contact: Member, *words: str, status: int = 0) -> subprocess.Complet
 
 
 def start_with(member: Member, printed: str) -> None:
-    """Start a member with an empty data directory and the printed settings."""
+    """Start a member with an empty data directory and the settings that `quorate member replace` printed."""
     settings = {name: value.strip('"') for name, _, value in [line.partition("=") for line in printed.splitlines()]}
     assert settings.pop("ETCD_NAME") == member.name
     assert settings.pop("ETCD_INITIAL_ADVERTISE_PEER_URLS") == member.peer_url
@@ -51,7 +51,7 @@ def listed(contact: Member) -> dict[str, tuple[int, bool]]:
 
 @contextmanager
 def writing(made: Cluster) -> Iterator[None]:
-    """Write during the block. Afterward, every running member must have every acknowledged write."""
+    """Keep writing keys during a `with` block, then check that every running member has every acknowledged write."""
     acknowledged: set[bytes] = set()
     stop = threading.Event()
 

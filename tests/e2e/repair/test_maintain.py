@@ -1,4 +1,4 @@
-"""`quorate maintain`. tests/unit/repair has the remaining cases."""
+"""End-to-end tests of `quorate maintain`. More cases are covered by the unit tests in tests/unit/repair."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ def fill(client: BlockingClient) -> None:
             if "space exceeded" in error.text:
                 return
             raise
-        time.sleep(0.01)  # the quota counts only what has been committed to the file
+        # Give the database time to commit, because only committed data counts toward the quota.
+        time.sleep(0.01)
     raise AssertionError("the quota was not reached")
 
 
@@ -46,7 +47,7 @@ def test_maintain_recovers_cluster_from_nospace(kind: str) -> None:
         assert all(each["size_bytes"] < 0.8 * each["quota_bytes"] for each in report["members"])
         assert not client.alarms()
         revision = client.put("after", "yes").header.revision
-        assert client.range("kept", revision=revision - 5).kvs  # no more was compacted than necessary
+        assert client.range("kept", revision=revision - 5).kvs  # recent revisions must not have been compacted
         quiet = quorate(contact, "maintain", "--quiet")
         assert quiet.stdout + quiet.stderr == ""
 
@@ -59,7 +60,8 @@ def test_maintain_keeps_nospace_alarm_while_live_keys_fill_the_quota(kind: str) 
         made.members[0].stop()
         made.members[0].flags = ["--quota-backend-bytes=3000000"]
         made.members[0].start()
-        client.status()  # a read is retried until the client has reconnected
+        # Wait for the client to reconnect after the restart. Unlike a put, a status call is retried automatically.
+        client.status()
         fill(client)
         assert "Live keys fill the quota of m1" in quorate(made.members[0], "maintain", "--quiet", status=1).stderr
         assert client.alarms()

@@ -1,4 +1,7 @@
-"""`quorate member replace`. tests/unit/repair has the remaining cases, and tests/e2e/docs those with TLS."""
+"""End-to-end tests of `quorate member replace`.
+
+More cases are covered in tests/unit/repair. Replacement with TLS is tested in tests/e2e/docs.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ REPLACE = ("member", "replace", "--yes")
 
 
 def finish(contact: Member, member: Member, *flags: str) -> None:
-    """Run the command, start the member with the printed settings, and run it again."""
+    """Run `quorate member replace`, start the new member, and run the command again to promote that member."""
     words = (*REPLACE, member.name, f"--peer-urls={member.peer_url}", *flags)
     start_with(member, quorate(contact, *words, "--no-wait").stdout)
     assert f"Promoted {member.name}." in quorate(contact, *words).stderr
@@ -71,7 +74,7 @@ def test_dead_member_is_replaced_despite_mistyped_url_and_interruption(kind: str
 
 
 class InterruptError(Exception):
-    """The command was killed."""
+    """Raised to simulate that `quorate member replace` is killed."""
 
 
 class InterruptedSession(Session):
@@ -181,7 +184,7 @@ def test_learner_that_advertises_a_mistyped_url_is_not_promoted(kind: str) -> No
 
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
-def test_nospace_of_the_removed_member_is_disarmed(kind: str) -> None:
+def test_replace_disarms_the_nospace_alarm_of_the_removed_member(kind: str) -> None:
     made = Cluster([kind] * 3)
     contact, _, full = made.members
     full.flags.append("--quota-backend-bytes=200000")

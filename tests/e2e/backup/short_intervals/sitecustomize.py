@@ -1,11 +1,15 @@
-"""Shortens the intervals of a backup agent that has this directory on its PYTHONPATH. They have no flags."""
+"""Makes a backup agent poll and upload more often, to speed up tests.
+
+The intervals have no command-line flags, so tests put this directory on the agent's PYTHONPATH to patch them.
+"""
 
 import sys
 
 if "quorate.ops.backup.agent.sidecar" in sys.orig_argv or sys.orig_argv[3:5] == ["backup", "run"]:
     from quorate.ops.backup.agent import settings
 
-    settings.TICK_S = 0.2  # the agent's other modules copy this value when they are imported
+    # Set TICK_S before the agent's other modules are imported, because they copy its value on import.
+    settings.TICK_S = 0.2
 
     from quorate.ops.backup.agent import upkeep
 
