@@ -52,7 +52,8 @@ def write_script(shell: str, executable: str, folder: Path) -> str:
     path = shutil.which(executable)
     if path is None:
         pytest.skip(f"{executable} is not installed")
-    (folder / "script.ps1").write_text(output("completion", shell))  # PowerShell needs .ps1; other shells ignore it
+    # PowerShell requires the file extension .ps1, and the other shells accept any extension.
+    (folder / "script.ps1").write_text(output("completion", shell))
     return path
 
 

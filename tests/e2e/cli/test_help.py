@@ -108,7 +108,7 @@ def test_unknown_flag_prints_error_without_full_usage(capsys: Capture) -> None:
     assert capsys.readouterr().err == "Error: unknown flag: --nope\nRun 'quorate doctor --help' for usage.\n"
 
 
-def test_declared_command_group_gets_dispatch_help_and_suggestions(capsys: Capture) -> None:
+def test_new_command_group_runs_subcommands_prints_help_and_suggests_corrections(capsys: Capture) -> None:
     group = Command("widget", "Manage widgets", commands=[Command("list", "List widgets", "version.command:run")])
     program = Quorate(ROOT.replace(commands=[*ROOT.commands, group]))
     assert program.run(["widget", "-w", "json", "list"]) == 0

@@ -1,4 +1,7 @@
-"""The subcommands of `quorate` as processes and in-process, against a member that `quorate server` runs."""
+"""Tests the subcommands of `quorate` against a member started with `quorate server`.
+
+Some tests run the subcommand as a separate process, and others run it inside the test process.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,8 @@ from typing import Any
 import pytest
 
 EXECUTABLES = ("chromium", "chromium-browser", "google-chrome", "chrome")
-# These start extra processes or do extra work on each page load. Chromium ignores names that it does not know.
+# Chromium features to disable, because they start extra processes or slow down each page load. Chromium ignores feature
+# names that it does not know.
 COSTLY_FEATURES = (
     "BackForwardCache", "RenderDocument", "SpareRendererForSitePerProcess", "OptimizationHints", "Translate",
     "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "InitialWebUI", "WebUIReloadButton", "PreloadTopChromeWebUI",
@@ -168,11 +169,14 @@ class Browser:
         """Wait for a visible button or link with this text, and click it."""
         what = "[...document.querySelectorAll('dialog[open] button, button, a, [role=treeitem]')]"
         target = f"{what}.find(each => each.textContent.trim() === {json.dumps(text)} && each.checkVisibility())"
-        # Find and click in one evaluation, because the page may replace the element between two.
+        # Find and click the element in one script, because the page could replace the element between two scripts.
         self.until(f"(target => (target?.click(), target))({target})")
 
     def double_click(self, text: str) -> None:
-        """Double-click a dialog's button. The second click hits whatever is at that position by then."""
+        """Double-click a button in a dialog.
+
+        If the first click changes the dialog, the second click hits whichever element is then under the mouse.
+        """
         button = (
             f"[...document.querySelectorAll('dialog button')].find(each => each.textContent === {json.dumps(text)})"
         )
@@ -207,7 +211,7 @@ class Browser:
         )
 
     def dark(self, dark: bool) -> None:
-        """Prefer dark or light colours."""
+        """Set whether the browser asks pages for their dark or their light colour scheme."""
         features = [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]
         self._call("Emulation.setEmulatedMedia", features=features)
 

@@ -1,4 +1,7 @@
-"""Fixtures that give each test module a browser and a console, connected to Quorate and then to upstream etcd."""
+"""Fixtures that give each test module a browser and a console.
+
+Tests that use the console run twice: against a Quorate member and against upstream etcd.
+"""
 
 from __future__ import annotations
 

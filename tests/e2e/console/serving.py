@@ -19,7 +19,7 @@ ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "spa
 
 
 class Console:
-    """A running console, with the cookie and the key of one browser session."""
+    """A running console process, with the cookie and the session key that authenticate requests to it."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self._process = process
@@ -28,7 +28,7 @@ class Console:
         self.cookie = self.key = ""
 
     def next_address(self) -> str:
-        """Return the next address that the console prints."""
+        """Return the next one-time sign-in URL that the console prints."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline().strip()
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/\?token=[\w-]{32}", line), line
@@ -40,14 +40,17 @@ class Console:
         self._process.stdout.close()
 
     def enter(self) -> None:
-        """Open the one-time URL, and keep the session's cookie and key."""
+        """Open the one-time sign-in URL, and store the cookie and the session key for later requests."""
         status, headers, _ = self.send("GET", self.address.partition(str(self.port))[2])
         assert status == 303
         self.cookie = headers["set-cookie"].partition(";")[0]
         self.key = headers["location"].partition("#key=")[2]
 
     def send(self, method: str, path: str, body: Any = None, **headers: str) -> tuple[int, dict[str, str], Any]:
-        """Send a request, and return the response's status, headers and body. In header names, write _ for -."""
+        """Send a request, and return the response's status, headers and body.
+
+        Keyword arguments become request headers, with underscores in their names replaced by hyphens.
+        """
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
         sent = {"Cookie": self.cookie, "X-Console-Key": self.key}
         sent |= {name.replace("_", "-"): value for name, value in headers.items()}

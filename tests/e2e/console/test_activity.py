@@ -1,4 +1,4 @@
-"""The Clients and Audit pages, and autopilot on the Overview."""
+"""Tests the console's Clients and Audit pages, and the autopilot section of its Overview page."""
 
 from __future__ import annotations
 
@@ -30,7 +30,9 @@ ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.c
 FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
 TABLE_OVERFLOW = "(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide:has(.records)'))"
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
-EVE = f"-{HTML}\u202e'{'e' * 200}"  # a user with a hostile name, who may read and write /app/ and /log/
+# A user name that is hard to display safely: it is long, and contains HTML and a right-to-left override. This user may
+# read and write the prefixes /app/ and /log/.
+EVE = f"-{HTML}\u202e'{'e' * 200}"
 EVE_SHOWN = EVE.replace("\u202e", r"\u{202e}")
 
 
@@ -42,7 +44,9 @@ def active(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Member]:
     with running("quorate", flags=flags) as member:
         with BlockingClient(member.endpoint) as client:
             client.role_add("app")
-            for prefix in ("/app/", "/log/"):  # only the test that counts audit records writes to /log/
+            # The prefix /log/ is reserved for the test that counts audit records, so other tests cannot alter the
+            # count.
+            for prefix in ("/app/", "/log/"):
                 client.role_grant("app", "readwrite", prefix, prefix=True)
             for user, role in (("root", "root"), (EVE, "app")):
                 client.user_add(user, "word")
@@ -66,7 +70,7 @@ def open_session(browser: Browser, served: Console) -> None:
 
 @pytest.fixture
 def page(browser: Browser, served: Console) -> Iterator[Browser]:
-    """A new session as root. The pages must log no error."""
+    """A browser with a new console session, signed in as root. The test fails if a page logs an error."""
     open_session(browser, served)
     yield browser
     assert browser.problems == []
@@ -99,7 +103,7 @@ def search(page: Browser, **fields: str) -> None:
 
 
 def test_refreshing_does_not_log_in_again(active: Member) -> None:
-    """Otherwise the console would fill the audit log with its own logins."""
+    """If the console logged in on every page refresh, it would fill the audit log with its own logins."""
 
     async def work() -> None:
         health = Health(Access([active.endpoint], user=EVE, password="word"))
@@ -195,7 +199,7 @@ def test_pages_respect_the_permissions_of_the_signed_in_user(page: Browser, acti
 
 
 def test_overview_shows_autopilot_actions_and_warnings(browser: Browser) -> None:
-    """This needs its own member, because it fills the quota."""
+    """This test starts its own member, because it fills the database up to the storage quota."""
     page, flags = browser, ["--autopilot", "--quota-backend-bytes=8000000"]
     with (
         running("quorate", flags=flags) as member,
@@ -225,7 +229,7 @@ def test_invalid_query_parameter_returns_400(served: Console, path: str) -> None
 
 @pytest.mark.oracle
 @pytest.mark.slow
-def test_audit_and_clients_pages_name_upstream_and_down_members(browser: Browser, tmp_path: Path) -> None:
+def test_audit_and_clients_pages_name_the_members_whose_data_is_missing(browser: Browser, tmp_path: Path) -> None:
     with cluster(["quorate", "3.7", "quorate"]) as made:
         first, _, third = made.members
         first.stop()

@@ -1,4 +1,4 @@
-"""The Backups page and its data."""
+"""Tests the console's Backups page and the API that supplies its data."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ def test_timeline_shows_gaps_and_selects_only_restorable_times(
         assert f"History {own.name} this cluster" in text
         assert "revisions 201 to 299 cannot be restored" in text
         assert "<i>bad</i>" in text
-        # Changes deleted by retention are not shown as gaps.
+        # The timeline shows only the one real gap. Periods that the retention policy deleted do not count as gaps.
         assert browser.run("document.querySelectorAll('rect.gap').length") == 1
         click_on(browser, "rect.gap")
         chosen = shlex.split(browser.run(COMMANDS)[0])
@@ -114,7 +114,10 @@ def test_timeline_shows_gaps_and_selects_only_restorable_times(
 
 
 def test_page_shows_the_backups_of_a_member_with_backup_url(browser: Browser, tmp_path: Path) -> None:
-    """A separate console has only the member's metrics. The member's own console has the archive."""
+    """A console that the member itself starts can read the member's backup archive.
+
+    A separately started console does not know the archive's URL, so it shows only what the member's metrics report.
+    """
     with running("quorate", flags=[f"--backup-url={tmp_path}", "--listen-console-url=http://127.0.0.1:0"]) as member:
         until(lambda: value(scrape(member.url), "quorate_backup_last_upload_timestamp_seconds"))
         with opened(browser, member.endpoint):

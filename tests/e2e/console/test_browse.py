@@ -136,7 +136,7 @@ def test_tree_can_be_listed_on_a_learner() -> None:
 
 
 def test_ranges_are_read_concurrently_at_one_revision(etcd: EmbeddedMember) -> None:
-    """No transaction is used, because canceling one crashes upstream etcd before 3.5.7."""
+    """The console must not batch the reads in a transaction: canceling a transaction crashes etcd before 3.5.7."""
     requests: list[int] = []
     in_flight = most = 0
 
@@ -173,8 +173,9 @@ def test_ranges_are_read_concurrently_at_one_revision(etcd: EmbeddedMember) -> N
 @pytest.mark.oracle
 @pytest.mark.parametrize(("kind", "most"), [("3.6", 100), ("3.7", READ_KEYS), ("quorate", READ_KEYS)])
 def test_batches_are_small_on_servers_that_load_values_for_keys_only_ranges(kind: str, most: int) -> None:
-    """Before 3.7, etcd reads the values even for a keys-only range."""
-    requests = [0]  # the sum of the limits of all requests in flight, after each change
+    """Before 3.7, etcd loads the values even for a keys-only range request, so large batches use much memory."""
+    # Each entry is the total number of keys that the in-flight requests ask for at one moment.
+    requests = [0]
 
     class CountingClient(Client):
         async def range(self, *args, limit=0, **options):  # type: ignore[no-untyped-def]
@@ -208,7 +209,7 @@ def test_batches_are_small_on_servers_that_load_values_for_keys_only_ranges(kind
 @pytest.mark.oracle
 @pytest.mark.parametrize(("kinds", "use_txn"), [(["3.5"], False), (["3.6", "3.5"], False), (["3.6"], True)])
 def test_transactions_are_used_only_if_no_member_runs_etcd_3_5(kinds: list[str], use_txn: bool) -> None:
-    """It is not enough that the member that the console connects to is newer."""
+    """The console must consider the versions of all members, not only of the member that it is connected to."""
     with cluster(kinds) as made:
         made.agree()
 
@@ -344,7 +345,10 @@ def test_search_matches_key_names_ignoring_case(etcd: EmbeddedMember) -> None:
 
 
 def test_search_limits_how_many_keys_the_server_has_to_count(etcd: EmbeddedMember) -> None:
-    """Upstream etcd counts all keys of the requested range for every page, so the ranges must be narrow."""
+    """For each page of results, upstream etcd counts all keys in the requested range.
+
+    The search must therefore request narrow key ranges.
+    """
     with etcd.client() as client:
         write(client, [f"/{level:02}/{key:02}".encode() for level in range(50) for key in range(40)])
     counted = 0

@@ -1,4 +1,4 @@
-"""When the console starts and stops polling the members' metrics."""
+"""Tests when the console starts and stops polling the members' metrics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorate.testing import EmbeddedMember
 def test_polling_stops_when_idle_and_restarts_on_the_next_request(
     etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise every sign-in would add load to the cluster until the console exits."""
+    """If polling never stopped, every sign-in would add load to the cluster until the console exits."""
     monkeypatch.setattr(health, "IDLE_TIMEOUT_S", 0.01)
     monkeypatch.setattr(recorder, "SOON_S", 0.01)
 

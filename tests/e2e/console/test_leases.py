@@ -1,4 +1,4 @@
-"""The Leases page and its data."""
+"""Tests the console's Leases page and the API that supplies its data."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_leases_link_to_their_keys_and_back(page: Browser, client: BlockingClien
     page.until(f"{TEXT}.includes('up to 16 hexadecimal digits')")
 
 
-def test_a_page_of_100_000_leases_needs_50_lookups() -> None:
+def test_leases_page_looks_up_only_the_50_displayed_leases_out_of_100_000() -> None:
     client = AsyncMock()
     client.leases.return_value = [*range(100_000, 0, -1)]
     client.lease_time_to_live.return_value = pb.LeaseTimeToLiveResponse(TTL=1, keys=[b"k" * 5000] * 100)
@@ -90,7 +90,7 @@ def test_keys_of_a_lease_need_read_permission(etcd: EmbeddedMember) -> None:
 
 @pytest.mark.slow
 def test_leases_api_pages_through_100_000_leases_of_a_running_member(served: Console, member: Member) -> None:
-    """This is the last test of the module, because it leaves its leases behind."""
+    """This test must be the last in the module, because it does not revoke the leases that it creates."""
 
     async def grant() -> None:
         async with Client(member.endpoint, timeout_s=60) as client:

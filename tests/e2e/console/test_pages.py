@@ -64,7 +64,10 @@ def test_redirect_file_opened_in_the_browser_starts_a_session(
 
 
 def test_open_delete_dialog_does_not_act_on_a_new_console_at_the_same_address(browser: Browser) -> None:
-    """The new console may be connected to another cluster."""
+    """A dialog left open from an earlier console process must not delete keys through a new console process.
+
+    The new process listens on the same address, but may be connected to a different cluster.
+    """
     shown_endpoint = "document.querySelector('.where').textContent"
     with running("quorate") as old, running("quorate") as new, BlockingClient(new.endpoint) as client:
         listen = f"--listen=127.0.0.1:{free_port()}"
@@ -77,7 +80,7 @@ def test_open_delete_dialog_does_not_act_on_a_new_console_at_the_same_address(br
             browser.click("Delete all")
             browser.until("document.querySelector('dialog')")
             session_key = browser.run("localStorage.entry")
-            # A new session of the same console leaves the first tab working.
+            # Signing in to the same console process from a second tab must not break the first tab.
             browser.open_tab(served.next_address())
             browser.until(f"localStorage.entry !== {session_key!r}")
             browser.run("document.querySelector('dialog').close()")
@@ -113,13 +116,15 @@ def test_charts_have_axes_and_hovering_does_not_shift_the_layout(page: Browser) 
     assert legend == ["m1", "file size", "quota 2.1 GB"]
     parts = f"[{database}, ...{database}.querySelectorAll('.quota, path')]"
     top, quota, used = page.run(f"{parts}.map(each => each.getBoundingClientRect().y)")[:3]
-    assert top < quota < top + 15 < top + 90 < used  # a nearly empty database does not look full
+    # The chart draws the used size far below the quota, so that a nearly empty database does not look full.
+    assert top < quota < top + 15 < top + 90 < used
     page.until(f"{TEXT}.includes('No problems found')")
     try:
         for width in (1280, 360):
             page.size(width, 2400)
             x, y = page.run(f"(box => [box.x + 20, box.y + 20])({database}.getBoundingClientRect())")
-            # Measure before and after one event, because a new sample may change the page at any other time.
+            # Measure the layout just before and just after the page handles one mouse event. Over a longer interval,
+            # newly polled metrics could also change the layout.
             page.run("""{
                 const parts = () => [...document.querySelectorAll('figure, figcaption > *, .plot, .facts > *, table')];
                 const measure = () => measured.push(parts().map(each => each.getBoundingClientRect().toJSON()));
@@ -179,7 +184,8 @@ def test_every_page_names_dead_members_and_lost_quorum(browser: Browser) -> None
                 assert 0 == note["top"] < note["bottom"] <= main["top"], fragment
         second.kill()
         survivor.kill()
-        survivor.start(wait=False)  # it cannot become healthy, because there is no quorum
+        # Do not wait for the member to become healthy, which is impossible without quorum.
+        survivor.start(wait=False)
         with BlockingClient(survivor.endpoint) as client:
             client.status(timeout_s=60)
         with console(survivor.endpoint) as served:
@@ -198,7 +204,8 @@ def test_a_key_is_found_in_the_tree_by_keyboard(page: Browser, client: BlockingC
         page.press("ArrowDown")
         assert page.run("document.activeElement.textContent") == name
     page.press("ArrowRight")
-    page.until(f"{TEXT}.includes('checkout')")  # an only child is expanded automatically too
+    # A prefix that is the only entry under its parent is also expanded automatically.
+    page.until(f"{TEXT}.includes('checkout')")
     for name in ("shop/", "cart"):
         page.press("ArrowRight")
         assert page.run("document.activeElement.textContent") == name
@@ -364,7 +371,10 @@ def test_deletions_can_be_undone_later(page: Browser, client: BlockingClient) ->
 
 
 def test_editor_does_not_discard_changes_without_confirmation(page: Browser, client: BlockingClient) -> None:
-    """A click outside the editor must not close it, because selecting text with the mouse can end there."""
+    """A click outside the editor must not close the editor.
+
+    A user who selects text by dragging may release the mouse button outside the editor by accident.
+    """
     client.put("/k", "old")
     edit(page, "/k")
     page.type("new ")
@@ -395,7 +405,7 @@ def test_editor_offers_to_create_a_key_whose_lease_ended_during_editing(page: Br
 
 
 def test_invalid_session_key_in_the_url_does_not_end_the_session(page: Browser) -> None:
-    """Any website can send the browser to such a URL."""
+    """Any website can link to the console with a wrong session key, and that must not sign the user out."""
     navigate(page, "#key=x")
     page.until("document.querySelector('main h1')")
 
@@ -467,8 +477,8 @@ def test_deletion_whose_response_was_lost_can_be_undone(browser: Browser) -> Non
             browser.until("document.querySelector('.toast').innerText.includes('Restored 3 keys')")
 
 
-def test_selected_key_is_named_while_its_value_is_loading(browser: Browser) -> None:
-    """Otherwise the panel would still show the previous key, while its buttons act on the new one."""
+def test_value_panel_shows_the_selected_key_name_while_the_value_is_loading(browser: Browser) -> None:
+    """If the panel kept showing the previous key, its buttons would act on a different key than the user sees."""
     with running("quorate") as member, BlockingClient(member.endpoint) as client, console(member.endpoint) as served:
         client.put("/a", "value of a")
         client.put("/b", "value of b")
@@ -507,7 +517,7 @@ def test_deeply_nested_prefix_is_expanded_only_a_few_levels(page: Browser, clien
 
 
 def test_highlighted_yaml_field_names_exclude_preceding_blank_lines(page: Browser, client: BlockingClient) -> None:
-    """A pattern that includes blank lines takes quadratic time in their number."""
+    """If the highlighter's regular expression also matched blank lines, many blank lines would take quadratic time."""
     found = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": {"a": "b: 1\n\n\nc: 2"}}
     client.put("/k", json.dumps(found))
     navigate(page, "#/keys?key=/k")
@@ -517,7 +527,7 @@ def test_highlighted_yaml_field_names_exclude_preceding_blank_lines(page: Browse
 
 
 def test_value_with_66_000_lines_is_rendered(page: Browser, client: BlockingClient) -> None:
-    """JavaScript limits the number of arguments of a call, so the lines cannot be spread into one call."""
+    """JavaScript limits the number of arguments of a call, so the page must not pass one argument per line."""
     client.put("/many", "a:\n" * 66_000)
     navigate(page, "#/keys")
     # Hide the value, because the browser takes seconds to lay it out.
@@ -573,7 +583,7 @@ def test_keys_read_without_quorum_are_shown_with_a_warning(browser: Browser) -> 
 
 
 def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Browser) -> None:
-    """This happens when the console connects through `kubectl port-forward` to one member."""
+    """Through `kubectl port-forward`, the console can reach only one member, although the other members are running."""
     with cluster(["quorate"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
         browser.open(served.next_address())
         browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('No problems found')")
@@ -617,7 +627,7 @@ def test_space_page_draws_prefixes_in_proportion_to_their_size(page: Browser, cl
     client.compact(revision, physical=True)
     navigate(page, "#/space")
     page.click("Rescan")
-    # The result of an earlier scan may still be shown for a moment.
+    # Poll until the tiles have the expected sizes, because the page may briefly show an earlier scan's result.
     sizes = "[...document.querySelectorAll('.tile')].map(each => each.offsetWidth * each.offsetHeight)"
     page.until(f"((sizes) => sizes.length === 2 && 3.5 < sizes[0] / sizes[1] && sizes[0] / sizes[1] < 4.5)({sizes})")
     assert page.run("document.querySelector('tbody').innerText").split()[:4] == ["/big/", "8.0", "kB", "80%"]
@@ -638,14 +648,16 @@ def test_space_page_tile_areas_match_their_size_labels(page: Browser, client: Bl
     })""")
     sizes = [int(label.removesuffix(" kB")) for label, _ in tiles]
     assert {150, 90, 60, 120} < set(sizes)
-    assert sum(sizes) in (470, 620)  # upstream etcd does not report the history
+    # The total is 620 kB with old revisions, or 470 kB on upstream etcd, which does not report their size.
+    assert sum(sizes) in (470, 620)
     assert [share for _, share in tiles] == pytest.approx([size / sum(sizes) for size in sizes], rel=0.01)
     other = page.run("[...document.querySelector('tbody tr:last-child').cells].map(cell => cell.innerText)")
-    assert (other[0], other[3], other[5]) == ("(other keys)", "120 kB", "1")  # "/start" is in the row "/"
+    # "(other keys)" counts only one key, because the key "/start" is counted under the prefix "/".
+    assert (other[0], other[3], other[5]) == ("(other keys)", "120 kB", "1")
 
 
 def test_space_page_splits_a_prefix_that_holds_nearly_all_data(page: Browser, client: BlockingClient) -> None:
-    """Kubernetes stores its objects under /registry/, and one key outside any prefix."""
+    """Kubernetes stores all but one of its keys under /registry/, so the page must show the prefixes below that."""
     for key in ("/registry/pods/a", "/registry/leases/a"):
         client.put(key, "x" * 200_000)
     client.put("compact_rev_key", "1")

@@ -66,7 +66,7 @@ def request(session: Session, **query: str) -> Any:
 
 @pytest.mark.parametrize("use_txn", [False, True])
 def test_tree_and_search_show_only_readable_keys(endpoint: str, use_txn: bool) -> None:
-    """This includes partly typed key names, and a permission that covers only part of a prefix."""
+    """Unreadable keys stay hidden even if the user types part of a key name, or may read only part of a prefix."""
 
     async def work() -> None:
         session = session_of(endpoint, use_txn)
@@ -165,7 +165,10 @@ def test_user_name_is_taken_from_the_client_certificate(tmp_path: Path) -> None:
 
 
 def test_deletion_removes_only_the_previewed_keys(endpoint: str) -> None:
-    """Permissions granted after the preview do not widen the deletion. It is refused if another user has signed in."""
+    """A deletion must not include keys that the user gained access to after the preview.
+
+    The deletion is refused if a different user has signed in since the preview.
+    """
 
     async def work() -> None:
         session = session_of(endpoint)

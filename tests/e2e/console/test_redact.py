@@ -46,7 +46,7 @@ def check(found: Any) -> None:
         {"apiVersion": "example.com/v1", "kind": "Store", "spec": {"secret": {"value": "hidden", "path": "open"}}},
     ],
 )
-def test_secrets_are_hidden_and_nothing_else(found: Any) -> None:
+def test_only_the_secret_parts_of_a_value_are_masked(found: Any) -> None:
     check(found)
 
 
@@ -194,7 +194,7 @@ def _digits(shown: dict[str, Any]) -> str:
 
 
 def test_each_field_name_is_checked_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a long field name with many nested values would keep the console busy for hours."""
+    """Checking a long field name again for each value nested under it could keep the console busy for hours."""
     found = {"password" + "x" * 1000: {str(number): ["hidden"] * 3 for number in range(100)}}
     seen = []
 

@@ -1,4 +1,4 @@
-"""A cluster that is restored from a backup while pages are open."""
+"""Tests how open console pages behave when the cluster is restored from a backup."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ def restore(member: Member, backup: Path) -> None:
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_delete_and_undo_prepared_before_a_restore_are_refused_after_it(kind: str, tmp_path: Path) -> None:
-    """They stay refused when the Raft log has grown to its old length. The Live page reports missed changes."""
+    """The delete and the undo are refused even after the restored cluster's Raft log has regrown to its old length.
+
+    The test also checks that the Live page reports that it has missed changes.
+    """
     with running(kind) as member, console(member.endpoint, "--write") as served:
         with BlockingClient(member.endpoint) as client:
             for number in range(9):

@@ -117,10 +117,10 @@ def test_responses_have_a_strict_content_security_policy(served: Console, path: 
 
 
 def test_static_files_are_small_and_use_no_external_url_or_inner_html() -> None:
-    """The only URL allowed is the SVG namespace."""
+    """The only URL that the static files may contain is the SVG namespace, which browsers do not fetch."""
     static = Path(__file__).parents[3] / "src/quorate/console/static"
     files = list(static.iterdir())
-    # Whitespace is not counted, so that the limits do not depend on the formatter's line breaks.
+    # Measure file sizes without whitespace, so that reformatting a file cannot push it over the size limit.
     sizes = {path: len(b"".join(path.read_bytes().split())) for path in files}
     assert sum(sizes[path] for path in files if path.stem not in ON_DEMAND) < 50_500
     for name in ON_DEMAND:
@@ -162,7 +162,7 @@ def test_keys_and_values_may_contain_any_bytes(served: Console, client: Blocking
 
 
 def test_megabyte_key_names_are_truncated(served: Console, client: BlockingClient) -> None:
-    """A truncated name is listed as a prefix, and does not hide other keys."""
+    """The key tree lists a truncated key name as an expandable prefix, and still lists the neighbouring keys."""
     for number in range(3):
         client.put(b"a%d" % number + b"\0" * 1_000_000, "", timeout_s=30)
     client.put("a1/b", "")
@@ -258,7 +258,7 @@ def test_undo_restores_deleted_keys_except_those_written_since(served: Console, 
 def test_undo_does_not_restore_expired_leases_other_deletions_or_compacted_keys(
     served: Console, client: BlockingClient
 ) -> None:
-    """A lock key that was restored without its lease would never expire."""
+    """Undo skips a key whose lease has ended, because without a lease the key (a lock, say) would never expire."""
     lease = client.lease_grant(100).ID
     client.put("/locks/a", "holder", lease=lease)
     client.put("/locks/b", "free")
@@ -298,7 +298,7 @@ def test_restoring_an_old_value_keeps_the_current_lease_of_the_key(served: Conso
 
 
 def test_live_feed_returns_changes_when_polled(served: Console, client: BlockingClient) -> None:
-    """There is no long polling, because all tabs of a browser share six connections."""
+    """The feed does not use long polling, which could use up the six connections that a browser allows per host."""
     start = served.get("changes?in=/w/")
     assert (start["ready"], start["events"], start["problem"]) == (True, [], "")
     client.put("/w/a", "1")
@@ -317,7 +317,8 @@ def test_live_feed_returns_changes_when_polled(served: Console, client: Blocking
     expected = [("created", ["@@ -0,0 +1 @@", "+1"]), ("changed", []), ("deleted", [])]
     assert poll(start["feed"], start["after"]) == expected
     last = client.range("k").header.revision
-    assert poll(start["feed"] + 1000, last - 4) == expected  # an unknown feed ID resumes after the given revision
+    # If the console does not know the feed ID, it starts a new feed after the given revision.
+    assert poll(start["feed"] + 1000, last - 4) == expected
 
 
 def test_live_feed_resends_changes_after_a_lost_response(served: Console, client: BlockingClient) -> None:
@@ -358,7 +359,7 @@ def test_live_feed_catches_up_and_reports_compacted_changes_as_lost(served: Cons
 
 @pytest.mark.long
 def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
-    """This happens when the cluster is restored from a backup."""
+    """The cluster's revision decreases when the cluster is restored from a backup."""
     with running("quorate") as member, console(member.endpoint) as served:
         with BlockingClient(member.endpoint) as client:
             for number in range(20):
@@ -380,7 +381,7 @@ def test_live_feed_resumes_after_the_cluster_revision_goes_back() -> None:
 
 
 def test_feed_id_of_another_prefix_is_not_reused(served: Console, client: BlockingClient) -> None:
-    """Feed IDs restart with each console process, so an old tab may send the ID of another feed."""
+    """Each console process numbers its feeds from the start, so an old tab's feed ID may now belong to another feed."""
     start = served.get("changes?in=/w/")
     revision = client.put("/other", "").header.revision
     poll = f"changes?in=/other&after={revision - 1}&feed="
@@ -436,7 +437,10 @@ def test_console_keeps_serving_after_its_stdout_is_closed(member: Member) -> Non
 
 
 def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_path: Path) -> None:
-    """All users can see a browser's command line. The console must also serve while the browser command blocks."""
+    """The sign-in token is passed in a file, because every local user can see the browser's command line.
+
+    The test also checks that the console serves requests while the browser command is still running.
+    """
     seen, leave = tmp_path / "seen", tmp_path / "leave"
     os.mkfifo(leave)
     browser = tmp_path / "www-browser"
@@ -471,7 +475,7 @@ def test_deletion_can_be_undone_from_a_new_session_of_the_same_browser(member: M
         assert served.post("bring-back", id=deletion["id"])[1]["written"] == 1
 
 
-def test_cache_control_prevents_stored_data_and_stale_scripts(served: Console) -> None:
+def test_cache_control_forbids_caching_api_responses_and_revalidates_static_files(served: Console) -> None:
     kept = {
         path: served.send("GET", path)[1]["cache-control"] for path in ("/", "/main.js", "/api/session", "/api/none")
     }
@@ -525,7 +529,7 @@ def test_earlier_value_of_a_key_can_be_restored(served: Console, client: Blockin
 
 
 @pytest.mark.long
-def test_users_see_what_the_cluster_permits_them(member: Member, client: BlockingClient) -> None:
+def test_users_see_what_the_cluster_permits_them_to_read(member: Member, client: BlockingClient) -> None:
     client.put("/app/x", "1")
     client.put("/other/y", "2")
     client.user_add("root", "r")

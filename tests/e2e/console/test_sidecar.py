@@ -20,7 +20,7 @@ pytestmark = pytest.mark.process
 
 
 def address_of(member: Member) -> str:
-    """Return the console's URL from the file that the member's log names. Only its owner may read the file."""
+    """Read the console's URL from the file whose path the member logs, and assert that the file has mode 0600."""
     (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", member.log_tail()))
     file = Path(path)
     address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
@@ -36,7 +36,7 @@ def is_served(port: int) -> bool:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 @pytest.mark.long
 def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
-    """The console must not use the advertised client URL, which may be unreachable from the member's own host."""
+    """The member advertises an unreachable client URL, to check that the console does not connect through that URL."""
     flags = ["--listen-console-url=http://127.0.0.1:0", "--advertise-client-urls=http://member.invalid:2379"]
     member = Member("quorate", flags=flags)
     try:
@@ -60,7 +60,7 @@ def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
 
 @pytest.mark.long
 def test_killed_console_is_restarted() -> None:
-    """For example, the OOM killer may end the console while it renders a large value."""
+    """The member must restart its console process, which may be killed for using too much memory on a large value."""
     member = Member("quorate", flags=["--listen-console-url=http://127.0.0.1:0"])
     try:
         address = address_of(member.start())
@@ -86,7 +86,7 @@ def test_console_imports_no_module_from_the_working_directory() -> None:
 
 @pytest.mark.long
 def test_member_prints_the_console_url_on_a_terminal(tmp_path: Path) -> None:
-    """Printing the token is safe, because the user who started the member can read its data anyway."""
+    """The URL contains the sign-in token. Printing it is safe: the user who started the member can read its data."""
     client, peer = [f"http://127.0.0.1:{free_port()}" for _ in range(2)]
     flags = [f"--data-dir={tmp_path}/data", "--listen-console-url=http://127.0.0.1:0"]
     flags += [

@@ -12,7 +12,7 @@ from quorate.console.space import Reports
 
 
 def test_space_report_is_not_shared_between_clients(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Python may reuse the id() of a freed client, so the cache must not use it as a key."""
+    """The report cache must not be keyed by id(client), because Python may give a new client the id of a freed one."""
     monkeypatch.setattr(space, "id", lambda _: 1, raising=False)
 
     async def work() -> None:

@@ -34,7 +34,7 @@ def with_client(endpoint: str, action: Callable[[Client], Awaitable[Any]]) -> An
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.6"])
 def test_revision_of_a_deletion_is_found_from_the_keys_it_deleted(kind: str) -> None:
-    """An earlier deletion of one of the keys by another client must not be mistaken for the console's."""
+    """If another client deleted one of the keys earlier, the console must not mistake that deletion for its own."""
     with running(kind) as member, BlockingClient(member.endpoint) as client:
         for number in range(5):
             revision = client.put(f"/d/{number}", "").header.revision
@@ -72,8 +72,8 @@ def test_deletion_that_includes_newer_keys_is_not_attributed_to_the_console(etcd
     )
 
 
-def test_a_deletion_of_several_ranges_is_found(etcd: EmbeddedMember) -> None:
-    """The keys between the ranges are not deleted."""
+def test_revision_of_a_deletion_of_several_key_ranges_is_found(etcd: EmbeddedMember) -> None:
+    """The deletion covers two key ranges, and leaves the key between them in place."""
     with etcd.client() as client:
         for number in range(5):
             revision = client.put(f"/d/{number}", "").header.revision
@@ -103,7 +103,7 @@ def test_deletion_is_found_until_its_revision_is_compacted(etcd: EmbeddedMember)
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_undo_skips_only_keys_that_share_a_lease_with_forbidden_keys(kind: str) -> None:
-    """One lease also holds a key that the user may not read, and the other a key that the user may not write."""
+    """The test uses two leases: one also holds a key that the user may not read, the other a key it may not write."""
     with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
         for number in range(50):
             client.put(f"/d/{number:02}", "")
@@ -135,7 +135,7 @@ def test_undo_skips_only_keys_that_share_a_lease_with_forbidden_keys(kind: str) 
 
 
 def deleted(etcd: EmbeddedMember, keys: int) -> Deletion:
-    """Create this number of keys, delete them as the console does, and return the deletion."""
+    """Create `keys` keys, delete them as the console does, and return the console's record of the deletion."""
     with etcd.client() as client:
         for start in range(0, keys, 100):
             names = [f"/d/{number:03}" for number in range(start, min(start + 100, keys))]
@@ -170,7 +170,10 @@ async def press_undo(client: Client, deletion: Deletion) -> None:
 
 
 def test_undo_is_refused_after_the_cluster_was_restored_or_replaced(etcd: EmbeddedMember) -> None:
-    """The cases: another cluster ID, a lower Raft index, and more new revisions than new Raft entries."""
+    """The console detects a restored or replaced cluster in three ways.
+
+    The cluster ID has changed, the Raft index has decreased, or the revision has grown by more than the Raft index.
+    """
     deletion = deleted(etcd, 3)
     with_client(etcd.endpoint, lambda client: change._read(client, deletion))
     assert not deletion.rest

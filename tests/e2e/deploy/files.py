@@ -1,4 +1,4 @@
-"""Read the files in deploy/ as commands and environments that can be started on loopback addresses."""
+"""Parses the files in deploy/ into commands and environment variables, so that tests can start members locally."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def environment_file(path: Path) -> dict[str, str]:
 
 
 def unit_settings(host: str) -> dict[str, str]:
-    """Return the environment that the unit gives to a member on a machine of this name."""
+    """Return the environment variables that the systemd unit sets for a member on the given host."""
     text = (DEPLOY / "systemd" / "etcd.service").read_text().replace("%H", host)
     from_unit = re.findall(r"^Environment=(\w+)=(.*)$", text, re.MULTILINE)
     return dict(from_unit) | environment_file(DEPLOY / "systemd" / "etcd.conf")
@@ -85,7 +85,10 @@ class LoopbackPorts:
         return self._ports.setdefault((host, port), free_port())
 
     def rewrite_urls(self, text: str, member_host: str) -> str:
-        """Point all URLs in a member's setting at loopback. 0.0.0.0 and 127.0.0.1 count as `member_host`."""
+        """Replace each URL's host and port in `text` with the loopback address that stands in for them.
+
+        The hosts 0.0.0.0 and 127.0.0.1 refer to the member's own machine, so they are treated as `member_host`.
+        """
 
         def replace(found: re.Match[str]) -> str:
             host = member_host if found[2] in ("0.0.0.0", "127.0.0.1") else found[2]

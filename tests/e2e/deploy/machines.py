@@ -24,7 +24,8 @@ SYSTEMD = "/lib/systemd/systemd"
 BOOT_S = 60
 HIDDEN_DIRS = ("/tmp", "/run", "/dev", "/var/lib")  # host directories that a test machine cannot see
 
-# Runs a command in a new cgroup, which systemd needs. $1: a mount point, $2: the cgroup's name, then the command.
+# A script that runs a command in a new cgroup, because systemd needs a cgroup of its own. Its arguments are a mount
+# point ($1), the cgroup's name ($2), and then the command.
 _RUN_IN_CGROUP = """
 set -e
 mount -t cgroup2 cgroup "$1"
@@ -35,8 +36,9 @@ exec "${@:3}"
 """
 _REMOVE_CGROUP = 'mount -t cgroup2 cgroup "$1"; find "$1/$2" -depth -type d -exec rmdir {} +'
 
-# Runs in the machine's new namespaces, then becomes its first process. $1: its folder, $2: its name, $3: the Python
-# environment, $4: its parent directories that other users cannot enter, $5: all machines' home directories.
+# The boot script of a test machine. It runs in the new namespaces, and then becomes the machine's first process.
+# Its arguments are the machine's folder ($1) and name ($2), the Python environment ($3), the environment's parent
+# directories that other users cannot enter ($4), and the location of all machines' home directories ($5).
 _BOOT = f"""
 set -e
 mount --make-rprivate /
@@ -146,7 +148,8 @@ class Machine:
         while time.monotonic() < end_s:
             assert self._launcher.poll() is None, Path(f"{self.folder}.log").read_text()
             for child in children.read_text().split():
-                with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a setup command has already exited
+                # The child may be a short-lived setup command that exits before its name is read.
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                     if Path(f"/proc/{child}/comm").read_text() == "systemd\n":
                         return int(child)
             time.sleep(0.05)
@@ -191,7 +194,7 @@ class Machine:
 
 
 class Site:
-    """Machines on one network, by name."""
+    """A group of test machines that share one private network. `machines` maps each host name to its machine."""
 
     def __init__(self, folder: Path, hosts: Mapping[str, str]) -> None:
         self.machines: dict[str, Machine] = {}

@@ -79,7 +79,8 @@ def test_images_build_and_compose_cluster_survives_a_rolling_restart(machine: Ma
     ensure_base_image(tmp_path / "base")
     words = build.split()
     assert words[:2] == ["podman", "build"]
-    # Build on the host, because test machines have no route to a package index. chroot needs the fewest privileges.
+    # Build the image on the host, because test machines cannot reach a package index. Use chroot isolation, because it
+    # needs the fewest privileges of Podman's isolation modes.
     done = podman("build", "--isolation=chroot", "--env=QUORATE_PURE=1", *words[2:])
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
     assert podman("save", "-o", str(machine.home / "image"), "quorate").returncode == 0

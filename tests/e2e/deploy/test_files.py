@@ -89,7 +89,8 @@ def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
         ([], {}, "VOLUME"),
         (["member", "default.etcd"], {}, "VOLUME"),
         ([], {"ETCD_DATA_DIR": "/etcd-data"}, "/etcd-data"),
-        (["default.etcd"], {}, ""),  # etcd's default is NAME.etcd in the working directory
+        # If etcd's default data directory (NAME.etcd) already exists, the script leaves ETCD_DATA_DIR unset.
+        (["default.etcd"], {}, ""),
         (["m1.etcd"], {"ETCD_NAME": "m1"}, ""),
     ],
 )
@@ -224,7 +225,7 @@ def test_commented_backup_settings_are_valid_when_uncommented() -> None:
         assert {name for name in names if name.startswith("ETCD_")} <= set(map(variable_of, FLAGS))
 
 
-def test_both_operator_scripts_define_the_same_join_member_and_wait_member() -> None:
+def test_both_operator_scripts_define_identical_join_member_and_wait_member_functions() -> None:
     def functions(deployment: str) -> list[str]:
         text = re.sub("read its log .*", "", (DEPLOY / deployment / "operator.sh").read_text())
         return re.findall(r"^(?:join|wait)_member\(\).*?^}", text, re.MULTILINE | re.DOTALL)

@@ -41,7 +41,7 @@ class Kubelet:
         self.container: dict[str, Any] = {}
 
     def sync(self) -> bool:
-        """Start or restart the pod if its manifest has changed, and return whether it has."""
+        """Start or restart the pod if its manifest has changed. Return whether the manifest changed."""
         manifest = self._machine.run(f"cat {MANIFEST}")
         if manifest == self._manifest:
             return False
@@ -93,7 +93,7 @@ class Kubelet:
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    """Three nodes; the first has a checkout."""
+    """Three test machines that act as Kubernetes nodes. The first also has the repository's deploy/ directory."""
     if reason := unsupported_reason():
         pytest.skip(reason)
     made = Site(tmp_path, HOSTS)

@@ -38,7 +38,7 @@ class DeployedMember:
         self.process: subprocess.Popen[bytes] | None = None
 
     def value(self, name: str) -> str:
-        """Return a setting, from the command or the environment."""
+        """Return the value of one of the member's settings, from its command line or its environment variables."""
         for arg in self.args:
             if arg.startswith(f"--{name}="):
                 return arg.partition("=")[2]
@@ -119,7 +119,7 @@ class DeployedMember:
 
 @pytest.fixture
 def members(tmp_path: Path) -> Iterator[list[DeployedMember]]:
-    """The members that a test starts; all are stopped at its end."""
+    """A list for the members that a test starts. The fixture stops them when the test ends."""
     found: list[DeployedMember] = []
     yield found
     for member in found:
@@ -130,13 +130,13 @@ def members(tmp_path: Path) -> Iterator[list[DeployedMember]]:
 
 
 def create_certificates(tmp_path: Path, names: list[str]) -> dict[str, Path]:
-    """Make a directory of certificates for each member; the CA keys are in none of them."""
+    """Create a certificate directory for each member. These directories do not contain the CAs' private keys."""
     certs(tmp_path / "pki", *names)
     return {name: tmp_path / "pki" / name for name in names}
 
 
 def from_compose(tmp_path: Path) -> list[DeployedMember]:
-    """The three members of the compose file, with the image's own command."""
+    """Return the three members that the compose file defines. They run the container image's default command."""
     addresses = LoopbackPorts()
     pki = create_certificates(tmp_path, list(services()))
     found = []

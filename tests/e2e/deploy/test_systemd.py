@@ -52,7 +52,7 @@ def certificate(site: Site) -> str:
 
 
 def run_as_operator(machine: Machine, script: str) -> str:
-    """Run commands in the operator shell. Retry after `unhealthy cluster`, as the manual says."""
+    """Run commands in the manual's operator shell, and retry them if they fail with `unhealthy cluster`."""
     deadline = time.monotonic() + 60
     while True:
         try:
@@ -82,7 +82,7 @@ def test_cluster_is_healthy_after_rolling_restart_and_certificate_renewal(site: 
 
 
 def add_member(machine: Machine) -> str:
-    """Add the machine's member as the manual says, and return the health of all members."""
+    """Add the member on this machine to the cluster as the manual describes, and return the health of all members."""
     _, step = commands("Replace a member", "operations.md")
     run_as_operator(machine, step.replace("member replace", "member replace --yes"))
     return run_as_operator(machine, "etcdctl endpoint health --cluster")
@@ -120,7 +120,7 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
 
 @pytest.mark.oracle
 def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
-    """The rollback comes before the migration, because the members start as Quorate."""
+    """The members initially run Quorate, so the test first rolls back to upstream etcd and then migrates to Quorate."""
     etcd = upstream_release("3.6", "etcd")
     _, _, replace, check, _ = commands("Migrate", "migrating.md")
     back = "".join(commands("Roll back", "migrating.md"))

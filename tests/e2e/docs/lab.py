@@ -1,4 +1,4 @@
-"""The one-machine cluster of docs/deploying.md, driven by the commands of the manual."""
+"""Runs the manual's shell commands against the single-machine cluster that docs/deploying.md describes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ class Lab:
         self.directory = home / "quorate-lab"
         subprocess.run(["bash", "-ec", SETUP], cwd=ROOT, env=self._env, check=True, timeout=60)
         script = self.directory / "operator.sh"
-        # Look up each documented port, such as 23791 or 2379${NAME#etcd}, in a bash array of free ports.
+        # Rewrite the script to use free ports: each documented port, such as 23791 or 2379${NAME#etcd}, becomes a
+        # lookup in the bash array PORTS.
         ports = " ".join(f"[{prefix}{number}]={free_port()}" for prefix in (2379, 2380) for number in range(1, 5))
         text = re.sub(r":((?:2379|2380)(?:\d|\$\{NAME#etcd\}))", r":${PORTS[\1]}", script.read_text())
         script.write_text(f"PORTS=({ports})\n{text}")
@@ -51,7 +52,7 @@ class Lab:
         return done.returncode, done.stdout
 
     def run(self, script: str, on: str = "etcd1") -> str:
-        """Run commands that must succeed. Retry after `unhealthy cluster`, as the manual says."""
+        """Run commands that must succeed. If they fail with `unhealthy cluster`, retry them, as the manual advises."""
         deadline = time.monotonic() + 60
         while True:
             status, output = self.attempt(script, on)
@@ -71,7 +72,7 @@ class Lab:
             return list(pool.map(lambda member: self.run(script, member), MEMBERS))
 
     def doctor(self, script: str) -> None:
-        """Run commands that end with `quorate doctor`, which may warn about a busy test machine."""
+        """Run a script that ends with `quorate doctor`. Accept warnings, because a busy test machine can cause them."""
         self.run(f"{script.rstrip()} || [ $? = 1 ]")
 
     def destroy(self, member: str) -> None:
@@ -80,7 +81,10 @@ class Lab:
         shutil.rmtree(self.directory / member / "data" / "member")
 
     def kill_all(self) -> None:
-        """Kill all members and their agents. On SIGTERM, the last one would try for seconds to transfer leadership."""
+        """Kill all members and their backup agents with SIGKILL.
+
+        SIGTERM would be slower, because the last member would spend seconds trying to transfer leadership.
+        """
         kill = 'if member_is_running; then kill -KILL -- "-$(cat $NAME/pid)"; fi'
         self.attempt(f"set +e; for member in etcd1 etcd2 etcd3 etcd4; do on $member; {kill}; stop_member; done")
 

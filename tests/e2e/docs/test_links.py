@@ -1,4 +1,4 @@
-"""Relative links in the Markdown pages lead to files and headings that exist, and quoted error texts exist."""
+"""Checks that links in the Markdown pages resolve, and that the error messages they quote exist in the source."""
 
 import re
 

@@ -87,7 +87,8 @@ def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
     assert "Disarmed NOSPACE" in output
     assert lab.run("etcdctl put filler ok; etcdctl alarm list") == "OK\n"
     revision = json.loads(lab.run("etcdctl del filler -w json"))["header"]["revision"]
-    lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")  # later tests have the same quota
+    # Free the space again, because later tests share this cluster and its storage quota.
+    lab.run(f"etcdctl compact --physical {revision}; etcdctl defrag --cluster")
 
 
 def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: Lab) -> None:
@@ -144,7 +145,8 @@ def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -
     recover, report, choose, rejoin = commands("Recover from the survivors", "recovery.md")
     lab.destroy("etcd1")
     lab.run(report, "etcd2")
-    assert "Survivors of cluster" in lab.attempt(choose, "etcd3")[1]  # without --yes, it changes nothing
+    # Without --yes, the recovery command only lists the surviving members and changes nothing.
+    assert "Survivors of cluster" in lab.attempt(choose, "etcd3")[1]
     lab.destroy("etcd3")
     lab.run(recover.replace("recover", "recover --yes") + "wait_member", "etcd2")
     assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
@@ -196,7 +198,8 @@ def backup_agent(lab: Lab, script: str) -> Iterator[None]:
 
 def put_and_wait_until_archived(lab: Lab, key: str) -> None:
     revision = json.loads(lab.run(f"etcdctl put {key} yes -w json"))["header"]["revision"]
-    listing = f"sleep 1; ARCHIVE=archive\n{LIST_ARCHIVE}"  # an agent uploads once a second
+    # Wait a second before listing the archive, because the backup agent uploads changes once a second.
+    listing = f"sleep 1; ARCHIVE=archive\n{LIST_ARCHIVE}"
     until(lambda: re.search(rf"restorable .*\b{revision} ", lab.attempt(listing)[1]), 60, f"{key} was not archived")
 
 
@@ -239,7 +242,7 @@ def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_runnin
     assert "OK: the archive restores" in checked
     assert "nothing to delete" in lab.run(*commands("Retention", "backup.md"))
 
-    # From the next start on, the members run their own agents.
+    # Configure each member to run its own backup agent after its next restart.
     recipient = re.findall(r"age1\w+", checked)[0]
     lab.run_on_each(f'printf "%s\\n" "ETCD_BACKUP_URL=$PWD/archive" ETCD_BACKUP_RECIPIENT={recipient} >> "$CONF"')
     restore_continuous_backup(lab)
@@ -264,7 +267,7 @@ def versions(lab: Lab) -> set[str]:
 
 @pytest.mark.oracle
 @pytest.mark.parametrize("release", ["3.7", "3.6", "3.5"])
-def test_migrate_and_roll_back(unstarted: Lab, release: str) -> None:
+def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, release: str) -> None:
     lab = unstarted
     start_upstream(lab, release)
     before, save, replace, check, after = commands("Migrate", "migrating.md")
@@ -286,7 +289,7 @@ def test_migrate_and_roll_back(unstarted: Lab, release: str) -> None:
 
 
 @pytest.mark.oracle
-def test_migrate_from_3_4(unstarted: Lab) -> None:
+def test_cluster_migrates_from_etcd_3_4_to_quorate(unstarted: Lab) -> None:
     lab = unstarted
     start_upstream(lab, "3.4")
     replace, restart, check = commands("Migrate from 3.4", "migrating.md")

@@ -1,4 +1,7 @@
-"""The Python pages: their examples run, print the documented output and type-check, and the reference is current."""
+"""Tests the documentation of the Python API.
+
+Its examples must run, print the documented output and pass mypy. The API reference must be up to date.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ def test_the_api_reference_is_current() -> None:
     subprocess.run([sys.executable, "tools/gen_client_doc.py", "--check"], cwd=ROOT, check=True)
 
 
-def test_the_api_reference_covers_the_released_client_and_testing_api() -> None:
+def test_the_api_reference_covers_the_public_client_and_testing_api() -> None:
     page = (ROOT / "docs" / "client-api.md").read_text()
     listing = (ROOT / "tests/compat/released/surface.txt").read_text()
     names = re.findall(r"^quorate\.(?:client|testing)\.(?!Blocking)([\w.]+): ", listing, re.MULTILINE)
@@ -93,7 +96,7 @@ def test_pytest_fixture_example_passes(block: Block, pytester: pytest.Pytester) 
 def test_all_examples_pass_strict_mypy(tmp_path: Path) -> None:
     for number, block in enumerate(EXAMPLES):
         (tmp_path / f"block_{number}.py").write_text(block.text)
-    # Report only errors in the blocks, as mypy does when the package is installed.
+    # Make mypy report errors only in the examples and not in Quorate's source, as it does for an installed package.
     config = tmp_path / "mypy.ini"
     config.write_text("[mypy]\nstrict = True\n[mypy-quorate.*]\nignore_errors = True\n")
     done = subprocess.run(

@@ -1,4 +1,4 @@
-"""The benchmark's report can regenerate the main table of docs/performance.md."""
+"""Tests that the benchmark's report generator can update the main table of docs/performance.md."""
 
 from pathlib import Path
 

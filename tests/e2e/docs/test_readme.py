@@ -1,4 +1,4 @@
-"""The tour in the README: each command prints what the page shows."""
+"""Tests that each example command in the README prints the output that the README shows."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ INDENT = "    "
 
 
 def tour() -> list[tuple[str, str]]:
-    """Return the tour's commands and what they print."""
+    """Return the example commands of the README's tour, each with its documented output."""
     text = (ROOT / "README.md").read_text().split("## A short tour")[1].split("\n## ")[0]
     found: list[tuple[str, str]] = []
     for line in text.splitlines():

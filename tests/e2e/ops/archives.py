@@ -1,4 +1,4 @@
-"""Backup archives for the tests of doctor and the console: made-up listings, and one that an agent writes."""
+"""Creates backup archives for the tests of doctor and the console, from fake files or with a real backup agent."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ WRITER = "a" * 12
 
 
 class FakeHistory:
-    """One cluster's backups, with valid file names but no real content. Ages are seconds before `now_s`."""
+    """Writes fake backups of one cluster: files with valid names but no real content.
+
+    The methods take times as ages, in seconds before `now_s`.
+    """
 
     def __init__(self, folder: Path, cluster_id: int, now_s: float, number: int = 1) -> None:
         self._folder, self._now_s = folder, now_s
@@ -40,7 +43,10 @@ class FakeHistory:
         (self._folder / name).write_bytes(content)
 
     def window(self, start_s: float, end_s: float | None = None, reason: str = "age") -> FakeHistory:
-        """Add a snapshot after a gap, and changes up to the age `end_s`, if that is given."""
+        """Add a restorable period that begins with a snapshot taken `start_s` seconds ago.
+
+        If `end_s` is given, also add the changes from that snapshot until `end_s` seconds ago.
+        """
         head, tail = self.head, f"{WRITER}-{'0' * 16}"
         head.revision, head.time_us = head.revision + 100, self._time_us(start_s)
         head.snapshot = snapshot_name(self.name, head.revision, head.time_us, reason, tail)

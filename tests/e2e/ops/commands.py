@@ -16,7 +16,7 @@ from tests.support.oracle import Member, environment
 
 
 def etcdctl(member: Member, *args: str) -> CompletedProcess[str]:
-    """Run a command against a member. It must exit on its own, and must not read stdin."""
+    """Run an etcdctl command against a member. The command must exit on its own, and must not read stdin."""
     stdout, stderr = [io.TextIOWrapper(io.BytesIO(), "utf-8", newline="") for _ in range(2)]
     with patch.dict(os.environ, environment(), clear=True), redirect_stdout(stdout), redirect_stderr(stderr):
         status = main.run([f"--endpoints={member.endpoint}", *args])

@@ -18,7 +18,7 @@ import pyte
 
 
 class Terminal:
-    """Runs a command for the length of a `with` block. `raw` is everything that it wrote."""
+    """Runs a command in a pseudo-terminal during a `with` block. `raw` holds the command's unprocessed output."""
 
     def __init__(self, command: Sequence[str], env: dict[str, str], columns: int = 80, rows: int = 24) -> None:
         self.raw = b""

@@ -41,7 +41,7 @@ PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 def test_member_is_identified_by_its_status_response(
     served: Scrape | Exception, etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A reverse proxy may serve a web page or an error at /metrics."""
+    """Identifying a member must not depend on /metrics, where a reverse proxy may serve a web page or an error."""
 
     async def scrape(*_: object) -> Scrape:
         if isinstance(served, Exception):
@@ -67,7 +67,7 @@ def test_member_is_identified_by_its_status_response(
 def test_statuses_are_fetched_again_before_they_are_compared(
     etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first members' statuses are stale by the time that an unresponsive member has timed out."""
+    """While doctor waits for an unresponsive member to time out, the statuses of the other members become stale."""
     greet = cluster._greet
 
     async def greet_with_stale_status(clients: object, state: MemberState) -> None:
@@ -86,7 +86,10 @@ def test_member_without_client_urls_is_queried_at_the_given_endpoint() -> None:
 
 
 def test_given_endpoint_is_preferred_to_the_advertised_url(etcd: EmbeddedMember) -> None:
-    """From this host, the advertised URL may lead to another etcd with the same default member and cluster IDs."""
+    """The endpoint that the user gave is more reliable than the URL that the member advertises.
+
+    From this host, the advertised URL may lead to a different etcd that has the same default member and cluster IDs.
+    """
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:
@@ -101,7 +104,10 @@ def test_given_endpoint_is_preferred_to_the_advertised_url(etcd: EmbeddedMember)
 
 
 def test_advertised_url_that_accepts_connections_is_chosen() -> None:
-    """The first URL may be on a private network. A TCP connect is enough, so that a hung member is found too."""
+    """A member may advertise several URLs, and the first may be unreachable from this host.
+
+    Each URL is tested only with a TCP connection, so that the right URL is chosen even if the member hangs.
+    """
     with socket.create_server(("127.0.0.1", 0)) as port:
         urls = [f"http://127.0.0.1:{number}" for number in (free_port(), port.getsockname()[1])]
         listed = [pb.Member(ID=1, name="m1", clientURLs=urls), pb.Member(ID=2, name="m2", clientURLs=["http://a:1"])]
@@ -140,7 +146,10 @@ def test_https_url_is_preferred_when_credentials_are_sent() -> None:
 
 
 def test_shared_advertised_url_is_used_only_if_no_given_endpoint_is_left() -> None:
-    """A member that does not respond now may respond later at the endpoint that the user gave."""
+    """If all members advertise the same URL, an unresponsive member is assigned an unused endpoint from --endpoints.
+
+    The member may respond at that endpoint later, whereas the shared URL may lead to any member.
+    """
     listed = [pb.Member(ID=number, clientURLs=["http://shared:1"]) for number in (1, 2, 3)]
     access = Access(["http://a:1", "http://b:1", "http://c:1"])
     found = asyncio.run(find_endpoints(access, listed, {1: "http://c:1", 2: "http://b:1"}))
@@ -149,7 +158,7 @@ def test_shared_advertised_url_is_used_only_if_no_given_endpoint_is_left() -> No
     assert found == {1: "http://a:1", 2: "http://shared:1", 3: "http://shared:1"}
 
 
-def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> None:
+def test_two_addresses_of_one_member_are_not_reported_as_two_clusters(etcd: EmbeddedMember) -> None:
     state = asyncio.run(fetch_state(Access([etcd.endpoint, f"http://{etcd.endpoint.rpartition('/')[2]}/"])))
     (member,), (other,) = state.members, state.others
     assert member.endpoint != other.endpoint
@@ -163,7 +172,7 @@ def test_two_addresses_of_one_member_are_one_cluster(etcd: EmbeddedMember) -> No
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Path) -> None:
-    """A load balancer terminates TLS, and the member advertises its plaintext URL behind it."""
+    """The client connects through a load balancer that terminates TLS, but the member advertises a plaintext URL."""
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -179,13 +188,14 @@ def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Pa
             async with Recorder(access, interval_s=0.1) as recording:
                 assert [each.error for each in (await settled(recording, 1)).members] == [""]
             assert [each.error for each in (await fetch_state(access)).members] == [""]
-            # Use the advertised URL, as for a member that the given endpoints do not reach.
+            # Poll the advertised plaintext URL, as the commands do for a member that is not listed in --endpoints.
             poller = Sampler(access, f"http://127.0.0.1:{port}")
             await poller.ask()
             assert poller.latest().error == "the endpoint has no TLS; refusing to send credentials in plaintext"
             await poller.close()
             async with access.client() as client:
-                await times_of(client, [1])  # revision 1 has no timestamp, so every member is queried
+                # No member has a timestamp for revision 1, so this lookup tries the advertised URL of every member.
+                await times_of(client, [1])
         assert b"GET /metrics" in seen
         assert b"HTTP/2" not in seen
 
@@ -209,7 +219,10 @@ def test_tls_client_never_sends_credentials_in_plaintext(kind: str, tmp_path: Pa
 def test_credentials_go_only_to_urls_as_secure_as_the_given_endpoints(
     named: list[str], found: str, is_safe: bool
 ) -> None:
-    """A local endpoint may be an encrypted tunnel, so it does not permit plaintext to other hosts."""
+    """A plaintext endpoint on localhost may be an encrypted tunnel.
+
+    Such an endpoint therefore does not mean that the user accepts sending credentials to other hosts in plaintext.
+    """
     for credentials in ({"user": "root"}, {"token": "a.b.c"}):
         if is_safe:
             Access(named, **credentials).client(found)
@@ -223,7 +236,7 @@ def test_credentials_go_only_to_urls_as_secure_as_the_given_endpoints(
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
-    """The proxy lists itself as the only member."""
+    """In its member list, the gRPC proxy reports itself as the only member of the cluster."""
     with running("quorate") as member:
         for args in (("put", "a", "1"), ("del", "a"), ("put", "a", "2")):
             member.etcdctl(*args)
@@ -250,7 +263,7 @@ def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
-def test_port_is_open_if_no_certificate_is_required(kind: str, tmp_path: Path) -> None:
+def test_port_is_open_if_no_certificate_is_required_from_clients(kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     server = authority.issue("server", "etcd")
     client = authority.issue("client", "client", uses=("client",))

@@ -1,4 +1,7 @@
-"""`quorate clients`, `quorate slow` and doctor's checks of clients, with real stalled watchers and heavy listers."""
+"""Tests `quorate clients`, `quorate slow` and doctor's checks for misbehaving clients.
+
+The tests run real clients that stop reading their watch events or repeatedly read large key ranges.
+"""
 
 from __future__ import annotations
 
@@ -187,8 +190,10 @@ def test_every_kind_of_range_request_is_logged_with_its_response_size(node: Memb
 
 
 @pytest.mark.long
-def test_slow_requests_have_phases_that_add_up_and_no_values(node: Member) -> None:
-    def recorded() -> bool:  # slow requests are sampled, and an earlier test may have used up this second's quota
+def test_slow_request_report_splits_total_time_into_phases_and_omits_stored_values(node: Member) -> None:
+    # The member records only a limited number of slow requests per second, and an earlier test may have reached that
+    # limit. Repeat the requests until they are recorded.
+    def recorded() -> bool:
         fill(node, "/\x1b[2J/")
         list_once(node, "/\x1b[2J/")
         [found] = asyncio.run(fetch_slow(Access([node.url])))
@@ -247,7 +252,7 @@ def test_only_root_sees_clients_and_their_users() -> None:
 
 @pytest.mark.oracle
 @pytest.mark.slow
-def test_a_mixed_cluster_reports_its_quorate_members() -> None:
+def test_clients_and_slow_commands_skip_the_upstream_members_of_a_mixed_cluster() -> None:
     with cluster(["quorate", "quorate", "upstream"], ALL_SLOW) as members:
         first, _, upstream = members.members
         follower = next(each for each in members.followers() if each is not upstream)

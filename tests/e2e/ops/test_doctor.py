@@ -1,4 +1,4 @@
-"""`quorate doctor`: each check finds its own fault and no other."""
+"""Tests that each check of `quorate doctor` reports the fault that it is meant to detect, and no other fault."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def healthy() -> ClusterState:
 
 
 def with_metrics(text: str) -> Callable[[ClusterState], None]:
-    """A fault that shows in the second member's metrics."""
+    """Return a function that injects a fault by setting the metrics in `text` on the second member."""
 
     def inject(state: ClusterState) -> None:
         names = {line.partition(" ")[0] for line in text.splitlines()}
@@ -99,7 +99,7 @@ def slow(metric: str) -> Callable[[ClusterState], None]:
 
 
 def with_status(field: str, value: object, member: int = 1) -> Callable[[ClusterState], None]:
-    """A fault in one member's status."""
+    """Return a function that injects a fault by changing one member's status response."""
 
     def inject(state: ClusterState) -> None:
         setattr(state.members[member].status, field, value)
@@ -108,7 +108,7 @@ def with_status(field: str, value: object, member: int = 1) -> Callable[[Cluster
 
 
 def listed(**fields: object) -> Callable[[ClusterState], None]:
-    """Add two members to the member list, and override these fields of the second."""
+    """Return a function that adds members 4 and 5 to the member list. `fields` overrides attributes of member 5."""
 
     def inject(state: ClusterState) -> None:
         plain = {"name": "new", "clientURLs": ["https://10.0.0.9:2379"], "peerURLs": ["https://10.0.0.9:2380"]}
@@ -135,7 +135,10 @@ def unresponsive(*numbers: int, down: bool = True) -> Callable[[ClusterState], N
 
 
 def _only_learners_respond(state: ClusterState) -> None:
-    """Simulate long-running learners, which can report neither the member list nor the voters' snapshots."""
+    """Simulate a cluster in which only long-running learners respond to doctor.
+
+    Learners do not serve the member list, and their metrics do not show whether snapshots were taken from the voters.
+    """
     for member in state.members:
         member.members = []
         text = HEALTHY_METRICS.replace("1780000000", "1779000000")
@@ -278,7 +281,7 @@ def test_a_healthy_cluster_has_no_finding() -> None:
     assert run_checks(healthy()) == []
 
 
-def test_every_check_has_a_test_fault() -> None:
+def test_every_doctor_check_is_covered_by_an_injected_fault() -> None:
     assert list(FAULTS) == [check_id(check) for check in CHECKS]
 
 
@@ -324,7 +327,10 @@ def test_recover_is_advised_if_too_few_members_have_ever_started() -> None:
 
 
 def test_divergence_advice_blames_no_member() -> None:
-    """The majority may be corrupt, because a member that joined from a snapshot has copied the corruption."""
+    """When members' data differs, doctor must not assume that the majority is correct.
+
+    A member that joined from a corrupt member's snapshot has copied the corruption.
+    """
 
     def advice(state: ClusterState) -> str:
         (found,) = run_checks(state)
@@ -352,7 +358,7 @@ def test_divergence_advice_blames_no_member() -> None:
 
 
 def test_no_removal_is_advised_while_members_diverge() -> None:
-    """A replacement could copy corrupt data from the leader, and leave the correct member in the minority."""
+    """A replacement member could copy corrupt data from the leader, and leave the correct member in the minority."""
     state = healthy()
     _hash_mismatch(state)
     unresponsive(3)(state)
@@ -366,7 +372,7 @@ def test_no_removal_is_advised_while_members_diverge() -> None:
 
 
 def test_disarming_nospace_is_not_advised_while_members_diverge() -> None:
-    """Disarming would also clear the CORRUPT alarm, and let the members diverge further."""
+    """`alarm disarm` would clear the CORRUPT alarm along with NOSPACE, and let the members' data diverge further."""
     state = healthy()
     with_status("dbSizeQuota", 1_200_000)(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=alarm) for alarm in (pb.NOSPACE, pb.CORRUPT)]
@@ -384,8 +390,12 @@ def test_disarming_nospace_is_not_advised_while_members_diverge() -> None:
     assert run_checks(state)[-1].advice.startswith("Resolve the `member-lists-differ` finding first")
 
 
-def test_skipped_writes_are_found_in_an_idle_cluster() -> None:
-    """Hashes miss this: the revisions that the member has are correct, and a large database is not hashed."""
+def test_member_that_skipped_writes_is_reported_as_corrupt_in_an_idle_cluster() -> None:
+    """Doctor detects skipped writes by comparing the members' revisions at the same applied index.
+
+    Comparing hashes is not enough: the revisions that the member does have are correct, and doctor may skip hashing a
+    large database.
+    """
     state = healthy()
     state.missing = {2: 3}
     (found,) = run_checks(state)
@@ -401,7 +411,8 @@ def test_skipped_writes_are_found_in_an_idle_cluster() -> None:
         ([(9, 9, 9)], {}),
         ([(9, 6, 9), (9, 6, 9), (9, 6, 9)], {2: 3}),
         ([(9, 6, 9), (12, 9, 12), (13, 10, 13)], {2: 3}),
-        ([(9, 8, 9), (9, 9, 9)], {}),  # the first sample fell between a write and the update of the applied index
+        # A difference in only one sample is not a fault: a member may be sampled in the middle of applying a write.
+        ([(9, 8, 9), (9, 9, 9)], {}),
         ([(9, 8, 9), (9, 8, 9), (9, 9, 9)], {}),
     ],
 )
@@ -478,7 +489,7 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
     unresponsive(4, down=False)(state)
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")
-    # A learner returns this if authentication is enabled.
+    # A learner responds with this error if authentication is enabled.
     state.members[3].error = "etcdserver: rpc not supported for learner"
     assert advices(state)["learners"].startswith(f"{promote} The command waits until")
     unresponsive(4)(state)
@@ -502,7 +513,7 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_initial_member_that_never_started_is_reported(kind: str) -> None:
-    """Unlike a member that was added later, it already has a name, from --initial-cluster."""
+    """A member listed in --initial-cluster has a name before its first start, so a name does not prove that it ran."""
     made = Cluster([kind] * 3)
     try:
         first, second, _ = made.members
@@ -518,7 +529,7 @@ def test_initial_member_that_never_started_is_reported(kind: str) -> None:
 
 
 def test_member_waiting_for_quorum_is_recognized() -> None:
-    """This happens when only a minority of the members restarts after a power failure."""
+    """A member waits for quorum at startup if, for example, only a minority restarts after a power failure."""
     with socket.create_server(("127.0.0.1", 0)) as port:
         endpoints = [f"127.0.0.1:{free_port()}", f"127.0.0.1:{port.getsockname()[1]}"]
         with pytest.raises(EtcdError, match=rf"connections to {endpoints[1]} are accepted .* Start the other members"):
@@ -526,7 +537,10 @@ def test_member_waiting_for_quorum_is_recognized() -> None:
 
 
 def test_endpoint_that_closes_connections_is_unresponsive() -> None:
-    """docker-proxy and load balancers do this for a member that is down. With TLS, asyncio's error has no text."""
+    """docker-proxy and load balancers accept a connection and then close it if the member behind them is down.
+
+    With TLS, asyncio then raises an exception without a message, so the reported error must add the text "EOF".
+    """
 
     async def close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(10_000)
@@ -562,7 +576,7 @@ def test_wrong_password_is_reported_although_the_first_endpoint_hangs(monkeypatc
 
 @pytest.mark.parametrize("responds", [True, False])
 def test_running_member_without_client_urls_counts_as_started(responds: bool) -> None:
-    """The member responds at a given endpoint, or its peers are connected to it."""
+    """A member counts as started if it responds at an endpoint that the user gave, or if its peers are connected."""
     state = healthy()
     for member in state.members:
         member.members = [*member.members[:2], pb.Member(ID=3, name="m3")]
@@ -578,7 +592,7 @@ def test_running_member_without_client_urls_counts_as_started(responds: bool) ->
 
 
 def test_member_with_a_hung_disk_does_not_count_toward_quorum() -> None:
-    """The member still responds to status requests, and still reports a leader."""
+    """A member with a hung disk looks healthy at first: it responds to status requests and reports a leader."""
     state = healthy()
     state.members[1].agrees = False
     assert (state.running_voters(), state.spare_voters()) == (2, 0)
@@ -639,7 +653,7 @@ def test_endpoints_outside_the_member_list_with_their_own_leader_are_another_clu
     state.members, state.others = state.members[:1], state.members[1:]
     (found,) = run_checks(state)
     assert (found.check, found.severity) == ("clusters-differ", ERROR)
-    # With the same leader, the first member's list is merely stale.
+    # If the unlisted members follow the same leader, they are in the same cluster and the member list is just stale.
     state.others[0].status.leader = state.others[1].status.leader = 1
     assert run_checks(state) == []
 
@@ -655,7 +669,10 @@ def test_endpoints_outside_the_member_list_with_their_own_leader_are_another_clu
     ],
 )
 def test_processes_with_the_same_member_id_are_distinguished_by_start_time(started: str, separate: bool) -> None:
-    """Two members started without --initial-cluster share an ID, but so do two addresses of one process."""
+    """Two endpoints that report the same member ID may be one process or two separate clusters.
+
+    Members started without --initial-cluster get the same default ID, so doctor compares the process start times.
+    """
 
     def metrics(since: str) -> Metrics:
         text = HEALTHY_METRICS.replace("process_start_time_seconds 1780000000", f"process_start_time_seconds {since}")
@@ -686,7 +703,7 @@ class HashRecorder:
         return pb.HashKVResponse(hash=5, hash_revision=revision)
 
 
-def test_members_hash_one_after_the_other_and_the_leader_last() -> None:
+def test_doctor_requests_hashes_from_one_member_at_a_time_and_from_the_leader_last() -> None:
     """An upstream member blocks writes while it computes a hash."""
     clients, state = HashRecorder(), healthy()
     asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
@@ -718,7 +735,10 @@ class FakeHashClient:
 
 
 def _compare(releases: Sequence[str], compacted: int = 8, writes: int = 0) -> tuple[list[str], list[str]]:
-    """Compare the hashes of members of these releases. Return the failed checks, and what could not be checked."""
+    """Compare the hashes of fake members that run the given etcd releases.
+
+    Return the checks that failed, and the checks that could not be completed.
+    """
     state, clients = healthy(), {}
     for number, (member, release) in enumerate(zip(state.members, releases, strict=True)):
         member.status.version, member.status.header.revision, member.hashed = release, 8, None
@@ -752,7 +772,7 @@ def test_large_database_is_hashed_only_on_quorate_members() -> None:
     assert len(clients.seen) == 6
 
 
-def test_unresponsive_member_may_only_be_unreachable() -> None:
+def test_member_unreachable_from_this_host_is_not_assumed_to_be_down() -> None:
     """With a port-forward to the first member, the other members' addresses are unreachable from this host."""
     members = [pb.Member(ID=number, clientURLs=["http://10.0.0.1:2379"]) for number in (1, 2, 3)]
     two = {2: False, 3: False}
@@ -791,7 +811,7 @@ def test_recent_slow_fsyncs_are_reported_despite_a_long_fast_history() -> None:
 
 
 def test_leader_changes_from_a_rolling_restart_are_not_reported() -> None:
-    """In the worst case, each member causes one election when it stops and another when it returns."""
+    """In a rolling restart, each member may cause one election when it stops and another when it starts again."""
     state = healthy()
     state.now = datetime.fromtimestamp(1780000100, UTC)
     with_metrics("etcd_server_leader_changes_seen_total 6\n")(state)
@@ -892,7 +912,7 @@ def test_only_ca_certificates_in_use_are_checked(tmp_path: Path) -> None:
 
 
 def test_expiry_threshold_scales_with_certificate_lifetime() -> None:
-    """A certificate that is renewed daily never has more than a day left, which must not cause a warning."""
+    """A certificate with a lifetime of one day is always close to expiry, so that alone must not cause a warning."""
     state = healthy()
     ends = {timedelta(hours=7): [], timedelta(hours=2): [WARNING], timedelta(hours=1): [ERROR], -DAY / 24: [ERROR]}
     for left, severities in ends.items():
@@ -911,7 +931,7 @@ def test_expired_ca_advice_installs_certificates_before_restarts(left: timedelta
     assert (found.check, found.advice.startswith(first)) == ("authority-certificate", True)
 
 
-def test_free_space_is_reclaimed_without_compaction() -> None:
+def test_advice_for_reclaiming_free_space_does_not_include_compaction() -> None:
     state = healthy()
     with_status("dbSizeQuota", 1_200_000)(state)
     with_status("dbSizeInUse", 500_000)(state)
@@ -928,7 +948,7 @@ def test_quota_advice_refers_to_the_nospace_fix_during_an_alarm() -> None:
     assert advices["no-space"].startswith("Run `quorate maintain`.")
 
 
-def test_no_voter_is_to_be_removed_while_a_learner_waits_for_promotion() -> None:
+def test_removing_a_voter_is_not_advised_while_a_learner_waits_for_promotion() -> None:
     state = healthy()
     for member in state.members:
         member.members[2].isLearner = True
@@ -946,7 +966,7 @@ def test_member_with_a_smaller_quota_is_reported() -> None:
     )
 
 
-def test_a_quota_that_is_switched_off_is_never_full() -> None:
+def test_disabled_quota_is_never_reported_as_full() -> None:
     state = healthy()
     state.members[0].status.dbSizeQuota = -1
     state.members[1].status.dbSizeQuota = 0
@@ -969,7 +989,10 @@ def test_tls_ports_that_require_no_client_certificate_are_reported() -> None:
 
 
 def test_advice_for_enabling_peer_cert_auth_depends_on_the_certificate(tmp_path: Path) -> None:
-    """With server-only or --peer-auto-tls certificates, a rolling restart would disconnect the members."""
+    """Doctor advises a rolling restart only if the peer certificates can also authenticate clients.
+
+    With server-only or --peer-auto-tls certificates, a restarted member would reject connections from its peers.
+    """
     authority, state = Authority(tmp_path), healthy()
     shown = [
         (authority.issue("both").certificate, "Restart one member at a time with"),
@@ -1059,7 +1082,7 @@ def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
     return [each["check"] for each in json.loads(done.stdout)["findings"]]
 
 
-# Like URLs that are valid only inside a container.
+# Advertises client URLs that doctor cannot reach, as happens when the URLs are valid only inside a container.
 UNREACHABLE_CLIENT_URLS = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"
 
 
@@ -1105,7 +1128,7 @@ def test_endpoints_of_two_clusters_are_reported(tmp_path: Path) -> None:
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.7"])
 def test_procedure_for_enabling_peer_tls_keeps_the_cluster_available(kind: str, tmp_path: Path) -> None:
-    """The procedure "Enable peer TLS" of the open-peers runbook."""
+    """Follow the procedure "Enable peer TLS" from the runbook of doctor's `open-peers` check."""
     authority = Authority(tmp_path)
     pair = authority.issue("peer", "etcd", valid=90 * DAY)
     with cluster([kind] * 3) as made:
@@ -1129,7 +1152,7 @@ def test_procedure_for_enabling_peer_tls_keeps_the_cluster_available(kind: str, 
         for member, member_id in ids.items():
             url = member.peer_url.replace("http:", "https:")
             made.retry(member, "member", "update", member_id, f"--peer-urls={url}")
-            # On a busy machine, doctor's one-second probe of the peer port can time out.
+            # Retry doctor, because its one-second probe of the peer port can time out on a busy machine.
             until(lambda member=member: "peer-urls" in checks_of(doctor(member, "-w", "json")))
             restart(member, f"--listen-peer-urls={url}")
         until(lambda: checks_of(doctor(made.members[0], "-w", "json")) == [], 30)

@@ -1,4 +1,4 @@
-"""Doctor's `continuous-backup` check, from the members' metrics and from an archive."""
+"""Tests doctor's `continuous-backup` check, which reads the members' metrics or the backup archive."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ GOOD = AgentStatus(active=True, upload_s=T - 1, window_start_s=T - DAY, verifica
 
 
 def reporting(*agents: AgentStatus, uptime_s: float = 30 * DAY, clock_s: float = 0) -> ClusterState:
-    """Return a healthy cluster whose first members have these agents."""
+    """Return the state of a healthy cluster in which member i reports the backup agent status `agents[i]`."""
     state = healthy()
     for at, member in enumerate(state.members):
         text = metrics_text(agents[at]) if at < len(agents) else ""
@@ -67,18 +67,18 @@ def test_working_backup_also_satisfies_the_snapshot_check() -> None:
         (replace(GOOD, verification_s=0), "has succeeded for 24 hours"),
     ],
 )
-def test_fault_in_metrics_is_reported_once(status: AgentStatus, expected: str) -> None:
+def test_backup_fault_shown_in_metrics_produces_one_finding(status: AgentStatus, expected: str) -> None:
     (text,) = problems(reporting(status, replace(status, active=False)))
     assert expected in text
 
 
-def test_agents_that_refuse_the_archive_are_reported_at_once() -> None:
+def test_failure_of_all_backup_agents_is_reported_without_a_grace_period() -> None:
     (text,) = problems(reporting(AgentStatus(errors=2), uptime_s=10))
     assert "every backup agent fails" in text
     assert problems(reporting(replace(GOOD, active=False, errors=2, upload_s=T - 3), uptime_s=DAY)) == []
 
 
-def test_last_values_of_a_dead_agent_are_ignored() -> None:
+def test_stale_metrics_of_a_dead_backup_agent_are_ignored() -> None:
     dead = replace(GOOD, upload_s=T - DAY, verification_failed=True)
     assert problems(reporting(dead, GOOD, AgentStatus())) == []
 

@@ -1,4 +1,4 @@
-"""Quorate's diagnostic commands against each etcd release, and with etcdctl's global flags."""
+"""Tests that Quorate's diagnostic commands work against each etcd release, and accept etcdctl's global flags."""
 
 from __future__ import annotations
 
@@ -103,7 +103,9 @@ def run_all_diagnostics(member: Member) -> None:
     """Run the read-only commands, and request the data of the console's pages."""
     args = (["doctor"], ["du"], ["history", "a"], ["get", "a", "--at=1s"], ["get", "a", "-w", "yaml"])
     for each in args:
-        if member.kind == "quorate":  # one case covers the commands' imports and exit as separate processes
+        # Against Quorate, run each command as a separate process, to test its startup and exit too. Against upstream
+        # etcd, run the commands inside the test process, which is faster.
+        if member.kind == "quorate":
             done = run(*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", *each)
         else:
             done = etcdctl(member, *each)
@@ -133,7 +135,10 @@ def test_diagnostics_write_no_raft_entries(kind: str) -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 def test_diagnostics_are_safe_during_an_upgrade_from_3_4() -> None:
-    """etcd 3.5 writes a Raft entry for AuthStatus, which crashes a 3.4 member permanently."""
+    """The commands must not call AuthStatus while the cluster still has an etcd 3.4 member.
+
+    etcd 3.5 writes a Raft entry for that call, and a 3.4 member crashes whenever it applies the entry.
+    """
     with cluster(["3.4", "3.5"]) as made:
         newer = made.members[1]
         made.retry(newer, "put", "a", "b")

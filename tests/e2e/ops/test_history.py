@@ -1,4 +1,4 @@
-"""The revisions of a key, and what has changed between them."""
+"""Tests the `history` command, which lists the revisions of a key and the differences between them."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_history_returns_every_uncompacted_revision(kind: str, monkeypatch: pyte
     compacted = 0
 
     def retained(key: bytes) -> list[Revision]:
-        """Return the revisions of a key that are newer than the compaction, and the one that was current then."""
+        """Return the key's revisions that survive compaction: the one current at the compaction, and all later ones."""
         newest = written[key][::-1]
         kept = [step for step in newest if step.mod_revision > compacted]
         older = newest[len(kept) : len(kept) + 1]
@@ -89,7 +89,7 @@ def test_history_returns_every_uncompacted_revision(kind: str, monkeypatch: pyte
                 found = await history(client, key, limit=1000, since=1)
                 assert not found.more
                 assert found.searched == 0
-                # Only some etcd versions keep a deletion at exactly the compacted revision.
+                # Ignore a deletion at exactly the compacted revision, because only some etcd versions keep it.
                 assert [step for step in found.revisions if step != Revision(DELETE, compacted)] == [
                     step for step in retained(key) if step != Revision(DELETE, compacted)
                 ]
@@ -111,7 +111,7 @@ def test_history_returns_every_uncompacted_revision(kind: str, monkeypatch: pyte
 
 
 def test_history_of_a_long_key_stays_within_the_request_size_limit(etcd: EmbeddedMember) -> None:
-    """Every range in a batched transaction repeats the key."""
+    """`history` reads many revisions in one transaction and repeats the key for each, which can exceed the limit."""
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:

@@ -1,4 +1,4 @@
-"""`quorate history --prefix`."""
+"""Tests `quorate history --prefix`, which lists the changes to all keys under a prefix."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
-def test_changes_are_listed_and_the_hint_undoes_the_deletions(kind: str) -> None:
+def test_changes_are_listed_and_the_suggested_command_undoes_the_deletions(kind: str) -> None:
     with running(kind) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
 
         def history(*flags: str) -> str:

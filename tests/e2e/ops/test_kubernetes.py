@@ -1,4 +1,4 @@
-"""`get -w yaml`: stored Kubernetes objects as kubectl shows them."""
+"""Tests that `get -w yaml` prints stored Kubernetes objects as kubectl prints them."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_secret_is_rendered_as_yaml() -> None:
     )
 
 
-def test_absent_messages_are_omitted_and_empty_ones_are_shown() -> None:
+def test_absent_protobuf_fields_are_omitted_and_empty_ones_are_shown() -> None:
     spec = message_field(2, message_field(1, varint_field(3, 80)))
     shown = {"apiVersion": "v1", "kind": "Service", "spec": {"ports": [{"port": 80, "targetPort": 0}]}}
     # Metadata and status are absent from the stored message.
@@ -109,7 +109,8 @@ def test_corruption_is_reported_and_never_crashes_the_reader() -> None:
     ("written", "kind", "shown"),
     [
         ("storage.k8s.io/v1beta1", "VolumeAttributesClass", "storage.k8s.io/v1"),
-        ("resource.k8s.io/v1beta1", "ResourceClaim", "resource.k8s.io/v1beta1"),  # has other fields than v1
+        # This kind keeps its beta version in the output, because its fields differ between v1beta1 and v1.
+        ("resource.k8s.io/v1beta1", "ResourceClaim", "resource.k8s.io/v1beta1"),
     ],
 )
 def test_beta_api_version_is_shown_as_v1_if_the_fields_are_equal(written: str, kind: str, shown: str) -> None:
@@ -130,7 +131,10 @@ def test_diff_shows_managed_fields_only_if_nothing_else_changed() -> None:
 
 
 def test_recorded_objects_are_rendered_as_kubectl_renders_them() -> None:
-    """tests/compat/kubernetes/record.py recorded the stored values and kubectl's output for 56 kinds."""
+    """The test data holds the stored value and kubectl's output for 56 kinds of Kubernetes objects.
+
+    It was recorded by tests/compat/kubernetes/record.py.
+    """
     recorded = json.loads(gzip.decompress(Path(__file__).with_name("kubernetes_values.json.gz").read_bytes()))
     assert len(recorded) > 50
     for key, revision, value, shown in recorded:
@@ -140,7 +144,7 @@ def test_recorded_objects_are_rendered_as_kubectl_renders_them() -> None:
 
 @pytest.fixture(scope="module")
 def samples() -> Path:
-    """The folder in which Kubernetes keeps one filled object of each kind, as protobuf and as YAML."""
+    """The folder of Kubernetes' own test data, with a fully populated object of each kind as protobuf and as YAML."""
     if not shutil.which("go"):
         pytest.skip("Go is needed to fetch k8s.io/api")
     args = ["go", "mod", "download", "-json", "k8s.io/api@v0.37.4"]
@@ -159,7 +163,7 @@ def test_every_stored_kind_is_shown_as_kubernetes_itself_does(samples: Path) -> 
 
 
 @pytest.mark.process
-def test_etcdctl_shows_a_document_for_each_key() -> None:
+def test_etcdctl_prints_one_yaml_document_for_each_key() -> None:
     with running("quorate") as member:
 
         def ctl(*args: str) -> tuple[int, str, str]:

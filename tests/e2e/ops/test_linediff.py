@@ -41,7 +41,7 @@ def changed(hunks: list[str]) -> int:
 
 @pytest.mark.parametrize("steps", [linediff.STEPS_MAX, 20, 0])
 def test_applying_the_diff_to_the_old_text_gives_the_new_text(steps: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This also holds when the search for the shortest diff reaches its step limit."""
+    """The diff must be correct even if the search for the shortest diff stops early at its step limit."""
     monkeypatch.setattr(linediff, "STEPS_MAX", steps)
     rng = random.Random(1)
     for _ in range(1000):
@@ -96,7 +96,7 @@ def test_twice_as_many_changes_take_twice_the_time() -> None:
 
 @pytest.mark.parametrize("letters", ["ab", [str(number) for number in range(500)]])
 def test_diff_of_randomly_ordered_lines_takes_bounded_time(letters: Any) -> None:
-    """Finding the shortest diff of such texts would take quadratic time."""
+    """Finding the shortest diff between randomly ordered lines would take quadratic time."""
     rng = random.Random(1)
     old, new = ["\n".join(rng.choices(letters, k=40_000)) for _ in range(2)]
     assert lines_run(lambda: changes(old, new, 3)) < 10 * linediff.STEPS_MAX

@@ -1,4 +1,7 @@
-"""The recorder that samples a cluster for `top` and the console: rates, latencies, leaders and down members."""
+"""Tests the recorder, which polls a cluster for `top` and the console.
+
+Its samples hold request rates and latencies, and show which member is the leader and which members are down.
+"""
 
 from __future__ import annotations
 
@@ -36,14 +39,15 @@ async def settled(recording: Recorder, members: int) -> Moment:
     return moment
 
 
-def test_a_quantile_lies_within_its_bucket() -> None:
+def test_histogram_quantile_is_interpolated_within_its_bucket() -> None:
     found = Histogram({1: 0, 2: 50, 4: 100, math.inf: 100})
     assert (found.quantile(0.25), found.quantile(0.5), found.quantile(0.75), found.quantile(1)) == (1.5, 2, 3, 4)
     assert Histogram({1: 1, math.inf: 10}).quantile(0.99) == 1
     assert Histogram({1: 0, math.inf: 0}).quantile(0.99) is None
     later = Histogram({1: 0, 2: 50, 4: 120, math.inf: 120})
     assert later.since(found).quantile(0.5) == 3
-    assert found.since(later).count == 100  # lower counts mean that the member has restarted
+    # If the counts have decreased, the member has restarted, so `since` returns the new counts without subtracting.
+    assert found.since(later).count == 100
 
 
 def test_metric_values_are_summed_over_labels() -> None:
@@ -59,7 +63,7 @@ def test_metrics_are_matched_to_a_member_by_server_id() -> None:
 
 
 def test_only_the_first_sampling_interval_is_shortened(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This must hold even if the recorder retains no earlier samples."""
+    """Later intervals must have their full length even if the recorder keeps no earlier samples (kept_s=0)."""
     pauses = []
     original_sleep = asyncio.sleep
 
@@ -79,7 +83,7 @@ def test_only_the_first_sampling_interval_is_shortened(monkeypatch: pytest.Monke
     assert pauses[0] <= recorder.SOON_S < min(pauses[1:])
 
 
-def test_member_is_loading_until_it_misses_its_first_response(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_member_is_shown_as_loading_until_its_first_request_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     async def never(_: Sampler) -> None:
         await asyncio.Event().wait()
 
@@ -105,7 +109,7 @@ def test_member_is_loading_until_it_misses_its_first_response(monkeypatch: pytes
     asyncio.run(asyncio.wait_for(work(), 30))
 
 
-def test_clock_set_back_does_not_block_waiters(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_for_the_next_sample_works_after_the_clock_is_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
     times = itertools.count(1e9, -3600)
     monkeypatch.setattr(recorder.time, "time", lambda: next(times))
 
@@ -117,7 +121,7 @@ def test_clock_set_back_does_not_block_waiters(monkeypatch: pytest.MonkeyPatch) 
     asyncio.run(asyncio.wait_for(work(), 5))
 
 
-def test_waiter_gets_the_exception_of_the_recorder(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recorder_exception_is_raised_to_the_caller_waiting_for_a_sample(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fail(_: Recorder) -> None:
         raise ZeroDivisionError
 
@@ -132,7 +136,7 @@ def test_waiter_gets_the_exception_of_the_recorder(monkeypatch: pytest.MonkeyPat
 
 
 def test_sampler_recovers_from_a_half_renewed_certificate(etcd: EmbeddedMember, tmp_path: Path) -> None:
-    """A member joins after the new certificate is written, but before its key is."""
+    """Polling starts in the middle of a renewal: the client certificate file is new, but the key file is still old."""
     authority = Authority(tmp_path)
     old, new = authority.issue("old"), authority.issue("new")
     endpoint = f"http://{etcd.endpoint}"
@@ -153,12 +157,12 @@ def test_sampler_recovers_from_a_half_renewed_certificate(etcd: EmbeddedMember, 
     asyncio.run(work())
 
 
-def test_short_intervals_do_not_fill_the_memory() -> None:
+def test_number_of_retained_samples_is_capped_for_short_intervals() -> None:
     kept = [Recorder(Access([]), interval_s=interval_s).moments.maxlen for interval_s in (5, 2, 0.1)]
     assert kept == [720, 1800, 1800]
 
 
-def test_connected_member_without_urls_has_started() -> None:
+def test_member_without_client_urls_counts_as_started_if_peers_are_connected_to_it() -> None:
     lost = pb.Member(ID=0xA, name="m1")
     known, unknown = _unlisted(lost, [{"a"}]), _unlisted(lost, [{"b"}])
     assert (known.down, known.error) == (False, "its client URLs are not listed")
@@ -168,10 +172,10 @@ def test_connected_member_without_urls_has_started() -> None:
 def test_partitioned_member_does_not_count_toward_quorum() -> None:
     healthy = [Reading("", id=number, leader=1, read_s=0.001) for number in (1, 2, 3)]
     assert Moment(0, tuple(healthy)).margin == 1
-    # No member can serve a linearizable read.
+    # If no member can serve a linearizable read, quorum is lost, which a margin of -1 indicates.
     assert Moment(0, tuple([replace(each, read_s=None) for each in healthy])).margin == -1
     assert Moment(0, (*healthy[:2], Reading("", id=3))).margin == 0
-    # Member 3 has a leader but serves no reads, as with a hung disk.
+    # Member 3 reports a leader but serves no reads, as with a hung disk, so no further member may fail (margin 0).
     assert Moment(0, (*healthy[:2], Reading("", id=3, leader=1))).margin == 0
     assert Moment(0, (*healthy[:2], Reading("", "refused", id=3))).margin == 1
     assert Moment(0, (*healthy[:2], Reading("", "refused", down=True, id=3))).margin == 0
@@ -251,7 +255,7 @@ def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_advertised_urls_are_used_instead_of_a_load_balancer(kind: str) -> None:
-    """A load balancer picks another member for each connection, but an advertised URL always reaches the same one."""
+    """A load balancer may send each connection to a different member, whereas an advertised URL reaches one member."""
     with cluster([kind] * 3) as made:
 
         async def work() -> None:

@@ -1,4 +1,7 @@
-"""Every check and every alert has a runbook, `doctor --explain` prints it, and the manual's copies are current."""
+"""Tests that every doctor check and every alert has a runbook, and that `doctor --explain` prints it.
+
+Also checks that the copies of the runbooks in the manual are up to date.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,7 @@ def test_explain_defines_the_shell_variables_and_functions_that_its_procedures_u
         assert f" {function}() " in text
 
 
-def test_shell_setup_has_the_values_of_the_systemd_operator_script() -> None:
+def test_runbook_shell_variables_match_the_systemd_operator_script() -> None:
     (setup,) = SHELL_SETUP
     script = "\n".join(setup.commands)
     show = f"declare -p {' '.join(re.findall('([A-Z_]+)=', script))}; declare -f stop_member start_member"
@@ -85,7 +88,7 @@ def test_explain_needs_no_cluster() -> None:
     assert (found["check"], found["fix"][0]["commands"]) == ("no-space", ["quorate maintain"])
 
 
-def test_unknown_check_suggests_the_nearest_and_lists_all() -> None:
+def test_unknown_check_name_error_suggests_a_similar_name_and_lists_all_checks() -> None:
     done = doctor("--explain", "NOSPACE")
     assert (done.returncode, done.stdout) == (128, "")
     assert done.stderr.startswith('Error: unknown check "NOSPACE"; did you mean "no-space"?\n')

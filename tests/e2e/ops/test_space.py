@@ -51,7 +51,7 @@ def test_number_of_tracked_prefixes_is_bounded(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_dominant_prefix_is_expanded_despite_a_key_outside_it() -> None:
-    """Kubernetes stores its objects under /registry/, and one key outside any prefix."""
+    """Kubernetes stores all but one of its keys under /registry/, so du must show the prefixes below that."""
     usage = Usage(b"")
     for name, size in {b"/registry/pods/a": 900, b"/registry/pods/b": 900, b"/registry/leases/a": 900}.items():
         usage.add(name, size)
@@ -69,12 +69,16 @@ def test_very_deep_key_and_huge_depth_are_handled() -> None:
 
 
 def test_deep_dominant_prefix_is_expanded_on_a_quorate_member(etcd: EmbeddedMember) -> None:
-    """A Quorate member returns only the requested depth, so du must request the deeper prefixes too."""
+    """A Quorate member reports prefixes only down to the requested depth.
+
+    If one prefix holds nearly all data, du must send further requests to get the prefixes below it.
+    """
 
     async def work() -> None:
         async with Client(etcd.endpoint) as client:
             written = await client.put("stray", "x")
-            await client.compact(written.header.revision, physical=True)  # earlier tests have left history
+            # Compact to remove the old revisions that earlier tests left on this shared member.
+            await client.compact(written.header.revision, physical=True)
             for number in range(9):
                 await client.put(f"/org/prod/eu/shop/{number % 3}/{number}/x", "v" * 100)
             shops = [b"/org/prod/eu/shop/%d/" % number for number in range(3)]
@@ -96,7 +100,7 @@ def test_control_characters_in_key_names_are_not_printed() -> None:
 
 
 def test_du_fails_quickly_if_the_member_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The long timeout for counting applies only after the member has responded."""
+    """du allows a long time for counting keys, but only after the member has responded to a first request."""
 
     async def work() -> None:
         async with Client("127.0.0.1:1", timeout_s=0.1) as client:
@@ -116,7 +120,7 @@ def live_usage(usage: Usage) -> dict[bytes, tuple[int, int, int]]:
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_measured_usage_matches_the_written_data(kind: str) -> None:
-    """The usage is compared after random writes, compactions and a restart."""
+    """The measured usage must match the written data after random writes, after compactions and after a restart."""
     rng = random.Random(3)
     names = [f"{first}/{second}/{third}".encode() for first in "ab" for second in "cd" for third in range(30)]
     written: dict[bytes, int] = {}
@@ -203,7 +207,10 @@ def test_small_database_is_read_in_few_pages() -> None:
 
 
 def test_large_database_is_read_in_small_pages_of_narrow_ranges() -> None:
-    """Large values may follow many small ones. For each page, the server counts all keys of the requested range."""
+    """Pages must stay small, because large values may follow many small ones.
+
+    Key ranges must be narrow, because upstream etcd counts all keys in the requested range for each page.
+    """
     names = [b"/registry/events/default/%06d" % number for number in range(100_000)]
     member = FakeUpstream(
         dict.fromkeys(names, 10) | {b"/registry/secrets/%03d" % number: 20_000 for number in range(300)}
@@ -214,7 +221,7 @@ def test_large_database_is_read_in_small_pages_of_narrow_ranges() -> None:
     assert member.counted < 50 * 100_300
 
 
-def test_long_common_prefix_does_not_cause_a_count_per_character() -> None:
+def test_long_common_prefix_does_not_cause_one_count_request_per_character() -> None:
     names = [b"/registry/events/default/a-deployment-with-a-long-name-%06d" % number for number in range(20_000)]
     member = FakeUpstream(dict.fromkeys(names, 10))
     assert member.measured().top.keys == 20_000
@@ -314,7 +321,10 @@ FULL = {
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_du_prints_usage_as_a_table_and_as_json(kind: str) -> None:
-    """For upstream etcd, history is only estimated, as the database size in use minus the live keys."""
+    """Upstream etcd does not report the size of old revisions.
+
+    du estimates that size as the database size in use minus the size of the current keys and values.
+    """
     rest = r"history and storage overhead: \d+ kB \(database in use: \d+ kB\)\n"
     with running(kind) as member:
         assert re.sub(rest, "REST", du(member).stdout) == EMPTY[kind]

@@ -103,7 +103,9 @@ def test_revisions_are_dated_by_kubernetes_lease_renewals(kind: str) -> None:
                 for later_s in (0, 9.9):
                     found = await revision_at(client, at + later_s)
                     assert (found.revision, found.at) == (following - 1, at)
-            if kind == "upstream":  # a Quorate member would return the times that it recorded itself
+            # Check this only on upstream etcd. A Quorate member returns the write times that it recorded, instead of
+            # estimates from Lease renewals.
+            if kind == "upstream":
                 assert await times_of(client, [renewals[3][1], renewals[3][1] + 2]) == [renewals[3][0]] * 2
             await client.compact(renewals[20][1])
             with pytest.raises(UnknownTimeError):
@@ -147,7 +149,10 @@ def test_stale_kubernetes_lease_is_not_used_to_date_revisions() -> None:
 @pytest.mark.process
 @pytest.mark.oracle
 def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> None:
-    """This holds whichever node renewed last, and although half of the nodes were shut down at the same time."""
+    """The Kubernetes node with the wrong clock must be ignored even if it was the last to renew its Lease.
+
+    The stale Leases of nodes that were all shut down at the same time must not be used either.
+    """
 
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -168,7 +173,7 @@ def test_lease_of_a_node_with_a_wrong_clock_is_not_used_to_date_revisions() -> N
                 await renew(last, now_s + 3600 * (last == "node3"))
                 assert await times_of(client, list(written.values())) == list(written)
                 assert (await revision_at(client, now_s - 95)).at == now_s - 100
-                # --at must find each revision at the time that `history` shows.
+                # Given the time that `history` shows for a revision, `get --at` must find that same revision.
                 for time_s, revision in written.items():
                     assert (await revision_at(client, time_s)).revision >= revision
 
@@ -252,7 +257,7 @@ def test_plaintext_urls_are_queried_for_times_only_without_credentials(
 
 @pytest.mark.process
 def test_times_of_many_revisions_are_requested_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A member limits the request size, because it serves each request without yielding to other clients."""
+    """A member limits the number of revisions per request, because other clients wait while it serves the request."""
 
     async def work(endpoint: str) -> None:
         async with Client(endpoint) as client:
@@ -279,7 +284,10 @@ def test_times_of_many_revisions_are_requested_in_batches(monkeypatch: pytest.Mo
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_history_works_without_permission_to_read_leases(kind: str) -> None:
-    """The restart discards the write times that Quorate recorded, so `history` tries Kubernetes' Lease objects."""
+    """Without recorded write times, `history` tries to date revisions from Kubernetes' Lease objects.
+
+    The test restarts the member to discard the recorded times, and runs `history` as a user who may not read Leases.
+    """
     with running(kind, flags=["--bcrypt-cost=4"]) as member:
         for args in (
             "put /app/a 1", "put /app/a 2", "user add root:r", "user grant-role root root",

@@ -162,7 +162,7 @@ def test_prefix_view_retries_after_a_certificate_error(monkeypatch: pytest.Monke
 
 
 def test_write_counting_resumes_after_a_compaction() -> None:
-    """A watch is compacted if its member was unreachable for a while."""
+    """`top` counts writes with a watch, which fails if revisions are compacted while the member is unreachable."""
     writes = Writes()
     outcomes: list[Any] = [
         CompactedError(5),
@@ -231,13 +231,13 @@ def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> N
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
 def test_member_reachable_only_by_its_peers_is_not_shown_as_down(kind: str) -> None:
-    """This happens when `top` connects through `kubectl port-forward` to one member."""
+    """Through `kubectl port-forward`, `top` can reach only one member, although the other members are running."""
     with cluster([kind] * 3, [NOWHERE]) as made:
         first, _, third = made.members
         command = [*TOP, f"--endpoints={first.endpoint}", "top", "--interval=200ms"]
 
         def wait_for(down: list[bool], may_fail: int) -> dict[str, object]:
-            """Return the first JSON sample with these members down and this failure tolerance."""
+            """Run `top` until a JSON sample has the given `down` flags and `may_fail` count, and return that sample."""
             with subprocess.Popen(
                 [*command, "-w", "json"], stdout=subprocess.PIPE, text=True, env=environment()
             ) as top:

@@ -1,4 +1,4 @@
-"""Values are untrusted input: any value must render, and must not break the output of the values after it."""
+"""Tests that any stored value, however malformed, is printed without an error and without garbling later output."""
 
 from __future__ import annotations
 
@@ -62,12 +62,12 @@ def test_too_deeply_nested_json_is_shown_verbatim() -> None:
     assert (shown.form, shown.text, shown.note) == (TEXT, value.decode() + "\n", "nested too deeply")
     assert document(value) == f"# nested too deeply\n'{value.decode()}'\n"
     assert render(value[1:-1]).form == JSON
-    # Indenting this would take 36 MB of spaces.
+    # This value is shown as plain text, because indenting it as JSON would take 36 MB of spaces.
     assert render(b"[" * 90 + b"1," * 200_000 + b"1" + b"]" * 90).form == TEXT
 
 
 def test_value_with_too_many_elements_is_not_decoded() -> None:
-    """Go's JSON encoding includes absent fields, so a list of empty objects grows a hundredfold when decoded."""
+    """Decoding fills in absent fields as Kubernetes does, so a list of empty objects would grow a hundredfold."""
     names = bytes_field(1, b"certificates.k8s.io/v1beta1") + bytes_field(2, b"PodCertificateRequestList")
     for number, form in ((100, YAML), (50_000, HEX)):
         shown = render(PROTOBUF + message_field(1, names) + message_field(2, message_field(2, b"") * number))
@@ -76,7 +76,7 @@ def test_value_with_too_many_elements_is_not_decoded() -> None:
     assert render(many) == Rendered(TEXT, many.decode() + "\n", "more than 100,000 elements")
 
 
-def test_lone_surrogates_are_replaced_and_pairs_kept() -> None:
+def test_lone_unicode_surrogates_are_replaced_and_surrogate_pairs_are_kept() -> None:
     shown = render(b'{"a":"\\ud83d\\ude00 \\ud83d \\\\ud83d"}')
     assert (shown.form, json.loads(shown.text)) == (JSON, {"a": "\U0001f600 \ufffd \\ud83d"})
 

@@ -60,7 +60,7 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, built in pip's isolated environment. It reuses the object files of `make build` if there are any."""
+    """The wheel, built in pip's isolated environment. The build reuses any object files left by `make build`."""
     folder = tmp_path_factory.mktemp("dist")
     run("tar", "-xf", sdist, "-C", folder)
     (tree,) = folder.iterdir()
@@ -74,13 +74,13 @@ def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def install(env: Path, package: Path, **variables: str) -> None:
-    """Install a package into a new virtual environment. To save time, it gets no pip and no precompiled bytecode."""
+    """Install a package into a new virtual environment. To save time, skip installing pip and compiling bytecode."""
     run(sys.executable, "-m", "venv", "--without-pip", env)
     run(sys.executable, "-m", "pip", "--python", env / "bin/python", "install", "--no-compile", package, **variables)
 
 
 def serves(env: Path, folder: Path) -> bool:
-    """Return whether the environment's `etcd` serves a put and a get."""
+    """Return whether the `etcd` command installed in the virtual environment can serve a put and a get."""
     port, peer = free_port(), free_port()
     client = f"http://127.0.0.1:{port}"
     flags = [f"--data-dir={folder}/data", f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
@@ -119,7 +119,7 @@ def test_client_imports_no_server_module(env: Path) -> None:
     assert run(env / "bin" / "python", "-c", PRINT_SERVER_MODULES) == "[]\n"
 
 
-def test_a_type_checker_sees_the_fields_of_messages(env: Path, tmp_path: Path) -> None:
+def test_a_type_checker_sees_the_fields_of_protobuf_messages(env: Path, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "mypy", "--strict", "--python-executable", env / "bin" / "python", "program.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

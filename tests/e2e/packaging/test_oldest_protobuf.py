@@ -14,7 +14,7 @@ from quorate.testing import EmbeddedMember
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, ROOT, environment
 
 FLOOR = "5.29"
-OLDEST = "5.29.1"  # 5.29.0 is yanked
+OLDEST = "5.29.1"  # the preceding release, 5.29.0, was withdrawn from PyPI
 PROGRAM = """
 import json, urllib.request
 import google.protobuf
@@ -40,7 +40,7 @@ def test_declared_minimum_protobuf_version_is_the_tested_one(project: str) -> No
 
 @pytest.fixture(scope="module")
 def env(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """An environment in which the oldest protobuf comes before the installed one."""
+    """Environment variables that make Python import the oldest supported protobuf instead of the installed version."""
     folder = tmp_path_factory.mktemp("protobuf")
     subprocess.run(
         [sys.executable, "-m", "pip", "install", "-q", "--no-deps", f"--target={folder}", f"protobuf=={OLDEST}"],
