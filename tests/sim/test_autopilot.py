@@ -19,7 +19,7 @@ VALUE = b"v" * 20_000
 
 
 class Cluster:
-    """Three members with autopilot, and one client."""
+    """A simulated three-member cluster with autopilot enabled, and one client."""
 
     def __init__(self, quota: int = QUOTA) -> None:
         plan = Plan(1, 3)
@@ -88,16 +88,18 @@ def test_defragmentation_waits_for_a_member_that_is_down() -> None:
     assert cluster.warnings() == {}
 
 
-def test_defragmentation_waits_for_a_manual_one() -> None:
+def test_autopilot_defragmentation_waits_for_a_manual_defragmentation() -> None:
     cluster = Cluster()
     backend = cluster.followers[0].member()[0].backend
-    cluster.followers[0].loop.call(backend.suspend)  # This member's defragmentation now waits for a database commit.
+    # Suspend this member's database commits, so that its manual defragmentation cannot finish.
+    cluster.followers[0].loop.call(backend.suspend)
     cluster.put("key")
     manual = cluster.client.call(pb.DefragmentRequest(), cluster.followers[0], 60 * SECOND)
     for _ in range(40):
         cluster.put("key")
     assert backend.defragmenting
-    # The other members look fragmented without a compaction, which would hold back autopilot too.
+    # Patch the policy to report every member as fragmented. Real fragmentation needs a compaction, and that compaction
+    # would give autopilot a second reason to wait.
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("quorate.server.autopilot.policy.defrag_reason", lambda *_: "fragmented")
         cluster.run(5)
@@ -145,7 +147,7 @@ def test_failed_defragmentations_are_retried_less_and_less_often() -> None:
     broken = cluster.followers[0]
     broken.disk.free_space = lambda path: 0 if ".tmp." in path else 1 << 40
     cluster.fragment()
-    cluster.run(30)  # attempts after about 0, 5 and 15 s; the next one is at 35 s
+    cluster.run(30)  # Autopilot makes three attempts in 30 s: after about 0, 5 and 15 s. The fourth would come at 35 s.
     assert cluster.actions("defragment").count((broken.member_id, "failed")) == 3
     assert (cluster.leader.member_id, "done") in cluster.actions("defragment")
 
@@ -163,7 +165,8 @@ def test_defragmentation_starts_only_for_latest_request_from_current_leader() ->
     for wrong in ({"term": server.raft.term - 1}, {"term": server.raft.term + 1}, {"member_id": 1}, {"cluster_id": 1}):
         assert poll(ticket=latest, **wrong) is None
     assert not poll(ticket=outdated).defragmenting
-    assert not poll(ticket=latest).defragmenting  # Each poll issues a new ticket, so `latest` is outdated too.
+    # Each poll issues a new ticket, so the poll above has made the ticket in `latest` outdated too.
+    assert not poll(ticket=latest).defragmenting
     assert poll(ticket=poll().ticket).defragmenting
 
 
@@ -171,7 +174,7 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
     cluster = Cluster(2 * QUOTA)
     cluster.followers[0].member()[0].quota.limit_bytes = QUOTA
     store, kept = cluster.server.store, []
-    for number in range(400):  # twice the smaller quota
+    for number in range(400):  # In total, these puts write about twice the quota of the member with the smallest quota.
         assert cluster.put(f"/app/events/{number % 10}").error is None
         if store.compact_rev > 0:
             kept.append(store.current_rev - store.compact_rev)
@@ -182,7 +185,9 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
 def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     cluster = Cluster()
     count = 0
-    while not cluster.server.alarms.no_space:  # at first, a defragmentation may gain enough to disarm the alarm
+    # Refill the database until the NOSPACE alarm stays active. At first, autopilot may disarm the alarm because a
+    # defragmentation frees enough space.
+    while not cluster.server.alarms.no_space:
         while cluster.put(f"/app/\n/{count}").error is not NO_SPACE:
             count += 1
         cluster.run(10)
@@ -190,12 +195,14 @@ def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     assert "live keys fill" in cluster.warnings()["live-data"]
     cluster.world.lines.clear()
     cluster.run(10)
-    assert list(cluster.world.lines) == []  # no further action, and no repeated warning
+    # An empty server log shows that autopilot took no further action and did not repeat its warnings.
+    assert list(cluster.world.lines) == []
     assert cluster.actions("compact") == []
     assert cluster.call(pb.RangeRequest(key=b"/", range_end=b"0", count_only=True)).response.count >= count
     cluster.call(pb.DeleteRangeRequest(key=b"/", range_end=b"0"))
     cluster.run(0.4)
-    assert cluster.actions("compact") == []  # the deletion is too recent
+    # Autopilot does not compact yet, because the keys were deleted too recently.
+    assert cluster.actions("compact") == []
     cluster.run(5)
     assert cluster.put("after").error is None
     assert cluster.warnings() == {}
@@ -205,7 +212,8 @@ def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None
     cluster = Cluster(QUOTA // 2)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("quorate.server.autopilot.poll.Poller.begin", lambda *_: None)
-        cluster.fragment()  # The compaction frees many pages, but the next puts reuse them.
+        # `fragment` ends with a compaction that frees many pages. The puts below fill those pages again.
+        cluster.fragment()
         while cluster.put("key").error is None:
             pass
         cluster.run(1)
@@ -219,7 +227,8 @@ def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None
 def test_near_the_quota_a_compaction_keeps_pace_with_the_writes() -> None:
     cluster = Cluster()
     cluster.server.store.compactor._batch_limit, cluster.server.store.compactor._sleep_ns = 1, 100 * MILLISECOND
-    for _ in range(250):  # at one record per step, the compaction would fall behind
+    # The compactor is set to one record per 100 ms. Unless it speeds up, these puts exceed the quota.
+    for _ in range(250):
         assert cluster.put("key").error is None
     assert cluster.actions("compact")
 

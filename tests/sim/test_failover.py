@@ -36,7 +36,7 @@ class Outcome(Completion):
 
 
 def five_members(seed: int) -> World:
-    """Return five members with default settings that have a leader."""
+    """Start a five-member cluster with default settings, and return it once it has a leader."""
     plan = Plan(seed, 5)
     plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND, 0
     plan.pre_vote = True
@@ -47,7 +47,10 @@ def five_members(seed: int) -> World:
 
 
 def write_outage_ns(world: World, lost: list[Node], fault: str) -> int:
-    """Fail some members, put on a survivor every 10 ms, and return the time until the first acknowledgement."""
+    """Fail some members, and return the time until the cluster acknowledges a write again.
+
+    A put is sent to a surviving member every 10 ms.
+    """
     for node in lost:
         if fault == "kill":
             node.kill()

@@ -35,7 +35,7 @@ def test_simulation_passes_with_each_single_fault_type(fault: str) -> None:
 
 
 def test_simulation_is_deterministic_regardless_of_pythonhashseed() -> None:
-    # This detects any dependence on the iteration order of sets or on string hashes.
+    # Changing PYTHONHASHSEED reveals any dependence on string hashes or on the iteration order of sets.
     code = (
         "from quorate.sim.plan import Plan; from quorate.sim.run import Run;"
         "plan = Plan(7, 3, 4_000_000_000); world = Run(plan); world.run(); print(world.summary())"

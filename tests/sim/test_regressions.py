@@ -1,4 +1,4 @@
-"""Bugs that the simulator found, each in its smallest form."""
+"""Minimal regression tests for bugs that the simulator found."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def fault_free_cluster(members: int) -> World:
 
 
 def test_candidate_asks_for_votes_only_after_its_own_vote_is_durable() -> None:
-    # Otherwise a candidate could restart without its vote and with a shorter log, campaign again in the same term, and
-    # win with the votes from its first campaign.
+    # If a candidate requested votes before persisting its own vote, it could restart with a shorter log, campaign again
+    # in the same term, and win the election with the votes from its first campaign.
     node = RaftMember(1, storage_with([], [1, 2, 3])).node
     node.campaign()
     ready = node.ready()
@@ -87,8 +87,8 @@ def test_deposed_leader_does_not_forward_lease_expiry_to_new_leader() -> None:
 
 
 def test_deposed_leader_with_stalled_fsync_does_not_renew_leases() -> None:
-    # Raft has stepped down, but the server waits for the disk and has not noticed. The new leader would not see the
-    # renewal, and would expire the lease earlier than the client expects.
+    # The old leader's Raft node has stepped down, but its server is waiting for an fsync and has not noticed. If that
+    # server renewed a lease, the new leader would not know, and would expire the lease earlier than the client expects.
     world = fault_free_cluster(3)
     old = leader_of(world)
     server = old.server
@@ -114,7 +114,7 @@ def test_deposed_leader_with_stalled_fsync_does_not_renew_leases() -> None:
 
 
 def test_writes_through_a_follower_wait_for_a_slow_connection_to_the_leader() -> None:
-    # Dropped proposals are not retried, so the client would wait for 7 s and then get a timeout.
+    # The follower must not drop the proposal: nothing retries it, so the client would time out after 7 s.
     world = fault_free_cluster(3)
     leader = leader_of(world)
     server = next(node for node in world.nodes.values() if node is not leader).server
@@ -154,8 +154,8 @@ def test_removed_leader_still_responds_to_member_promote() -> None:
 
 
 def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
-    # The bug: the revision came from the old store and the keys from the new store. Members compare this hash, so it
-    # would have raised a false corruption alarm.
+    # The hash was once computed with the revision of the old store and the keys of the new store. Members compare their
+    # hashes, so that bug could raise a false corruption alarm.
     world = fault_free_cluster(1)
     node = leader_of(world)
     server, components = node.server, node.components
@@ -163,7 +163,7 @@ def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
     assert components is not None
     store = components.store
     hashes: list[tuple[int, int, int]] = []
-    components.backend.hold()  # Block commits, as installing a snapshot does.
+    components.backend.hold()  # Block database commits, as a snapshot installation does.
     store.hash_by_rev(0, lambda *found: hashes.append(found))
     for number in range(3):
         request = PutRequest(key=b"k", value=b"%d" % number)
@@ -182,7 +182,8 @@ def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
 
 
 def test_wal_never_records_an_older_snapshot_after_a_newer_one() -> None:
-    # The bug: a local snapshot was being saved when the leader's snapshot arrived, and its WAL record came last.
+    # The bug: the leader's snapshot arrived while the member was saving an older local snapshot, and the member wrote
+    # the WAL record of the older snapshot last.
     world = fault_free_cluster(1)
     node = leader_of(world)
     server, components = node.server, node.components
@@ -250,7 +251,8 @@ def test_last_remaining_member_becomes_leader_after_a_kill() -> None:
 
 
 def test_rebooted_machine_resets_connections_from_before_the_crash() -> None:
-    # Otherwise the peers never reconnect, and a new member that does not know their addresses stays isolated.
+    # Without a TCP reset, the peers would never reconnect. A new member that does not know their addresses would then
+    # stay isolated.
     world = fault_free_cluster(2)
     ends, errors = [], []
     for node in world.nodes.values():

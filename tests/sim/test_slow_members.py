@@ -52,7 +52,8 @@ def test_follower_shuts_down_under_continuous_write_load() -> None:
         sync_ns=MILLISECOND // 10, sync_inline_ns=MILLISECOND, snapshot_count=10_000
     )
     clock, answers, stopped = world.clock, WriteCounter(), list[bool]()
-    follower.disk.sync_ns = 5 * MILLISECOND  # Slower than the writes, so an fsync is always in flight.
+    # Each fsync takes longer than the 2 ms between puts, so the follower always has an fsync in flight.
+    follower.disk.sync_ns = 5 * MILLISECOND
     for number in range(2_000):
         put(leader, answers)
         clock.run_until(clock.now_ns + 2 * MILLISECOND)

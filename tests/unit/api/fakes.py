@@ -1,4 +1,4 @@
-"""A fake call that records what is sent, and a fake server that executes synchronously on an in-memory store."""
+"""Fakes for API tests: a gRPC call that records its responses, and a server with an in-memory store."""
 
 from __future__ import annotations
 
@@ -143,7 +143,10 @@ class FakeCall(ServerCall):
 
 
 class WorkLoop(FakeLoop):
-    """A fake loop that runs worker jobs in the next iteration, and whose random numbers are always mid-range."""
+    """A fake event loop that runs worker-thread jobs in its next iteration.
+
+    Its random numbers are always in the middle of the requested range.
+    """
 
     def work(self, job, done):
         def run():
@@ -429,7 +432,7 @@ class ApiHarness:
         self.services.register(self.router)
 
     def call(self, path: str, request, metadata: dict[bytes, bytes] | None = None) -> FakeCall:
-        """Make a unary call, with a message or bytes."""
+        """Make a unary call. The request may be a protobuf message or encoded bytes."""
         call = FakeCall(metadata, path.encode())
         raw = request if isinstance(request, bytes) else request.SerializeToString()
         method = self.router.methods[path.encode()]
@@ -438,7 +441,7 @@ class ApiHarness:
         return call
 
     def stream(self, path: str, *requests, metadata: dict[bytes, bytes] | None = None) -> FakeCall:
-        """Open a stream and send requests. A server-streaming call is half-closed afterwards."""
+        """Open a stream and send the requests. For a server-streaming RPC, then close the client's sending side."""
         call = FakeCall(metadata, path.encode())
         method = self.router.methods[path.encode()]
         assert method.stream is not None
@@ -458,7 +461,7 @@ class ApiHarness:
         return response_type.FromString(call.messages[0])
 
     def error(self, path: str, request, metadata: dict[bytes, bytes] | None = None) -> tuple[int, str]:
-        """Return code and text of a unary call that fails."""
+        """Make a unary call that must fail, and return its gRPC status code and error text."""
         call = self.call(path, request, metadata)
         assert call.error is not None, call.messages
         return call.error.code, call.error.text

@@ -20,7 +20,7 @@ def api():
     return ApiHarness()
 
 
-# Cluster
+# Tests of the Cluster service
 
 
 def test_member_list_returns_members_and_needs_quorum_only_if_linearizable(api):
@@ -76,7 +76,7 @@ def test_member_remove_update_and_promote_return_member_list_or_error(api, name,
     assert api.error(CLUSTER + name, request_) == text_of(errors.MEMBER_NOT_FOUND)
 
 
-# Maintenance
+# Tests of the Maintenance service
 
 
 def test_status_reports_versions_raft_indexes_and_database_sizes(api):
@@ -293,7 +293,7 @@ def test_all_etcd_and_quorate_rpcs_are_registered(api):
     assert set(api.router.methods) == expected
 
 
-# Health
+# Tests of the Health service
 
 
 def test_health_service_reports_serving_and_rejects_unknown_service(api):

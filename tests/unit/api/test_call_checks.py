@@ -1,4 +1,8 @@
-"""Checks that apply to every call: learner, client version, leader, parsing, and canonical bytes for the Raft log."""
+"""Tests of the checks that the server applies to every gRPC call.
+
+They cover the calls that a learner refuses, the client version, calls that require a leader, malformed requests, and
+the canonical encoding of requests in the Raft log.
+"""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The accounting behind `quorate clients` and `quorate slow`, and doctor's conclusions from it."""
+"""Tests of the statistics for `quorate clients` and `quorate slow`, and of the doctor checks that use them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class SlowCallRecorder:
         self.slow = SlowCalls(self.server)
 
     def end(self, call: Call, took_ns: int, path: str = "KV/Put", code: int = 0) -> list[int]:
-        """End a call, and return the phases of the last recorded call in milliseconds."""
+        """End a call, and return the milliseconds that the most recently recorded slow call spent in each phase."""
         self.slow.notable(call, Method(f"/etcdserverpb.{path}".encode(), "unary", None, None), code, b"", took_ns)
         last = SlowCall.FromString(self.slow.kept[-1])
         return [getattr(last, f"{name}_nanos") // MS for name in ("queue", "consensus", "fsync", "apply", "send")]
@@ -53,7 +53,8 @@ def test_slow_write_latency_is_split_into_queue_consensus_fsync_apply_and_send()
     recorder, call = SlowCallRecorder(), Call()
     recorder.fsyncs.add(START - 50 * MS, START + 30 * MS)
     recorder.fsyncs.add(START + 40 * MS, START + 140 * MS)
-    recorder.fsyncs.started_ns = START + 200 * MS  # This fsync is for later entries and must not be counted.
+    # This fsync is for later Raft entries, so it must not count toward the fsync time of this call.
+    recorder.fsyncs.started_ns = START + 200 * MS
     recorder.backlogs.add(START + 150 * MS, START + 210 * MS)
     call.waits(START + 10 * MS)
     call.runs(START + 210 * MS)
@@ -93,14 +94,15 @@ def test_slow_calls_are_sampled_under_overload_but_outliers_are_kept() -> None:
     assert len(recorder.slow.kept) == KEPT
 
 
-def test_traces_are_sampled_before_they_are_built(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_sampled_traces_are_built(monkeypatch: pytest.MonkeyPatch) -> None:
     server, drawn = FakeServer(), []
     monkeypatch.setattr(server.loop, "random_bits", lambda bits: drawn.append(bits) or 1)
     slow = SlowLog(server.loop, server.log, 100 * MS, server.stats)
     for second in (0, 1):
         for _ in range(1000):
             slow.write(PUT, pb.PutRequest(key=b"k"), b"", second * SECOND, second * SECOND, (second + 1) * SECOND)
-    assert len(drawn) == 2 * TRACES_PER_SECOND  # Building a trace draws one random trace ID.
+    # Building a trace draws one random trace ID, so `drawn` counts the traces that were built.
+    assert len(drawn) == 2 * TRACES_PER_SECOND
 
 
 def test_time_interval_totals_stay_correct_after_ring_buffer_wraps() -> None:
@@ -112,7 +114,7 @@ def test_time_interval_totals_stay_correct_after_ring_buffer_wraps() -> None:
         assert ring.within(start, end, False) == expected
 
 
-def test_a_transaction_is_shown_by_its_first_range_or_key() -> None:
+def test_key_range_reported_for_a_txn_is_its_first_range_or_key() -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"p", value=b"v"))
     inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))])
     nested = pb.TxnRequest(success=[put, pb.RequestOp(request_txn=inner)])
@@ -120,7 +122,7 @@ def test_a_transaction_is_shown_by_its_first_range_or_key() -> None:
     assert [key_range(b"/etcdserverpb.KV/Txn", raw) for raw in raws] == [(b"a", b"b"), (b"p", b""), (b"", b"")]
 
 
-def test_rates_cover_only_recent_requests() -> None:
+def test_client_request_rates_cover_only_recent_requests() -> None:
     traffic, rates = Traffic(), {}
     traffic.open(0)
     for second in range(1, 100):
@@ -159,7 +161,7 @@ def connect_once(table: ClientTable, peer: str, at_ns: int, requests: int = 1) -
     table.lost(endpoint, at_ns)
 
 
-def test_closed_connections_are_added_up_by_host_and_bounded() -> None:
+def test_client_table_groups_closed_connections_by_host_and_limits_the_number_of_hosts() -> None:
     table = ClientTable()
     for number in range(200):
         connect_once(table, f"[::1]:{number}", START + number * SECOND // 2)

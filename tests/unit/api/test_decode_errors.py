@@ -73,7 +73,7 @@ def test_deeply_nested_message_is_rejected():
 
 
 def test_search_for_decode_error_stops_early_in_a_huge_message():
-    """Scanning the whole message would block the event loop."""
+    """Searching a huge message to its end for the malformed field would block the event loop."""
     for begin, flood, end in (
         (b"", b"\x78\x00", b""),
         (b"", b"\x18\x01", b""),
@@ -85,8 +85,8 @@ def test_search_for_decode_error_stops_early_in_a_huge_message():
 
 
 def _nest(data):
-    inner = b"\x22" + _varint(len(data)) + data  # RequestOp.request_txn
-    return b"\x12" + _varint(len(inner)) + inner  # TxnRequest.success
+    inner = b"\x22" + _varint(len(data)) + data  # 0x22 is the tag of the field RequestOp.request_txn.
+    return b"\x12" + _varint(len(inner)) + inner  # 0x12 is the tag of the field TxnRequest.success.
 
 
 def _varint(value):

@@ -1,4 +1,4 @@
-"""The KV service: the order of its checks, and successful requests."""
+"""Tests of the KV service: valid requests succeed, and invalid requests fail its checks in the right order."""
 
 import pytest
 

@@ -66,7 +66,7 @@ def test_prefix_end_increments_the_last_byte_below_0xff():
     assert prefix_end(b"\xff") == b"\0"
 
 
-# Lock
+# Tests of the Lock service
 
 
 def test_free_lock_is_acquired_immediately_and_is_reentrant(api):
@@ -304,7 +304,7 @@ def test_cleanup_after_mass_cancellation_has_bounded_concurrency(api, lease, out
     assert api.server.loop.scheduler.waiting() == 0
 
 
-# Election
+# Tests of the Election service
 
 
 def campaign(api, lease, value=b"v"):
@@ -432,7 +432,7 @@ def test_unread_observe_streams_stay_within_connection_buffer_limit(api):
     campaign(api, 1, value)
     api.turns(100)
     assert CONNECTION_BYTES < sum(call.waiting for call in calls) < CONNECTION_BYTES + 2 * len(value)
-    for _ in range(60):  # These observers start after a leader has been elected.
+    for _ in range(60):  # Add 60 slow observers that, unlike the first group, start after the election has a leader.
         calls.append(observe(api))
         calls[-1].connection = calls
         calls[-1].slow = True
@@ -467,7 +467,7 @@ def test_many_observers_are_notified_over_several_loop_iterations(api):
 )
 def test_waiters_with_long_lock_names_use_bounded_memory(api, path, request_):
     memory = api.server.budgets.long_keys
-    memory.limit = 4 * 30_000  # One client may use a quarter of the budget.
+    memory.limit = 4 * 30_000  # One client may use a quarter of the memory budget, which is 30,000 bytes here.
     lock(api, 1, b"n" * 9000)
     send = api.stream if path.endswith("Observe") else api.call
     calls = [send(path, request_) for _ in range(4)]
@@ -489,7 +489,7 @@ def test_observe_ends_without_error_if_its_read_fails(api):
     assert call.error is None
 
 
-# Errors
+# Tests of error handling
 
 
 def frames_held():

@@ -107,7 +107,8 @@ def test_too_many_operations_are_detected_before_parsing():
     ):
         assert error(request) is errors.TOO_MANY_OPS
         assert VALIDATOR.examine_txn(request).error is errors.TOO_MANY_OPS
-    assert error(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000) is errors.TOO_MANY_OPS  # wrong wire types
+    # This request starts with fields of the wrong wire type, which must not stop the counting of operations.
+    assert error(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000) is errors.TOO_MANY_OPS
     assert error(b"\x0a\x00" * 40_000 + b"\xff") is errors.TOO_MANY_OPS
     assert error(b"\xff") is None
 

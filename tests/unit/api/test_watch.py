@@ -1,4 +1,4 @@
-"""The Watch service: requests and responses on one stream, the cost of slow clients, and progress notifications."""
+"""Tests of the Watch service: its stream protocol, its memory use for slow clients, and progress notifications."""
 
 from itertools import pairwise
 
@@ -280,9 +280,9 @@ def test_watchers_of_the_same_key_receive_identical_bytes(api):
     assert len({bytes(call.messages[0]) for call in calls}) == 1
 
 
-def test_long_keys_that_are_watched_take_bounded_memory(api):
+def test_watches_on_long_keys_use_bounded_memory(api):
     memory = api.server.budgets.long_keys
-    memory.limit = 4 * 1_000_000  # One client may use a quarter of the budget.
+    memory.limit = 4 * 1_000_000  # One client may use a quarter of the memory budget, which is 1 MB here.
     long = create(b"k" * 300_000, range_end=b"l")
     call = api.stream(PATH, long, create(b"z" * 9000, range_end=b"a"), long, long, long, create())
     reasons = [response.cancel_reason for response in take(call)]
@@ -323,7 +323,7 @@ def watch_and_do_not_read(api, stats, request):
 
 
 def test_unread_events_are_buffered_once_for_all_watchers(api):
-    """Half of the watchers also request prev_kv."""
+    """Half of the watchers request prev_kv, so each event is buffered once with and once without its previous value."""
     stats = TransportStats()
     conns = [watch_and_do_not_read(api, stats, create(prev_kv=number % 2 == 0)) for number in range(20)]
     for _ in range(2):
@@ -432,7 +432,7 @@ def test_stream_fails_if_client_does_not_read_and_cannot_be_paused(api):
     assert len(api.server.watch_hub.streams) == streams - 1
 
 
-def test_requests_that_waited_are_answered_in_order(api):
+def test_paused_watch_requests_are_answered_in_order(api):
     call = api.stream(PATH)
     unread_replies(call, 3 << 20)
     for number in range(1, 5):

@@ -1,1 +1,1 @@
-"""The audit log: its records, files and search."""
+"""Tests of the audit log's records, files and search."""

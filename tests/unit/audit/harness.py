@@ -1,4 +1,4 @@
-"""A member in one process that writes its audit log to real files, without threads."""
+"""A test member that runs without threads and writes its audit log to real files."""
 
 from __future__ import annotations
 
@@ -85,5 +85,5 @@ class Audited(Node):
         return [json.loads(line) for line in self.path.read_bytes().splitlines()]
 
     def table(self, *names: str) -> list[tuple[Any, ...]]:
-        """Return some fields of the lines that have a key."""
+        """Return a tuple of the named fields for each audit log line that records an operation."""
         return [tuple(line.get(name) for name in names) for line in self.lines() if "op" in line]

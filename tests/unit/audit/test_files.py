@@ -1,4 +1,4 @@
-"""Rotation, searching, merging, and a disk that fails."""
+"""Tests of rotating, searching and merging audit log files, and of disk failures while writing them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ def batch(revision: int) -> Batch:
 
 
 def content(path: str) -> list[tuple[int, ...]]:
-    """Return (revision,) for each record, and (first, last, dropped) for each gap."""
+    """Return one tuple per line of an audit log file.
+
+    A record gives (revision,). A gap marker gives (first revision, last revision, number of dropped records).
+    """
     lines = map(json.loads, Path(path).read_bytes().splitlines())
     return [tuple(each[name] for name in ("first_revision", "revision", "dropped") if name in each) for each in lines]
 
@@ -49,7 +52,7 @@ def files(tmp_path: Path) -> Iterator[AuditFiles]:
     made.close()
 
 
-def test_rotation_bounds_the_total_and_keeps_the_newest(files: AuditFiles) -> None:
+def test_rotation_bounds_the_total_and_keeps_the_newest_audit_records(files: AuditFiles) -> None:
     folder = Path(files.path).parent
     (folder / "audit.log.20260101").write_text("unrelated")
     for revision in range(2, 500):
@@ -152,7 +155,8 @@ def test_full_disk_is_recorded_as_one_gap_without_partial_lines(
     until(lambda: answers)
     assert (3, 4) in [(gap.first_revision, gap.last_revision) for gap in answers[0].gaps]
     full.clear()
-    until(lambda: log.info.called and not sink.metrics()["quorate_audit_failing"])  # Recovery needs no new record.
+    # The audit log recovers once the disk has space again, even if no new record is written.
+    until(lambda: log.info.called and not sink.metrics()["quorate_audit_failing"])
     sink.close()
     assert content(files.path) == [(2,), (3, 4, 2)]
     assert [call.kwargs["error"] for call in log.warn.mock_calls] == ["no space left on device"]

@@ -52,7 +52,7 @@ def test_put_record_identifies_the_client_and_omits_the_value(node: Audited) -> 
     }  # fmt: skip
 
 
-def test_reused_address_gets_the_new_certificate_name(node: Audited) -> None:
+def test_reused_address_gets_the_new_certificate_name_in_audit_records(node: Audited) -> None:
     for cert in ("one", "two", None):
         node.ask(kinds.PUT, pb.PutRequest(key=b"k"), Call(cert=cert))
     assert node.table("cert") == [("one",), ("two",), (None,)]

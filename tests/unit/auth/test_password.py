@@ -1,4 +1,4 @@
-"""The password hashing queue: fairness, rejection under load, and skipping calls that have ended."""
+"""The password hashing queue serves clients fairly, rejects logins under load, and skips canceled calls."""
 
 from typing import Any
 
@@ -22,7 +22,10 @@ class Caller(FakeCall):
 
 
 class HashQueue:
-    """A password hashing queue that the test advances. `done` and `refused` list the client addresses."""
+    """A password hashing queue whose jobs the test runs manually.
+
+    `done` and `refused` list the addresses of the clients whose jobs completed or were rejected.
+    """
 
     def __init__(self) -> None:
         self.loop = WorkLoop()
@@ -105,7 +108,8 @@ def test_login_of_unknown_user_also_runs_bcrypt() -> None:
             member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name=name, password="x")) is errors.AUTH_FAILED
         )
     assert len(jobs) == 2
-    assert not bcrypt.checkpw(b"x", member.server.passwords.dummy_hash)  # Raises ValueError if the hash is malformed.
+    # This also validates the dummy hash, because `checkpw` raises ValueError for a malformed hash.
+    assert not bcrypt.checkpw(b"x", member.server.passwords.dummy_hash)
 
 
 @interpreted_only

@@ -111,7 +111,8 @@ def test_user_can_read_own_user_and_role(shared: tuple[SimulatedMember, bytes, b
     raw = member.call(AUTH + "RoleGet", pb.AuthRoleGetRequest(role="r"), user)
     assert pb.AuthRoleGetResponse.FromString(raw).perm[0].range_end == b"c"
     assert member.error(AUTH + "UserGet", pb.AuthUserGetRequest(name="x"), root) is errors.USER_NOT_FOUND
-    # An anonymous caller has the empty user name, so it may look up that name.
+    # Every caller may look up its own user. An anonymous caller's user name is empty, so looking up the empty name
+    # passes the permission check and then finds no user.
     assert member.error(AUTH + "UserGet", pb.AuthUserGetRequest()) is errors.USER_NOT_FOUND
 
 
@@ -138,10 +139,11 @@ def test_password_longer_than_72_bytes_is_rejected(shared: tuple[SimulatedMember
     member, root, user = shared
     request = pb.AuthUserAddRequest(name="long", password="x" * 73)
     assert member.error(AUTH + "UserAdd", request, root) is TOO_LONG
-    assert member.error(AUTH + "UserAdd", request, user) is DENIED  # Permissions are checked before hashing.
+    # The server checks permissions before it hashes the password, so a regular user gets "permission denied".
+    assert member.error(AUTH + "UserAdd", request, user) is DENIED
 
 
-# Keys
+# Tests of permissions on keys
 
 
 def range_op(key: bytes, end: bytes = b"") -> pb.RequestOp:
@@ -198,7 +200,7 @@ def test_kv_requests_need_permission_for_every_key_they_access() -> None:
         ("Txn", txn(delete_op(b"w")), None),
         ("Txn", txn(delete_op(b"w", prev_kv=True)), DENIED),
         ("Txn", txn(delete_op(b"a", b"d")), DENIED),
-        # etcd 3.5.1 permits the following requests.
+        # Quorate denies the following requests, although etcd 3.5.1 permits them.
         ("Txn", txn(put_op(b"w", prev_kv=True)), DENIED),
         ("Txn", txn(put_op(b"a"), failure=(nested(put_op(b"c")),)), DENIED),
         ("Txn", txn(nested(nested(range_op(b"c"))), put_op(b"a")), DENIED),
@@ -208,7 +210,7 @@ def test_kv_requests_need_permission_for_every_key_they_access() -> None:
         assert member.error(KV + path, request, user) is error, (path, request)
         assert error is None or member.server.store.current_rev == before
         assert member.error(KV + path, request, root) is not DENIED
-        if request != txn():  # An empty transaction needs no authentication.
+        if request != txn():  # Skip the empty transaction, because it needs no authentication.
             assert member.error(KV + path, request) is EMPTY
 
 
@@ -220,7 +222,8 @@ def test_lease_operations_need_permission_for_all_attached_keys() -> None:
     assert member.stream(LEASE + "LeaseKeepAlive", keep_alive, token=user).error is None
     assert member.error(LEASE + "LeaseTimeToLive", time_to_live, user) is None
     member.call(KV + "Put", pb.PutRequest(key=b"x", lease=7), root)
-    # The lease now has a key that the user cannot access. etcd 3.5.1 denies only the Put and the LeaseRevoke.
+    # The lease now has a key that the user cannot access, so the user's requests on that lease are denied. (etcd 3.5.1
+    # denies only Put and LeaseRevoke.)
     assert member.error(KV + "Put", pb.PutRequest(key=b"a", lease=7), user) is DENIED
     assert member.error(KV + "Txn", txn(put_op(b"a", lease=7)), user) is DENIED
     assert member.stream(LEASE + "LeaseKeepAlive", keep_alive, token=user).error is DENIED
@@ -235,7 +238,7 @@ def test_lease_operations_need_permission_for_all_attached_keys() -> None:
 
 
 class CountingKey(bytes):
-    """A key that counts comparisons, to detect when permissions are checked for all keys of its lease."""
+    """A key that counts how often it is compared, which shows whether a permission check has examined it."""
 
     comparisons = 0
 
@@ -249,7 +252,7 @@ class CountingKey(bytes):
 
 
 def test_permission_check_for_lease_keys_is_cached() -> None:
-    """The result is cached per user, for both granted and denied access."""
+    """The result of the permission check is cached per user, whether access was granted or denied."""
     member, root, _ = member_with_auth()
     member.add_user("v", "r", token=root)
     root, user, other = member.log_in("root"), member.log_in("u"), member.log_in("v")
@@ -274,7 +277,7 @@ def test_permission_check_for_lease_keys_is_cached() -> None:
         assert refusal(user) is None
         assert member.error(KV + "Put", pb.PutRequest(key=key, lease=7), other) is None
     assert comparisons() == 0
-    # Attaching forbidden keys, few or many, denies access until they are detached.
+    # While the lease has keys that the users may not access, both users are denied. Test with 1 and 2,000 such keys.
     for count in (1, 2_000):
         outsiders = [b"x%d" % number for number in range(count)]
         for key in outsiders:
@@ -302,7 +305,11 @@ def create(key: bytes, end: bytes = b"", **fields: object) -> pb.WatchRequest:
 
 
 def test_watch_needs_read_permission_for_its_whole_range() -> None:
-    """etcd 3.5.1 always reports PermissionDenied, echoes the watch ID, and checks only the start of an open range."""
+    """etcd 3.5.1 differs in how it refuses a watch.
+
+    It always reports PermissionDenied, returns the requested watch ID, and checks only the start key of an open-ended
+    range.
+    """
     member, root, user = member_with_auth()
     for token, request, reason in (
         (user, create(b"a", b"c"), ""),
@@ -343,7 +350,7 @@ def test_lock_and_election_use_the_permissions_of_the_caller() -> None:
             assert (error.code, error.text) == (errors.UNKNOWN, text)
 
 
-# Credentials
+# Tests of tokens and client certificates
 
 
 def test_token_is_accepted_in_token_or_authorization_header() -> None:
@@ -386,7 +393,8 @@ def test_certificate_common_name_is_the_user_with_client_cert_auth() -> None:
     assert member.error(KV + "Range", read, name="") is DENIED
     assert member.error(KV + "Range", read) is EMPTY
     assert member.error(KV + "Put", pb.PutRequest(key=b"x"), name="root") is None
-    assert member.error(KV + "Put", pb.PutRequest(key=b"x"), user, name="root") is DENIED  # The token overrides the CN.
+    # The regular user's token takes precedence over the certificate's common name, "root".
+    assert member.error(KV + "Put", pb.PutRequest(key=b"x"), user, name="root") is DENIED
     assert member.error(AUTH + "UserList", pb.AuthUserListRequest(), name="ghost") is errors.USER_NOT_FOUND
     gateway = Call({b"grpcgateway-accept": b"x"})
     gateway.name = "root"
@@ -431,7 +439,10 @@ def test_call_with_token_from_a_future_raft_index_times_out() -> None:
 
 
 def test_authenticate_and_health_ignore_an_invalid_token() -> None:
-    """The Go client sends its old token with Authenticate. After a restore, that token has a future Raft index."""
+    """The Go client sends its old token with Authenticate.
+
+    After the cluster is restored from a backup, that token names a Raft index that the cluster has not reached.
+    """
     member, _, _ = member_with_auth()
     for token in (b"p.99999999", b"wrong"):
         assert member.error(AUTH + "Authenticate", pb.AuthenticateRequest(name="u", password="pw"), token) is None
@@ -458,7 +469,7 @@ def test_client_with_most_calls_waiting_for_a_token_is_rejected_first(monkeypatc
         assert {call.error for call in left + users} == {errors.INVALID_AUTH_TOKEN}
 
 
-# Authenticate
+# Tests of the Authenticate RPC
 
 
 def test_login_fails_if_the_password_changes_during_verification() -> None:
@@ -488,7 +499,7 @@ def test_passwords_are_hashed_off_the_event_loop() -> None:
 
 
 def test_plaintext_password_is_never_stored() -> None:
-    """Checks both the WAL and the database."""
+    """Neither the WAL nor the database may contain the plaintext password."""
     member = SimulatedMember()
     secret = "correct horse"
     member.add_user("root", "root", password=secret)

@@ -1,4 +1,4 @@
-"""The keys that granted ranges cover, compared with a model that lists every key."""
+"""Compare the permission check for key ranges with a brute-force model that lists every key."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ def test_range_permission_check_matches_brute_force_model(
     granted: list[tuple[bytes, bytes]], start: bytes, end: bytes
 ) -> None:
     covered = RangeSet(granted).covers(start, end)
-    if end and end != b"\0" and end <= start:  # etcd may deny an empty range even if its start key is granted.
+    # This range is empty. etcd may deny it even if its start key is granted, so only check that access is not allowed
+    # wrongly.
+    if end and end != b"\0" and end <= start:
         assert not covered or model(granted, start, end)
     else:
         assert covered == model(granted, start, end)
@@ -210,6 +212,6 @@ def test_grant_needs_a_key_and_a_non_empty_range() -> None:
 def test_permission_for_inverted_range_matches_etcd(
     granted: list[tuple[bytes, bytes]], start: bytes, end: bytes, covered: bool
 ) -> None:
-    # The results are those of upstream etcd's interval tree. They must match, because they decide whether a transaction
-    # is applied.
+    # The expected results come from upstream etcd's interval tree. Quorate must give the same results, because they
+    # decide whether a member applies a transaction.
     assert RangeSet(granted).covers(start, end) is covered

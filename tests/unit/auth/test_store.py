@@ -1,4 +1,4 @@
-"""Users and roles: what is stored, what is refused, what a change does to permissions and tokens."""
+"""Tests of the auth store: how it saves users and roles, and how changes affect permissions and tokens."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def error_of(call: Callable[[], object]) -> RpcError:
     return caught.value
 
 
-def test_a_name_that_the_database_cannot_hold_is_refused(harness: AuthHarness) -> None:
+def test_user_or_role_name_longer_than_32768_bytes_is_rejected(harness: AuthHarness) -> None:
     name = "é" * 16384
     harness.user(name)
     harness.store.role_add(name)
@@ -113,7 +113,7 @@ def test_users_roles_and_permissions_survive_a_restart(harness: AuthHarness) -> 
     assert again.write_error(again.info("alice"), b"a", b"") is errors.PERMISSION_DENIED_ERROR
 
 
-def test_unreadable_records_stop_the_member(harness: AuthHarness) -> None:
+def test_unreadable_auth_records_stop_the_member(harness: AuthHarness) -> None:
     for bucket, key, value in (
         (b"authUsers", b"x", b"\xff"),
         (b"authRoles", b"x", b"\xff"),

@@ -1,4 +1,4 @@
-"""Simple tokens, signed tokens, and the option that selects between them."""
+"""Tests of simple tokens, JWTs, and the --auth-token flag that selects between them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SECOND = 1_000_000_000
 
 
 class Loop(WorkLoop):
-    """A loop whose clock the test moves and whose random bits count up."""
+    """A fake event loop with a manually advanced clock, and a counter in place of random numbers."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,8 +70,10 @@ def test_simple_token_expires_unless_used_within_its_ttl() -> None:
     prefix = tokens.new_prefix()
     assert prefix == "PQRSTUVWXYZabcde"
     token = tokens.assign("u", prefix, 7).encode()
-    assert token == b"PQRSTUVWXYZabcde.6"  # etcd 3.5.4 and later append the Raft index minus one.
-    assert tokens.claim(b"PQRSTUVWXYZabcde.7") is not None  # Older versions append the Raft index itself.
+    # As in etcd 3.5.4 and later, the number after the dot is the token's Raft index minus one.
+    assert token == b"PQRSTUVWXYZabcde.6"
+    # Before etcd 3.5.4, a token ended with the Raft index itself. That form is accepted too.
+    assert tokens.claim(b"PQRSTUVWXYZabcde.7") is not None
     for _ in range(3):  # Each use resets the token's TTL.
         loop.now_ns += 10
         assert tokens.claim(token) is not None
@@ -205,7 +207,7 @@ def test_missing_or_mismatched_jwt_keys_are_rejected() -> None:
                 JwtTokens(Loop(), method, one, two, 0)
 
 
-# --auth-token
+# Tests of the --auth-token flag
 
 
 def make(option: str) -> Tokens:

@@ -1,4 +1,4 @@
-"""Encryption and key files, also against the age and zstd commands."""
+"""Tests of backup encryption and key files, including compatibility with the `age` and `zstd` commands."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from quorate.ops.backup import codec
 from quorate.ops.backup.errors import ArchiveError
 
 SECRET, PUBLIC = codec.generate_key()
-SIZES = [0, 10, 65536, 200_000]  # age encrypts chunks of 64 KiB
+SIZES = [0, 10, 65536, 200_000]  # Sizes below, at and above the 64 KiB chunk size of the `age` encryption format.
 
 
 class Limited(io.BytesIO):
-    """A file that writes as much as fits, and then fails."""
+    """A fake file that accepts bytes up to a size limit, and then raises the given error."""
 
     def __init__(self, size: int, error: BaseException) -> None:
         super().__init__()
@@ -59,12 +59,8 @@ def test_any_one_recipient_can_decrypt() -> None:
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "full"), MemoryError()], ids=["disk", "memory"])
 def test_failed_write_is_reported_wherever_it_happens(size: int, error: Exception) -> None:
     data = bytes(size)
-    for limit in (
-        0,
-        size // 2,
-        size,
-        size + 150,
-    ):  # age adds at least 200 bytes, so the last limit is in the last write
+    # Encryption adds at least 200 bytes, so a limit of `size + 150` makes the final write fail.
+    for limit in (0, size // 2, size, size + 150):
         with pytest.raises(type(error)) as raised:
             codec.encrypt(io.BytesIO(data), Limited(limit, error), [PUBLIC])
         assert raised.value is error
@@ -79,7 +75,7 @@ def test_failed_write_is_reported_if_the_file_is_buffered() -> None:
     with io.BufferedWriter(raw) as target:
         with pytest.raises(OSError, match="full"):
             codec.encrypt(io.BytesIO(b"value"), target, [PUBLIC])
-        raw.size = 1 << 20  # lets the file close
+        raw.size = 1 << 20  # Raise the size limit, so that the flush on closing the file succeeds.
 
 
 def test_truncated_ciphertext_is_not_reported_as_a_disk_error() -> None:

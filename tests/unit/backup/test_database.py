@@ -23,7 +23,10 @@ REVISIONS = 3000
 
 
 def history(rng):
-    """Return the records of random writes, and the positions of the live ones after each revision."""
+    """Generate random writes, and return their database records and the live records at each revision.
+
+    A record is live if it holds the current value of a key. Live records are identified by their list positions.
+    """
     keys, values, live, state = [], [], {}, {}
     for revision in range(2, REVISIONS + 1):
         key = b"key%d" % rng.randrange(300)
@@ -52,7 +55,7 @@ def test_live_records_match_the_model(keys_in_memory, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("page_size", [4096, 16384])
 @pytest.mark.parametrize("compacted", [0, 1000, REVISIONS])
-def test_written_file_is_valid_and_has_a_members_hash(page_size, compacted, tmp_path):
+def test_written_file_is_valid_and_has_the_kv_hash_that_a_member_computes(page_size, compacted, tmp_path):
     batches, _ = history(random.Random(2))
     meta = [([b"scheduledCompactRev"], [revision_key(compacted, 0)])] if compacted else []
     like, path = SimpleNamespace(pages=Pages("", memoryview(b""), page_size, 0)), tmp_path / "db"

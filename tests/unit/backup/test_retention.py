@@ -1,4 +1,4 @@
-"""Properties of retention, on archives whose objects have the right names and checksums but no content."""
+"""Property tests of backup retention. The archived objects have valid names and checksums, but dummy content."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ TAIL = f"0123456789ab-{hashlib.sha256(b'content').hexdigest()[:16]}"
 START_US = 1_800_000_000 * SECOND_US
 HOUR_US = 3600 * SECOND_US
 FOREIGN = ["notes.txt", f"{HISTORY}/snapshots/mine.db", f"{HISTORY}/changes/0-1.log.zst", f"{HISTORY}/writers/x.json"]
-PERIODS = {"hourly": 13, "daily": 10, "monthly": 7, "yearly": 4}  # the length of the period's ISO date
+# For each retention rule, the length of the ISO timestamp prefix that identifies a period ("2027-01" for a month).
+PERIODS = {"hourly": 13, "daily": 10, "monthly": 7, "yearly": 4}
 
 
 class MemoryStore(Store):
@@ -60,7 +61,7 @@ steps = st.lists(
     st.tuples(
         st.sampled_from(["changes", "changes", "snapshot", "snapshot", "corrupt snapshot", "gap"]),
         st.sampled_from([1, 60, 1800, 3600, 40_000, 90_000, 3_000_000]),  # seconds since the previous step
-        st.integers(0, 3),  # new revisions
+        st.integers(0, 3),  # the number of revisions that this step adds
     ),
     max_size=40,
 )
@@ -88,7 +89,7 @@ def build(steps):
 
 
 def restorable(history, corrupt):
-    """Return the revisions that can be restored, worked out without `History.windows`."""
+    """Return the revisions that can be restored, computed independently of the production code in `History.windows`."""
     found = {each.revision for each in history.snapshots if each.name not in corrupt}
     for segment in history.segments:
         if segment.first - 1 in found:
@@ -122,7 +123,8 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
 
     for rule in PERIODS.keys() & policy.keys() if not corrupt else ():
         assert periods(after.snapshots, rule) == periods(before.snapshots, rule)
-    if not corrupt:  # and it does delete: one snapshot older than every rule is enough
+    # Check that pruning deletes enough: at most one snapshot may be older than the longest retention period.
+    if not corrupt:
         assert len([each for each in after.snapshots if each.time_us < now_us - max(policy.values())]) <= 1
         if len(after.snapshots) < len(before.snapshots):
             assert all(each.end_us >= planned.base.time_us for each in after.segments)
@@ -135,7 +137,7 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
 @seed(29)
 @settings(max_examples=100)
 @given(steps, policies, policies, st.integers(0, 20))
-def test_interrupted_prune_leaves_only_recorded_deletions(steps, first, second, deletions):
+def test_interrupted_prune_deletes_only_objects_that_it_recorded_as_expired(steps, first, second, deletions):
     store, time_us, corrupt = build(steps)
     before = load_history(store, HISTORY)
     for policy, store.deletions_left in ((first, deletions), (second, 10**9)):
@@ -148,8 +150,9 @@ def test_interrupted_prune_leaves_only_recorded_deletions(steps, first, second, 
     assert not any(after.horizon.expires(item) for item in [*after.snapshots, *after.segments])
 
 
-def test_default_policy_keeps_the_state_of_a_quiet_week_before_a_mistake():
-    finish = [("changes", 3 * 3600, 1), ("snapshot", 1, 0)]  # revision 2, on the day of the first snapshot
+def test_default_policy_can_restore_the_state_before_a_mistake_that_follows_an_idle_week():
+    # The last good write creates revision 2, on the same day as the archive's first snapshot.
+    finish = [("changes", 3 * 3600, 1), ("snapshot", 1, 0)]
     mistake = [("changes", 7 * 86400, 1), ("snapshot", 1, 0)]
     store, time_us, _ = build([*finish, *mistake])
     prune(Archive(store), HISTORY, parse_policy(DEFAULT_POLICY), time_us=time_us + 72 * HOUR_US)
@@ -174,6 +177,6 @@ def test_policy_ignores_case_spaces_and_a_trailing_comma():
 
 
 @pytest.mark.parametrize("text", ["", "2d", "all", "all:2", "all:-1d", "all:1d,all:2d", "daily:7m", "all:6M", "day:1d"])
-def test_invalid_policy_is_refused(text):
+def test_invalid_retention_policy_is_refused(text):
     with pytest.raises(ArchiveError, match="invalid retention rule"):
         parse_policy(text)

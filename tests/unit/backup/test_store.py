@@ -1,4 +1,7 @@
-"""Archive URLs, their settings and errors, and directories. tests/e2e/backup/test_stores.py runs the stores."""
+"""Tests of backup archive URLs, their settings and error messages, and archives in local directories.
+
+The end-to-end tests of the stores are in tests/e2e/backup/test_stores.py.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +97,9 @@ def test_bad_bucket_url_is_explained_without_its_secret(url: str, message: str) 
         ({"AWS_CA_BUNDLE": os.devnull}, "has no certificate"),
     ],
 )
-def test_bad_variable_is_named(monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], message: str) -> None:
+def test_error_names_the_invalid_environment_variable(
+    monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], message: str
+) -> None:
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
     with pytest.raises(ArchiveError, match=message) as raised:
@@ -123,13 +128,13 @@ def test_error_hides_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
     assert cause_of(error) == "[AZURE_CLIENT_SECRET] ?[2J [GOOGLE_APPLICATION_CREDENTIALS] ?sv=1&sig=[hidden]&sp=r"
 
 
-def test_failed_lookup_of_the_machines_role_says_that_profiles_are_not_read() -> None:
+def test_failed_instance_role_lookup_explains_that_aws_profiles_are_not_read() -> None:
     text = f"Generic S3 error: Error performing PUT {HERE}/latest/api/token in 1.5s - HTTP error: error sending request"
     assert cause_of(OSError(text)).endswith("AWS_PROFILE and ~/.aws are not read")
 
 
 @pytest.mark.parametrize(("code", "expected"), [("BlobNotFound", True), ("ContainerNotFound", False)])
-def test_missing_container_is_not_a_missing_object(code: str, expected: bool) -> None:
+def test_missing_azure_container_is_not_reported_as_a_missing_object(code: str, expected: bool) -> None:
     assert is_missing_object(FileNotFoundError(f"404 Not Found: <Error><Code>{code}</Code></Error>")) == expected
 
 

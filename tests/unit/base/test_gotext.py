@@ -1,4 +1,4 @@
-"""Go's text formats. The examples are output of upstream etcd and etcdctl."""
+"""Durations, strings and JSON are formatted as in Go. The examples are output of upstream etcd and etcdctl."""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ def test_varint_round_trips(value):
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes_scan_or_raise_value_error(data):
+def test_scanning_arbitrary_bytes_succeeds_or_raises_value_error(data):
     try:
         fields = scan(data)
     except ValueError:

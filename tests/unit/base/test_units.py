@@ -1,4 +1,4 @@
-"""Sizes as etcd prints them."""
+"""Byte sizes are formatted as etcd formats them."""
 
 import pytest
 
@@ -18,5 +18,5 @@ from quorate.base.units import human_bytes
         (3 * 10**12, "3.0 TB"),
     ],
 )
-def test_sizes_as_etcd_prints_them(count: int, text: str) -> None:
+def test_byte_sizes_are_formatted_as_in_etcd(count: int, text: str) -> None:
     assert human_bytes(count) == text

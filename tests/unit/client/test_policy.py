@@ -27,7 +27,7 @@ def test_endpoints_are_tried_round_robin() -> None:
     assert picker.in_order() == ["a", "b", "c"]
 
 
-def test_failover_continues_after_the_endpoint_that_connected() -> None:
+def test_failover_tries_the_endpoint_after_the_last_connected_endpoint() -> None:
     picker = Picker(["a", "b", "c"])
     picker.select("b")
     picker.advance()
@@ -83,7 +83,7 @@ def test_client_fails_over_from_a_learner_only_if_another_endpoint_exists() -> N
 
 
 @pytest.mark.parametrize("error", [errors.INVALID_AUTH_TOKEN, errors.AUTH_OLD_REVISION])
-def test_logins_are_limited_and_do_not_add_backoff(error: RpcError) -> None:
+def test_login_retries_are_limited_and_do_not_increase_the_backoff(error: RpcError) -> None:
     retry = Retry(Picker(["a"]), read=False, has_user=True)
     assert [retry.decide(error, "a")[1] for _ in range(LOGINS_MAX)] == [LOG_IN] * LOGINS_MAX
     assert retry.failures == 0

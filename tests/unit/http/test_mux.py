@@ -1,4 +1,4 @@
-"""Paths, CORS, the Host header, and errors of handlers."""
+"""Tests of HTTP routing: path matching, CORS, the Host header check, and exceptions in handlers."""
 
 from __future__ import annotations
 

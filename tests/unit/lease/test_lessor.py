@@ -1,4 +1,4 @@
-"""The lessor, with virtual time and a dictionary as its backend."""
+"""Tests of the lessor (the lease manager), with virtual time and a dictionary in place of the database."""
 
 from __future__ import annotations
 
@@ -197,7 +197,7 @@ def test_expiry_and_checkpoint_scans_work_in_bounded_batches() -> None:
     for lease_id in range(1, 10_001):
         lessor.grant(lease_id, 1000, 0)
         lessor.renew(lease_id, 900 * SECOND)
-    # At 1001 s all leases would have expired if they had not been renewed.
+    # At 1001 s the original expiry times have passed, so the scan must visit every lease to find that it was renewed.
     rounds = 0
     while lessor.behind(1001 * SECOND):
         assert lessor.expired(1001 * SECOND, 500) == []
@@ -237,7 +237,7 @@ def test_checkpoints_continue_after_a_dropped_proposal_or_a_renewal() -> None:
     for now_s in range(5 * interval_s):
         for _, remaining_ttl_s in lessor.due_checkpoints(now_s * SECOND, 10):
             seen.append((now_s, remaining_ttl_s))
-            if now_s != 2 * interval_s:  # The second checkpoint proposal is dropped.
+            if now_s != 2 * interval_s:  # Simulate the loss of the second checkpoint proposal by skipping it.
                 lessor.checkpoint(1, remaining_ttl_s)
         if now_s == 950:  # Renew the lease with less than one checkpoint interval left.
             lessor.checkpoint(1, 0)
@@ -252,7 +252,8 @@ def test_checkpoint_is_stored_only_if_persistence_is_enabled() -> None:
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 0)
     lessor.checkpoint(1, 600, persist=True)
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 600)
-    lessor.checkpoint(1, 0)  # Clearing a checkpoint always removes it from the database too.
+    # A remaining TTL of 0 clears the checkpoint. This updates the database even without `persist=True`.
+    lessor.checkpoint(1, 0)
     assert backend.data[b"lease", schema.lease_key(1)] == schema.encode_lease(1, 1000, 0)
 
 

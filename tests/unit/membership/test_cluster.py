@@ -1,4 +1,4 @@
-"""Adding, updating and removing members through the Raft log: etcd's errors, and persistence in the backend."""
+"""Adding, updating and removing members returns etcd's errors and saves the membership in the backend."""
 
 import pytest
 
@@ -14,7 +14,7 @@ URLS = {"m1": ["http://127.0.0.1:24721"], "m2": ["http://127.0.0.1:24722"], "m3"
 
 
 class Buckets:
-    """The backend's buckets in a dictionary."""
+    """A fake backend that keeps its buckets in a dictionary."""
 
     def __init__(self):
         self.data = {b"members": {}, b"members_removed": {}, b"cluster": {}}
@@ -58,7 +58,7 @@ def add(cluster, member_id, url, learner=False):
     return change(cluster, ADD_LEARNER_NODE if learner else ADD_NODE, member_id, context)
 
 
-def test_a_new_cluster_has_etcds_ids():
+def test_new_cluster_computes_the_same_ids_as_etcd():
     cluster = initial()
     assert [f"{one.id:x}" for one in cluster.member_list()] == [
         "ab17e40639356bac", "be70458209cb78ed", "c983158db3523388",
@@ -93,7 +93,7 @@ def test_add_rejects_duplicate_id_duplicate_url_and_removed_id():
     assert add(cluster, 8, "http://new:1") is None
 
 
-def test_learners_are_limited():
+def test_number_of_learners_is_limited():
     cluster = initial()
     assert add(cluster, 7, "http://l1:1", learner=True) is None
     assert add(cluster, 8, "http://l2:1", learner=True) is errors.TOO_MANY_LEARNERS

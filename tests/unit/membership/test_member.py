@@ -74,7 +74,7 @@ TEXT = st.text(st.characters(exclude_categories=("Cs",)), max_size=8)
 
 
 @given(st.integers(0, 2**64 - 1), st.lists(TEXT, max_size=3), TEXT, st.lists(TEXT, max_size=3), st.booleans())
-def test_json_round_trip(member_id, peer_urls, name, client_urls, learner):
+def test_member_round_trips_through_json(member_id, peer_urls, name, client_urls, learner):
     member = Member(member_id, peer_urls, name, client_urls, learner)
     assert parse_member_json(member_json(member)) == (member, False)
 

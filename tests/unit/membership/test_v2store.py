@@ -10,7 +10,7 @@ from quorate.membership.member import Member
 from quorate.membership.v2store import Membership, decode_v2store, encode_v2store
 from quorate.membership.version import Version
 
-# A snapshot of a single member, written by etcd 3.5.1 (the nulls at the end of Events left out).
+# The v2 store of a one-member cluster, as written by etcd 3.5.1. The trailing nulls of the "Events" list are omitted.
 UPSTREAM_SNAPSHOT = r"""
 {"Root":{"Path":"/","CreatedIndex":0,"ModifiedIndex":0,"ExpireTime":"0001-01-01T00:00:00Z","Value":"","Children":{
  "0":{"Path":"/0","CreatedIndex":0,"ModifiedIndex":0,"ExpireTime":"0001-01-01T00:00:00Z","Value":"","Children":{
@@ -47,7 +47,7 @@ MINIMAL = (
 )
 
 
-def test_writes_what_etcd_writes():
+def test_encoded_v2_store_matches_etcd():
     expected = json.loads(UPSTREAM_SNAPSHOT)
     events = expected["WatcherHub"]["EventHistory"]["Queue"]["Events"]
     events += [None] * (1000 - len(events))
@@ -55,7 +55,7 @@ def test_writes_what_etcd_writes():
     assert encode_v2store(Membership({MEMBER.id: MEMBER}, set(), Version(3, 5))) == text
 
 
-def test_reads_what_etcd_wrote():
+def test_v2_store_written_by_etcd_is_decoded():
     found = decode_v2store(UPSTREAM_SNAPSHOT.encode())
     assert found.members == {MEMBER.id: MEMBER}
     assert (found.removed, found.version, found.has_user_data) == (set(), Version(3, 5), False)

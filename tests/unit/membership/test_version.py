@@ -50,7 +50,7 @@ def test_server_reports_etcd_version_and_minimum_cluster_version():
 
 
 @pytest.mark.parametrize("text", ["3.5", "3.5.0", "3.5.9"])
-def test_downgrade_targets_have_no_patch(text):
+def test_downgrade_targets_have_no_patch_version(text):
     assert parse_downgrade_target(text) == V3_5
 
 

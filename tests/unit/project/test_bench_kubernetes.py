@@ -34,10 +34,11 @@ def results() -> Results:
     return Results({"cores": 2}, {row.name: row for row in (floor, update, pause)})
 
 
-def test_ratios_pair_the_rounds_and_favor_quorate_above_1(results: Results) -> None:
+def test_ratios_are_computed_per_round_and_exceed_1_when_quorate_is_better(results: Results) -> None:
     row = results.rows["leader/update/1"]
     assert row.spread("quorate", "rate") == Spread(400, 200, 900, 3)
-    assert row.ratio("rate") == Spread(2, 1, 3, 3)  # the ratio of the medians would be 1.33
+    # The median of the per-round ratios is 2. Dividing the two servers' medians would give 1.33 instead.
+    assert row.ratio("rate") == Spread(2, 1, 3, 3)
     assert row.ratio("cpu_us") == Spread(0.5, 0.25, 0.75, 3)
 
 
@@ -48,12 +49,12 @@ def test_numbers_have_three_significant_digits(value: float, text: str) -> None:
     assert format_number(value) == text
 
 
-def test_servers_alternate_in_going_first() -> None:
+def test_benchmark_alternates_which_server_runs_first() -> None:
     order = [server for _, server in rows.turns(3)]
     assert order == ["quorate", "upstream", "upstream", "quorate", "quorate", "upstream"]
 
 
-def test_selection_matches_whole_parts_of_names() -> None:
+def test_row_selection_matches_only_complete_components_of_row_names() -> None:
     assert rows.select(["start", "put/1"]) == ["leader/put/1", "start"]
     assert rows.select(["mixed"]) == ["leader/mixed/64", "follower/mixed/64"]
     assert set(rows.select([])) - set(rows.select(["main"])) == {"start", "growth"}
@@ -110,6 +111,6 @@ def test_plot_places_ratios_on_a_logarithmic_axis(results: Results) -> None:
     assert "pause, growing to <9> keys" in picture.itertext()
 
 
-def test_plot_needs_a_ratio() -> None:
+def test_plotting_results_without_any_ratio_fails() -> None:
     with pytest.raises(ValueError, match="no ratio"):
         plot.svg(Results())

@@ -47,7 +47,10 @@ def functions(tree: ast.AST) -> Iterator[ast.FunctionDef]:
 
 
 def exception_name_reused_for_another_type(tree: ast.AST) -> Found:
-    """mypyc gives the name the type of its first `except` clause, so another exception type causes a TypeError."""
+    """Find a variable that `except ... as` clauses reuse for different exception types.
+
+    mypyc gives the variable the type from the first clause, so another exception type causes a TypeError.
+    """
     for function in functions(tree):
         kinds: dict[str, str] = {}
         for node in inside(function):
@@ -58,7 +61,10 @@ def exception_name_reused_for_another_type(tree: ast.AST) -> Found:
 
 
 def loop_reassigns_its_iterable(tree: ast.AST) -> Found:
-    """A compiled `for` loop reads the variable with its list, or the end of its range, again in each iteration."""
+    """Find `for` loops that reassign the variable holding their list or the end of their range.
+
+    Unlike an interpreted loop, a compiled loop reads that variable again in each iteration.
+    """
     for loop in ast.walk(tree):
         if isinstance(loop, ast.For):
             names = {node.id for node in ast.walk(loop.iter) if isinstance(node, ast.Name)}
@@ -125,7 +131,7 @@ def test_each_rule_detects_its_construct(rule: Callable[[ast.AST], Found], sourc
 
 @pytest.mark.parametrize("key", ["compiled", "interpreted", "client", "hot"])
 def test_every_compile_pattern_matches_a_module(key: str) -> None:
-    """A stale pattern would silently leave a module interpreted, or the hot path unoptimized."""
+    """A pattern that matches no module would silently leave the intended module uncompiled or unoptimized."""
     source = ROOT / "src"
     modules = [".".join(path.relative_to(source).with_suffix("").parts) for path in source.rglob("*.py")]
     candidates = compiled_modules() if key in ("client", "hot") else modules

@@ -34,7 +34,7 @@ def is_nested(parsed: Any, inside: bool = False) -> bool:
         elif code is _constants.BRANCH:
             if any(is_nested(branch, inside) for branch in arguments[1]):
                 return True
-        elif isinstance(arguments, tuple):  # groups, lookaheads and lookbehinds
+        elif isinstance(arguments, tuple):  # Groups, lookaheads and lookbehinds keep their subpatterns in a tuple.
             within = [part for part in arguments if isinstance(part, _parser.SubPattern)]
             if any(is_nested(part, inside) for part in within):
                 return True

@@ -1,4 +1,4 @@
-"""In CI an unexpected skip fails the run."""
+"""In CI, a test that is skipped unexpectedly fails the test run."""
 
 from __future__ import annotations
 

@@ -102,7 +102,7 @@ class SimStorage(MemoryStorage):
 
 
 class Member:
-    """One member: its disk, and, while it runs, its raft and its state machine."""
+    """A simulated member. Its disk survives a crash; its Raft node and state machine exist only while it runs."""
 
     def __init__(self, id: int, disk: Disk) -> None:
         self.id = id
@@ -154,13 +154,13 @@ class Simulation:
         self.compactions = rng.choice([0.0, 0.01, 0.05])
         self.network: list[tuple[int, int, int, bytes]] = []  # (delivery time, sequence number, sender, message)
         self.sequence = 0
-        self.partition: set[int] = set()  # one side of a partition
+        self.partition: set[int] = set()  # The IDs of the members on one side of the network partition.
         self.mute: set[int] = set()  # Messages from these members are dropped.
         voters = list(range(1, rng.choice([1, 2, 3, 3, 3, 5]) + 1))
         start = Snapshot(b"state", 1, 1, ConfState(voters))
         # The history that the invariant checks need.
         self.entries: dict[tuple[int, int], tuple[int, bytes | None, int]] = {}
-        self.committed: dict[int, int] = {1: 1}  # index -> term
+        self.committed: dict[int, int] = {1: 1}  # Maps each committed index to the term of its entry.
         self.commit_max = 1
         self.leaders: dict[int, int] = {}
         self.votes: dict[tuple[int, int], int] = {}
@@ -231,8 +231,8 @@ class Simulation:
         member.ready = None
 
     def _tear(self, member: Member, ready: Ready) -> None:
-        # Simulate a torn write: some entries reach the disk, but the hard state after them does not. Writes that change
-        # the commit index are not torn, because even etcd would then forget a configuration that it had applied.
+        # Simulate a torn write: some entries reach the disk, but the hard state after them does not. Never tear a write
+        # that changes the commit index: the member could forget a configuration that it had applied, as etcd would too.
         disk = member.disk
         state = ready.hard_state
         if ready.snapshot is not None or (state is not None and state.commit != disk.commit_written()):
@@ -296,7 +296,7 @@ class Simulation:
         self.check(to)
 
     def deliver_own(self, member: Member) -> None:
-        """Deliver a response from the member's own storage. These are never lost or reordered."""
+        """Deliver a response from the member's own storage. Storage responses are never lost or reordered."""
         if member.inbox:
             try:
                 member.node.step(codec.decode_message(member.inbox.pop(0)))
@@ -379,7 +379,7 @@ class Simulation:
         self, member: Member, state: HardState | None, entries: list[Entry], snapshot: Snapshot | None, sync: bool
     ) -> None:
         if snapshot is not None:
-            # The state machine is replaced together with the log.
+            # A snapshot replaces both the member's Raft log and its state machine.
             member.storage.apply_snapshot(snapshot)
             member.applied = snapshot.index
             member.applied_term = snapshot.term
@@ -603,7 +603,7 @@ class Simulation:
                 self.fault()
             self.step()
 
-    # -- healing
+    # -- ending all faults and checking that the group recovers
 
     def heal(self) -> None:
         """End all faults, and require a leader, a new commit and convergence within a bounded time.
@@ -658,9 +658,9 @@ class Simulation:
         self._stop_removed_members()
 
     def _stop_removed_members(self) -> None:
-        # Without pre-vote, a member that has not learned of its removal campaigns forever, so etcd makes it exit. Take
-        # the membership from the member with the highest applied index, but keep a removed member running while any
-        # current member still counts its vote.
+        # Stop removed members, as etcd does: without pre-vote, a member that has not learned of its removal would
+        # campaign forever. The member with the highest applied index defines the membership. A removed member keeps
+        # running while any current member still counts its vote.
         most_applied = max(self.members.values(), key=lambda member: member.applied)
         needed = set(most_applied.node.raft.tracker.ids)
         for id in most_applied.node.raft.tracker.ids:

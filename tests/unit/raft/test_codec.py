@@ -130,7 +130,7 @@ def test_docstring_example_encodes_as_documented() -> None:
 
 
 def test_entry_encoding_matches_an_upstream_etcd_wal() -> None:
-    # The first entry of a new member's log, from a dissected WAL of 3.5.1: the ConfChange that adds the member itself.
+    # The expected bytes are the first entry in a WAL written by etcd 3.5.1: the ConfChange that adds the member itself.
     context = b'{"id":10945563741364682675,"peerURLs":["http://127.0.0.1:24701"],"name":"m1"}'
     member = 0x97E6743B0E6FFFB3
     change = ConfChange(0, 0, member, context)
@@ -173,16 +173,16 @@ def test_unknown_fields_and_packed_lists_are_accepted() -> None:
         "08",  # a tag without a value
         "0880",  # unfinished varint
         "08" + "ff" * 10 + "01",  # a varint of eleven bytes
-        "22ff01",  # length past the end
-        "22ffffffffffffffffff01",  # length 2**64-1
+        "22ff01",  # a field whose declared length exceeds the remaining bytes
+        "22ffffffffffffffffff01",  # a field with a declared length of 2**64-1
         "2000",  # the Data field with the varint wire type
         "0a00",  # the Type field with the bytes wire type
-        "0000",  # field number 0
-        "a706",  # wire type 7
+        "0000",  # field number 0, which protobuf does not allow
+        "a706",  # wire type 7, which does not exist
         "a406",  # end of a group that never began
         "a306",  # a group that never ends
-        "a106010203",  # short fixed64
-        "088080808008",  # an enum beyond int32
+        "a106010203",  # a fixed64 field with only three of its eight bytes
+        "088080808008",  # an enum value that does not fit into an int32
     ],
 )
 def test_malformed_bytes_are_a_value_error(data: str) -> None:

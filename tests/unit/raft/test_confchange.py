@@ -105,7 +105,7 @@ def test_simple_conf_change_may_alter_at_most_one_voter() -> None:
         assert tracker.ids == sorted(voters + learners)
 
 
-def test_a_refused_change_leaves_progress_alone() -> None:
+def test_rejected_conf_change_leaves_follower_progress_unchanged() -> None:
     tracker = Tracker(10, 0)
     tracker.switch(*confchange.restore(tracker, 10, ConfState([1, 2, 3])))
     progress = tracker.progress[2]
@@ -169,7 +169,8 @@ def test_inflights_match_a_reference_queue() -> None:
 
 
 def test_follower_returns_to_probe_state_after_a_snapshot() -> None:
-    # The next probe starts after the snapshot on success, and after the match index on failure.
+    # If the snapshot was delivered, the leader next probes the entry after the snapshot's index. If delivery failed, it
+    # probes the entry after the follower's match index.
     progress = Progress(3, 4, Inflights(5, NO_LIMIT), False, True)
     progress.become_snapshot(10)
     assert progress.is_paused()

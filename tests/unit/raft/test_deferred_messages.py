@@ -1,4 +1,4 @@
-"""Raft's `thrifty` option, which omits or defers redundant messages, and its fallbacks."""
+"""Tests of Raft's `thrifty` option, which omits or defers redundant messages, including when messages are lost."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.unit.raft.group import Group
 
 
 def busy(count=3, thrifty=True, learners=None):
-    """Return a group whose leader, member 1, may defer messages and has confirmed a read."""
+    """Return a group whose leader, member 1, has served a write and a read. If `thrifty`, it may defer messages."""
     group = Group(count, learners, thrifty=thrifty)
     group.elect(1)
     group[1].raft.may_defer = thrifty
@@ -49,7 +49,7 @@ def test_message_saving_mode_halves_the_messages_per_write_and_read(thrifty, per
     assert [state.index for state in group[1].reads] == [group[1].raft.log.last_index()]
 
 
-def test_a_deferred_commit_index_goes_with_the_next_append_or_on_request():
+def test_deferred_commit_index_is_sent_with_the_next_append_or_on_request():
     group = busy()
     first = commits(group)[0] + 1
     write(group, 1)
@@ -70,7 +70,7 @@ def test_a_follower_learns_at_once_that_its_own_proposal_is_committed():
 
 
 @pytest.mark.parametrize(("count", "learners"), [(3, None), (5, None), (3, [3])])
-def test_a_follower_can_apply_up_to_the_index_of_its_read(count, learners):
+def test_reading_follower_learns_the_commit_index_that_its_read_needs(count, learners):
     group = busy(count, learners=learners)
     write(group, 1)
     read(group, 3)
@@ -96,7 +96,7 @@ def test_read_index_falls_back_to_all_followers_if_the_preferred_one_is_down():
 
 
 @pytest.mark.parametrize(("count", "learners", "enough"), [(3, None, True), (4, None, False), (3, [3], False)])
-def test_a_read_needs_no_heartbeat_only_if_its_sender_completes_a_quorum(count, learners, enough):
+def test_follower_read_skips_heartbeats_only_if_follower_and_leader_form_a_quorum(count, learners, enough):
     group = busy(count, learners=learners)
     group.isolated = set(group.members) - {1, 3}
     read(group, 3)

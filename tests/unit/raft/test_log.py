@@ -1,4 +1,4 @@
-"""Compare the Raft log with a model that is a single list, and test the storage's own rules."""
+"""Compare the Raft log with a list-based reference model, and test the log's storage separately."""
 
 from __future__ import annotations
 
@@ -44,15 +44,16 @@ def test_storage_knows_the_term_before_its_first_entry() -> None:
     ("new", "expected"),
     [
         (entries(1, 1, 1), [(3, 3), (4, 4), (5, 5)]),  # all new entries are already compacted
-        (entries(3, 3, 4, 5), [(3, 3), (4, 4), (5, 5)]),  # identical to the stored entries
-        (entries(3, 3, 6, 6), [(3, 3), (4, 6), (5, 6)]),  # conflicts with the stored entries from index 4
-        (entries(3, 3, 4, 5, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # overlaps and extends the log
-        (entries(1, 1, 1, 5), [(3, 5)]),  # partly compacted; truncates the log
-        (entries(4, 5), [(3, 3), (4, 5)]),  # truncates the log
-        (entries(6, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # directly after the last entry
+        (entries(3, 3, 4, 5), [(3, 3), (4, 4), (5, 5)]),  # the new entries equal the stored entries
+        # The new entries conflict with the stored entries from index 4.
+        (entries(3, 3, 6, 6), [(3, 3), (4, 6), (5, 6)]),
+        (entries(3, 3, 4, 5, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # the new entries overlap and extend the log
+        (entries(1, 1, 1, 5), [(3, 5)]),  # only the last new entry is not yet compacted; it replaces the stored entries
+        (entries(4, 5), [(3, 3), (4, 5)]),  # the new entry replaces the stored entries 4 and 5
+        (entries(6, 5), [(3, 3), (4, 4), (5, 5), (6, 5)]),  # the new entry follows the last stored entry
     ],
 )
-def test_storage_append_overwrites(new: list[Entry], expected: list[tuple[int, int]]) -> None:
+def test_storage_append_overwrites_conflicting_entries(new: list[Entry], expected: list[tuple[int, int]]) -> None:
     storage = stored(3, 4, 5, offset=2)
     storage.append(new)
     assert ids(storage.entries(3, storage.last_index() + 1, NO_LIMIT)) == expected
@@ -83,7 +84,7 @@ def test_storage_compacts_and_snapshots_within_bounds() -> None:
     assert (storage.first_index(), storage.last_index(), storage.term(9)) == (10, 9, 7)
 
 
-def test_compacting_a_large_log_keeps_the_rest() -> None:
+def test_compacting_a_large_log_keeps_the_later_entries() -> None:
     storage = MemoryStorage()
     storage.append([Entry(0, 1, index) for index in range(1, 105_001)])
     storage.compact(100_000)
@@ -198,7 +199,8 @@ def test_reading_below_the_first_index_raises_compacted() -> None:
 @pytest.mark.parametrize(
     ("index", "term", "expected"),
     [
-        # The log has the terms 1 1 1 5 5 5. Expect the last entry whose index and term do not exceed the given ones.
+        # The log's six entries have the terms 1, 1, 1, 5, 5, 5. `expected` is the (index, term) of the last entry whose
+        # index is at most `index` and whose term is at most `term`.
         (6, 4, (3, 1)),
         (6, 5, (6, 5)),
         (2, 9, (2, 1)),

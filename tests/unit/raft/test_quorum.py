@@ -11,7 +11,7 @@ CASES = 20_000
 
 
 def model_majority(acked: list[int]) -> int:
-    # The highest of the acknowledged indexes (or 0) that more than half of the voters have reached.
+    # Return the highest index that more than half of the voters have acknowledged. Without voters, there is no limit.
     if not acked:
         return INFINITY
     reached = [index for index in [0, *acked] if sum(other >= index for other in acked) * 2 > len(acked)]
@@ -19,7 +19,7 @@ def model_majority(acked: list[int]) -> int:
 
 
 def model_vote(voters: list[int], votes: dict[int, bool]) -> int:
-    # Try every combination of the missing votes.
+    # Compute the election result for every way in which the remaining voters could still vote.
     missing = [voter for voter in voters if voter not in votes]
     outcomes = set()
     for pattern in range(1 << len(missing)):

@@ -162,8 +162,9 @@ def test_vote_resets_the_election_timer_but_pre_vote_does_not() -> None:
     assert member.raft.election_elapsed == 0
 
 
-def test_a_leader_that_is_alive_keeps_others_from_being_elected() -> None:
-    # Raft thesis 4.2.3: a request with a higher term is ignored within an election timeout of hearing from a leader.
+def test_vote_requests_are_ignored_while_the_leader_is_alive() -> None:
+    # Raft thesis 4.2.3: for one election timeout after hearing from a leader, a member ignores vote requests, even
+    # those with a higher term.
     member = follower(term=1, check_quorum=True)
     member.step(Message(MSG_HEARTBEAT, to=1, frm=3, term=1))
     request = Message(MSG_VOTE, to=1, frm=2, term=9, index=9, log_term=9)
@@ -198,7 +199,7 @@ def test_duplicate_vote_counts_once() -> None:
     assert member.raft.role == LEADER
 
 
-def test_candidate_that_loses_becomes_follower_in_the_same_term() -> None:
+def test_candidate_that_loses_the_election_becomes_follower_in_the_same_term() -> None:
     member = follower()
     member.node.campaign()
     member.work()
@@ -208,7 +209,8 @@ def test_candidate_that_loses_becomes_follower_in_the_same_term() -> None:
 
 
 def test_election_timeouts_are_spread_by_the_injected_randomness() -> None:
-    # Raft paper 5.2: the timeout is drawn from [timeout, 2 * timeout) at each change of role or term.
+    # Raft paper 5.2: at each change of role or term, a member picks a random election timeout between one and two times
+    # the configured timeout.
     draws = [0, 4, 9]
     storage = storage_with([], [1, 2, 3])
     member = Member.__new__(Member)
@@ -253,7 +255,7 @@ def test_non_members_learners_and_members_restoring_a_snapshot_do_not_campaign()
 
 
 def test_timeout_now_skips_pre_vote_and_campaigns_as_a_leader_transfer() -> None:
-    # Raft thesis 3.10: leadership transfer.
+    # Raft thesis 3.10: the target of a leadership transfer starts an election as soon as it receives TimeoutNow.
     member = follower(term=1, pre_vote=True)
     requests = member.step(Message(MSG_TIMEOUT_NOW, to=1, frm=2, term=1))
     assert member.raft.role == CANDIDATE
@@ -264,7 +266,7 @@ def test_timeout_now_skips_pre_vote_and_campaigns_as_a_leader_transfer() -> None
 
 
 def test_mismatched_append_is_rejected_with_a_hint() -> None:
-    # Raft paper 5.3 (end): the hint skips a whole term of conflicting entries at once.
+    # End of Raft paper 5.3: the hint in a rejection lets the leader skip a whole term of conflicting entries at once.
     member = follower(1, 3, 3, 3, term=4)
     (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=4, index=5, log_term=2))
     assert (response.reject, response.index, response.reject_hint, response.log_term) == (True, 5, 2, 1)
@@ -285,7 +287,7 @@ def test_stale_append_does_not_truncate_matching_entries() -> None:
     assert (response.index, member.raft.log.last_index()) == (3, 5)
 
 
-def test_a_conflicting_tail_is_replaced() -> None:
+def test_append_replaces_conflicting_entries_at_the_end_of_the_log() -> None:
     member = follower(1, 1, 1, 1, term=1)
     new = entries(1, 2)
     (response,) = member.step(Message(MSG_APP, to=1, frm=2, term=2, index=1, log_term=1, entries=new))
@@ -304,7 +306,7 @@ def test_conflict_with_a_committed_entry_is_fatal() -> None:
 
 
 def test_follower_commits_only_up_to_the_last_entry_of_the_append() -> None:
-    # Raft paper figure 2, AppendEntries rule 5.
+    # Raft paper figure 2, AppendEntries rule 5: commitIndex = min(leaderCommit, index of the last new entry).
     member = follower(1, 1, 1, term=1)
     member.step(Message(MSG_APP, to=1, frm=2, term=1, index=1, log_term=1, entries=entries(1), commit=9))
     assert member.raft.log.committed == 2
@@ -375,7 +377,7 @@ def test_replication_continues_while_earlier_entries_are_being_applied() -> None
 
 
 def test_entries_of_earlier_terms_commit_only_with_an_entry_of_the_current_term() -> None:
-    # Raft paper figure 8.
+    # Raft paper figure 8: an entry from an earlier term can still be overwritten after a quorum has stored it.
     member = leader(1, 2, term=3)
     member.step(Message(MSG_APP_RESP, to=1, frm=2, term=4, index=3))
     assert member.raft.log.committed == 1
@@ -383,7 +385,7 @@ def test_entries_of_earlier_terms_commit_only_with_an_entry_of_the_current_term(
     assert member.raft.log.committed == 4
 
 
-def test_a_new_leader_appends_an_empty_entry_and_probes() -> None:
+def test_new_leader_appends_an_empty_entry_and_probes_its_followers() -> None:
     member = follower(1, term=1)
     member.node.campaign()
     member.work()
@@ -442,7 +444,7 @@ def test_proposals_are_dropped_without_a_leader_and_during_leader_transfer() -> 
         group[2].node.propose([b"a"])
 
 
-def test_a_follower_forwards_a_batch_without_a_term() -> None:
+def test_follower_forwards_proposals_in_a_message_without_a_term() -> None:
     group = Group(3)
     group.elect(1)
     group[2].node.propose([b"a", b"b"])
@@ -450,7 +452,7 @@ def test_a_follower_forwards_a_batch_without_a_term() -> None:
     assert (message.type, message.to, message.frm, message.term, len(message.entries)) == (MSG_PROP, 1, 2, 0, 2)
 
 
-def test_a_forwarded_proposal_that_is_delivered_twice_is_two_proposals() -> None:
+def test_forwarded_proposal_that_is_delivered_twice_is_appended_twice() -> None:
     group = Group(3)
     group.elect(1)
     group[2].node.propose([b"a"])
@@ -520,7 +522,7 @@ def test_full_inflight_window_pauses_appends_until_a_heartbeat_response() -> Non
     assert [(m.type, m.index, len(m.entries)) for m in responses] == [(MSG_APP, 4, 0)]
 
 
-def test_inflight_bytes_are_limited_too() -> None:
+def test_inflight_window_also_limits_bytes() -> None:
     group = Group(2, max_size_per_msg=50, max_inflight_bytes=50)
     group.elect(1)
     group.isolated = {2}
@@ -573,7 +575,7 @@ def test_member_restoring_a_snapshot_appends_and_votes_but_does_not_apply_or_cam
     assert {message.type for message in member.work()} == {MSG_VOTE}
 
 
-def test_a_snapshot_that_leaves_the_member_out_is_ignored() -> None:
+def test_member_ignores_a_snapshot_whose_configuration_excludes_it() -> None:
     member = follower(term=1)
     snapshot = Snapshot(None, 9, 1, ConfState([2, 3], learners_next=[1]))
     (response,) = member.step(Message(MSG_SNAP, to=1, frm=2, term=1, snapshot=snapshot))
@@ -599,7 +601,7 @@ def test_snapshot_already_covered_by_the_log_only_advances_the_commit_index() ->
 # -- timeouts and leader transfer
 
 
-def test_a_leader_without_a_quorum_steps_down_and_learners_do_not_help() -> None:
+def test_leader_steps_down_without_a_quorum_of_voters_even_if_learners_respond() -> None:
     # Raft thesis 6.2: a leader steps down if it cannot reach a quorum.
     group = Group(4, learners=[4], check_quorum=True)
     group.elect(1)
@@ -625,7 +627,7 @@ def test_leader_transfer_is_aborted_after_an_election_timeout() -> None:
     group[1].node.propose([b"x"])
 
 
-def test_a_transfer_brings_the_peer_up_to_date_first() -> None:
+def test_leader_transfer_first_brings_the_target_up_to_date() -> None:
     group = Group(3, pre_vote=True, check_quorum=True)
     group.elect(1)
     group.isolated = {2}
@@ -639,7 +641,7 @@ def test_a_transfer_brings_the_peer_up_to_date_first() -> None:
     assert group[2].raft.log.last_index() == group[1].raft.log.last_index() == 4
 
 
-def test_a_transfer_to_oneself_or_a_learner_is_ignored_and_another_target_replaces_the_first() -> None:
+def test_leader_transfer_ignores_invalid_targets_and_uses_the_latest_valid_target() -> None:
     group = Group(4, learners=[4])
     group.elect(1)
     for target in (1, 4, 9):
@@ -654,7 +656,7 @@ def test_a_transfer_to_oneself_or_a_learner_is_ignored_and_another_target_replac
 # -- configuration (Raft paper 6, Raft thesis 4)
 
 
-def test_a_second_change_waits_until_the_first_is_applied() -> None:
+def test_second_conf_change_is_not_accepted_until_the_first_is_applied() -> None:
     group = Group(3)
     group.elect(1)
     node = group[1].node
@@ -715,7 +717,8 @@ def test_removed_member_votes_for_the_last_voter_despite_having_a_longer_log() -
     group.settle()
     removed = group[1]
     removal = removed.raft.log.last_index() - 1
-    for frm, granted in ((2, True), (3, False)):  # Member 2 crashed and lost the entries after the removal.
+    # Both candidates lack the entry that follows the removal. Only member 2, the last voter, gets the pre-vote.
+    for frm, granted in ((2, True), (3, False)):
         request = Message(MSG_PRE_VOTE, to=1, frm=frm, term=9, index=removal, log_term=1)
         assert [response.reject for response in of_type(removed.step(request), MSG_PRE_VOTE_RESP)] == [not granted]
 
@@ -731,7 +734,7 @@ def test_pending_entries_commit_when_a_removal_shrinks_the_quorum() -> None:
 
 
 def test_joint_configurations_need_both_majorities() -> None:
-    # Raft paper 6: joint consensus.
+    # Raft paper 6: in joint consensus, a commit needs a quorum of both the old and the new configuration.
     group = Group(3)
     group.elect(1)
     steps = [ConfChangeSingle(ADD_NODE, 4), ConfChangeSingle(REMOVE_NODE, 3), ConfChangeSingle(ADD_NODE, 5)]
@@ -892,13 +895,13 @@ def test_restart_redelivers_committed_entries_after_the_applied_index() -> None:
         ({"read_only": READ_ONLY_LEASE_BASED}, "CheckQuorum"),
     ],
 )
-def test_contradicting_parameters_are_refused(options: dict[str, int], text: str) -> None:
+def test_contradictory_raft_settings_are_refused(options: dict[str, int], text: str) -> None:
     given = {"id": 1, "storage": MemoryStorage(), "random": lambda _bound: 0, **options}
     with pytest.raises(ValueError, match=text):
         Config(**given).validate()
 
 
-# -- Ready
+# -- Ready, the batch of work that Raft hands to the server
 
 
 def test_a_new_commit_index_alone_needs_no_sync() -> None:
@@ -921,7 +924,7 @@ def test_raw_node_requires_advance_between_two_ready_calls() -> None:
     assert not member.node.has_ready()
 
 
-def test_steps_between_ready_and_advance_are_kept_for_the_next_ready() -> None:
+def test_entries_proposed_between_ready_and_advance_appear_in_the_next_ready() -> None:
     member = leader(voters=1)
     member.node.propose([b"a"])
     first = member.node.ready()
@@ -1024,8 +1027,8 @@ def random_message(rng: random.Random, member: Member) -> Message:
 @pytest.mark.parametrize("role", [FOLLOWER, CANDIDATE, LEADER])
 @pytest.mark.parametrize("seed", range(40))
 def test_random_messages_never_violate_log_invariants(role: int, seed: int) -> None:
-    # The member must keep running or report corruption. Corruption is allowed only for a commit index beyond its log, a
-    # conflict with a committed entry, or an invalid configuration change.
+    # After each random message, the member must keep running or report corruption. It may report corruption only for a
+    # commit index beyond its log, a conflict with a committed entry, or an invalid configuration change.
     rng = random.Random(seed)
     member = leader(1, 1, max_size_per_msg=30) if role == LEADER else follower(1, 1, term=1, max_size_per_msg=30)
     if role == CANDIDATE:

@@ -1,4 +1,4 @@
-"""Inspection, choice and recovery of data directories on a simulated disk."""
+"""Tests of how `quorate recover` inspects data directories, chooses the best one and recovers it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from tests.unit.storage.loop import FakeLoop
 
 URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
 IDS = {each.name: each.id for each in Cluster.from_initial(NullLog(), URLS, "etcd-cluster").member_list()}
-FIRST = len(URLS)  # the entries that add the members
+FIRST = len(URLS)  # Every Raft log starts with this many entries, one to add each member.
 KEEP = Options(0, [])
 Change = InternalRaftRequest | ConfChange
 
@@ -55,7 +55,7 @@ def put(key: str, size: int = 1) -> InternalRaftRequest:
 
 @contextmanager
 def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[ServerComponents]:
-    """Load a directory as a member does, with the flags of its first start."""
+    """Open a data directory as a starting member does, using the member's initial cluster settings."""
     config = ServerConfig(name=name, data_dir=f"/{name}", dedicated_wal_dir=wal_dir)
     options = BootstrapOptions(URLS, peer_urls=URLS[name])
     with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as components:
@@ -63,7 +63,10 @@ def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[Serve
 
 
 def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str = "a", wal_dir: str = "") -> None:
-    """Write a directory whose log has these entries of term 2. The first `committed` are known to be committed."""
+    """Create a data directory whose WAL holds `changes` as entries of term 2.
+
+    `committed` is the number of those entries that the WAL records as committed.
+    """
     entries = [
         Entry(ENTRY_CONF_CHANGE, 2, index, encode_conf_change(each))
         if isinstance(each, ConfChange)
@@ -76,7 +79,7 @@ def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str =
         end = components.wal.offset
     wal = Paths(f"/{name}", wal_dir).wal
     with closing(disk.open(f"{wal}/{list_segments(disk, wal, NullLog())[-1]}")) as segment:
-        segment.truncate(end + 4096)  # less to copy
+        segment.truncate(end + 4096)  # Drop most of the preallocated space, so that recovery has less data to copy.
         segment.sync()
 
 
@@ -97,7 +100,7 @@ def keys_of_sole_member(disk: SimDisk, wal_dir: str = "") -> list[bytes]:
         return [each.key for each in pb.RangeResponse.FromString(fields).kvs]
 
 
-def test_entries_after_the_commit_index_are_kept() -> None:
+def test_recovery_keeps_entries_after_the_commit_index() -> None:
     disk = SimDisk()
     create(disk, [put("1"), put("2"), put("3")], 1)
     before = inspect(disk, "host", "/a")
@@ -108,7 +111,7 @@ def test_entries_after_the_commit_index_are_kept() -> None:
     assert replace(inspect(disk, "host", copy_path(before, KEEP)), data_dir="/a") == before
 
 
-def test_entries_that_are_applied_in_chunks_are_kept() -> None:
+def test_recovery_keeps_entries_that_are_applied_in_chunks() -> None:
     disk = SimDisk()
     delete = InternalRaftRequest(delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     compact = InternalRaftRequest(compaction=pb.CompactionRequest(revision=2000))
@@ -118,7 +121,7 @@ def test_entries_that_are_applied_in_chunks_are_kept() -> None:
 
 
 @pytest.mark.slow
-def test_a_log_that_needs_several_database_commits_is_kept() -> None:
+def test_recovery_keeps_all_entries_when_replay_needs_several_database_commits() -> None:
     disk, keys = SimDisk(), [f"{number:03}" for number in range(2 + (UNSAVED_BYTES >> 20))]
     create(disk, [put(key, 1 << 20) for key in keys], 0)
     run(disk)
@@ -126,7 +129,7 @@ def test_a_log_that_needs_several_database_commits_is_kept() -> None:
 
 
 @pytest.mark.parametrize("bump", [0, DEFAULT_BUMP])
-def test_recovery_raises_the_revision_by_the_bump(bump: int) -> None:
+def test_recovery_raises_the_revision_by_the_requested_amount(bump: int) -> None:
     disk = SimDisk()
     create(disk, [put("1"), put("2")], 1)
     run(disk, Options(bump, []))
@@ -153,7 +156,8 @@ def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: s
         after = inspect(disk, "host", "/a", wal_dir)
         outcomes.append("old" if after == before else "new")
         assert after == before or make_plan([after]).is_done
-        if operation % 2:  # the member may be started before the command is run again
+        # In half of the cases, start the member before repeating the interrupted recovery, as an operator might.
+        if operation % 2:
             with started(disk, "a", wal_dir) as components:
                 assert components.raft_storage.last_index() == after.last_index
         run(disk, wal_dir=wal_dir)
@@ -167,13 +171,14 @@ def test_a_torn_end_of_the_wal_is_dropped() -> None:
     create(disk, [put("1"), put("2", 20_000)], 0)
     with closing(disk.open(f"/a/member/wal/{disk.list_dir('/a/member/wal')[0]}")) as segment:
         segment.truncate(10_000)
-    disk.fail("remove", path="/a/member/wal/")  # keep the old segment, which must be readable
+    # Make deleting the old WAL segment fail, to check that the member can start while that segment still exists.
+    disk.fail("remove", path="/a/member/wal/")
     with pytest.raises(OSError, match="Input/output"):
         run(disk)
     assert keys_of_sole_member(disk) == [b"1"]
 
 
-def test_uncommitted_membership_changes_do_not_survive() -> None:
+def test_recovery_discards_uncommitted_membership_changes() -> None:
     disk = SimDisk()
     add = ConfChange(0, ADD_NODE, 7, member_json(Member(7, ["http://d:2380"])))
     create(disk, [put("1"), add, put("2")], 1)
@@ -193,7 +198,7 @@ def test_a_member_whose_uncommitted_entries_remove_all_others_still_needs_recove
 
 
 @pytest.mark.parametrize("committed", [1, 2])
-def test_a_removed_survivor_needs_its_peer_url(committed: int) -> None:
+def test_recovering_a_removed_member_requires_the_peer_urls_flag(committed: int) -> None:
     disk = SimDisk()
     create(disk, [put("1"), ConfChange(0, REMOVE_NODE, IDS["a"])], committed)
     replay(disk, "/a", FIRST + committed)
@@ -204,7 +209,7 @@ def test_a_removed_survivor_needs_its_peer_url(committed: int) -> None:
     assert inspect(disk, "host", "/a").members[0].peer_urls == ["http://new:2380"]
 
 
-def test_a_learner_becomes_the_voter() -> None:
+def test_recovered_learner_becomes_the_only_voter() -> None:
     disk = SimDisk()
     own = Member(IDS["a"], URLS["a"], is_learner=True)
     with started(disk) as components:
@@ -218,7 +223,7 @@ def test_a_learner_becomes_the_voter() -> None:
 
 
 @pytest.mark.parametrize("is_overwritten", [False, True])
-def test_a_database_ahead_of_the_wal_decides_the_position(is_overwritten: bool) -> None:
+def test_log_position_comes_from_the_database_if_it_is_ahead_of_the_wal(is_overwritten: bool) -> None:
     disk = SimDisk()
     create(disk, [put("1"), put("2")], 2)
     replay(disk, "/a", FIRST + 2)
@@ -238,7 +243,7 @@ def test_a_database_ahead_of_the_wal_decides_the_position(is_overwritten: bool) 
     assert keys_of_sole_member(disk) == [b"1", b"2"]
 
 
-def test_directories_that_are_in_use_changed_or_full_are_refused() -> None:
+def test_recovery_refuses_a_directory_that_is_in_use_has_changed_or_is_on_a_full_disk() -> None:
     disk = SimDisk()
     create(disk, [put("1")], 1)
     plan = make_plan([inspect(disk, "host", "/a")])
@@ -282,14 +287,17 @@ def survivor(member_id: int, term: int, index: int, voters: int = 5) -> Survivor
     return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False)
 
 
-def test_the_last_term_decides_before_the_last_index_and_ties_are_the_same_everywhere() -> None:
+def test_survivors_are_ranked_by_last_term_then_last_index_with_a_deterministic_tie_break() -> None:
     assert make_plan([survivor(1, 2, 90), survivor(2, 3, 10), survivor(3, 3, 11)]).best.member_id == 3
     tied = [survivor(2, 3, 10), survivor(1, 3, 10)]
     assert make_plan(tied).best == make_plan(tied[::-1]).best
 
 
 def test_a_log_that_lacks_committed_entries_is_not_chosen() -> None:
-    """The leader of term 4 has committed entries of term 2, and replaced those of term 3."""
+    """Member 2 has the higher last term, 3, but its log is outdated.
+
+    The leader of term 4 has overwritten the entries of term 3, and committed entries of term 2 that member 2 lacks.
+    """
     catching_up = replace(survivor(1, 2, 90), term=4, commit_index=90)
     assert make_plan([survivor(2, 3, 10), catching_up]).best == catching_up
 
@@ -306,7 +314,7 @@ def test_a_member_with_only_bootstrap_entries_does_not_prove_that_no_write_is_lo
     assert (plan.best.member_id, plan.may_lose_writes, plan.has_quorum) == (1, True, False)
 
 
-def test_mixed_clusters_are_refused() -> None:
+def test_survivors_from_different_clusters_are_refused() -> None:
     with pytest.raises(BackupError, match=r"different clusters: 9 \(host1:/data\), a \(host2:/data\)"):
         make_plan([survivor(1, 2, 9), replace(survivor(2, 2, 9), cluster_id=10)])
 
@@ -320,7 +328,7 @@ def test_writes_may_be_lost_only_if_the_missing_voters_are_a_quorum(voters: int,
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_report_survives_other_encodings(encoding: str) -> None:
+def test_report_is_readable_after_conversion_to_another_text_encoding(encoding: str) -> None:
     found = [survivor(1, 2, 3), replace(survivor(2, 2, 3), cluster_id=(1 << 64) - 1)]
     assert decode_report(encode_report(found).replace("\n", "\r\n").encode(encoding)) == found
 
@@ -328,14 +336,14 @@ def test_a_report_survives_other_encodings(encoding: str) -> None:
 @pytest.mark.parametrize(
     ("name", "value"), [("lastIndex", "9"), ("lastTerm", True), ("term", -1), ("memberID", "xyz"), ("members", None)]
 )
-def test_an_invalid_report_names_the_field(name: str, value: object) -> None:
+def test_error_for_an_invalid_report_names_the_invalid_field(name: str, value: object) -> None:
     report = json.loads(encode_report([survivor(1, 2, 3)]))
     report["survivors"][0][name] = value
     with pytest.raises(ValueError, match=name):
         decode_report(json.dumps(report).encode())
 
 
-def test_names_stay_text_in_printed_commands() -> None:
+def test_member_names_are_quoted_and_escaped_in_printed_commands() -> None:
     found = survivor(1, 2, 3, voters=2)
     found.members[1].name = "$(reboot)\x1b[2J"
     shown = text.recovered(make_plan([found]), 1)

@@ -1,1 +1,1 @@
-"""The decisions of `quorate member replace` and `quorate maintain`, against a fake cluster."""
+"""Tests of `quorate member replace` and `quorate maintain` against a fake cluster."""

@@ -24,7 +24,11 @@ def url(number: int) -> str:
 
 
 def make_node(number: int, state: str) -> Node:
-    """States: `up`, `down`, `learner`, `unstarted` (a learner), and `hidden` (running, but unreachable from here)."""
+    """Return a fake member in the given state.
+
+    The states are `up`, `down`, `learner`, `unstarted` (a learner that has never run), and `hidden` (connected to its
+    peers, but unreachable for the command).
+    """
     member = pb.Member(ID=FIRST_ID + number, peerURLs=[url(number)], isLearner=state in ("learner", "unstarted"))
     node = Node(member, connected=state not in ("down", "unstarted"), error=state)
     if state != "unstarted":
@@ -38,7 +42,10 @@ def make_node(number: int, state: str) -> Node:
 
 
 class FakeSession(Session):
-    """Members m1, m2, ... in the given states; m1 leads. `calls` lists the accepted requests as (RPC, member name)."""
+    """A session with a fake cluster whose members m1, m2, ... have the given states. The leader is m1.
+
+    `calls` lists the accepted requests as (RPC name, member name).
+    """
 
     def __init__(self, states: str) -> None:
         super().__init__(Access([]))

@@ -1,4 +1,4 @@
-"""What `quorate maintain` sends, and when it stops."""
+"""Tests of the requests that `quorate maintain` sends, and of the conditions that make it stop."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def full(states: str) -> FakeSession:
     return session
 
 
-def test_history_is_shortened_until_it_fits_and_all_nospace_alarms_are_disarmed() -> None:
+def test_maintain_compacts_until_the_database_fits_the_quota_then_disarms_nospace_alarms() -> None:
     session = full("up up up")
     session.on_call = lambda name, request: (
         name == "Compact" and request.revision > 47_000 and session.set_sizes(1000, 500)
@@ -164,7 +164,7 @@ def test_maintenance_stops_after_a_failed_defragmentation() -> None:
     assert not session.calls
 
 
-def test_defragmentation_by_another_command_is_waited_for() -> None:
+def test_maintain_waits_for_a_defragmentation_started_by_another_command() -> None:
     session = FakeSession("up up up")
     session.set_sizes(500, 100)
     session.state.nodes[2].metrics = Metrics("etcd_disk_defrag_inflight 1")

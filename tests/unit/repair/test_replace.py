@@ -1,4 +1,4 @@
-"""What `quorate member replace` plans, refuses and sends."""
+"""Tests of the steps that `quorate member replace` plans, the requests it sends, and the cases it refuses."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def plan_for(states: str, target: str, *urls: str) -> Plan:
 
 
 def replace(session: FakeSession, request: Request, new_state: str = "learner") -> list[str]:
-    """Run the command, start the new member when its settings are printed, and return the RPCs."""
+    """Run `quorate member replace`, and return the RPCs that it sent.
+
+    The new member is started as soon as the command prints that member's settings.
+    """
 
     def start(*_: object) -> None:
         node = make_node(3, new_state)
@@ -46,7 +49,8 @@ def replace(session: FakeSession, request: Request, new_state: str = "learner") 
     [
         ("up up down", "m3", (), "m3", True),
         ("up up up down down", "m5", (), "m5", True),
-        ("up hidden down", "m3", (), "m3", True),  # quorum does not depend on m3
+        # The command cannot reach m2, but may still remove m3: m3 is down, so quorum does not depend on it.
+        ("up hidden down", "m3", (), "m3", True),
         ("up up up", id_of(3), (), "m3", True),
         ("up up", id_of(2), (), "m2", True),
         ("up", "m2", (url(2),), None, True),
@@ -142,14 +146,14 @@ def test_learner_that_is_down_or_behind_is_not_promoted() -> None:
         replace(session, Request("m3"))
 
 
-def test_leader_hands_over_before_it_is_removed() -> None:
+def test_leader_transfers_leadership_before_it_is_removed() -> None:
     session = FakeSession("up up up")
     session.state.leader_id = FIRST_ID + 3
     replace(session, Request(id_of(3)))
     assert session.calls[:2] == [("MoveLeader", "m3"), ("MemberRemove", "m1")]
 
 
-def test_unhealthy_cluster_is_retried_for_a_limited_time() -> None:
+def test_unhealthy_cluster_error_is_retried_for_a_limited_time() -> None:
     session = FakeSession("up up down")
     session.refusals["MemberAdd"] = [errors.UNHEALTHY] * 12
     assert replace(session, Request("m3"))[-1] == "MemberPromote"
@@ -162,7 +166,7 @@ def test_unhealthy_cluster_is_retried_for_a_limited_time() -> None:
 @pytest.mark.parametrize(
     ("before", "target", "after"), [("up up up", id_of(3), "up down up"), ("up up down", "m3", "up up up")]
 )
-def test_removal_is_checked_again_before_each_attempt(before: str, target: str, after: str) -> None:
+def test_safety_of_the_removal_is_checked_again_before_each_attempt(before: str, target: str, after: str) -> None:
     session = FakeSession(before)
     session.refusals["MemberRemove"] = [errors.UNHEALTHY]
     session.on_sleep = lambda: setattr(session, "state", FakeSession(after).state)
@@ -171,7 +175,7 @@ def test_removal_is_checked_again_before_each_attempt(before: str, target: str, 
     assert not session.calls
 
 
-def test_too_many_learners_names_the_other_learner() -> None:
+def test_too_many_learners_error_names_the_other_learner() -> None:
     session = FakeSession("up up down learner")
     session.refusals["MemberAdd"] = [errors.TOO_MANY_LEARNERS]
     with pytest.raises(RepairError, match="promote or remove m4, or raise --max-learners"):

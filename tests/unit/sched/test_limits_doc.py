@@ -12,14 +12,15 @@ from quorate.sched import limits
 ROOT = Path(__file__).resolve().parents[3]
 GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
 
-# Tuning values that a client cannot reach or observe.
+# docs/limits.md omits these internal tuning values, because clients cannot observe them.
 INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
     "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
     "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip
-# docs/limits.md shows these limits through `Budgets`, or under the name of an equal constant.
+# These limits appear in docs/limits.md, but its generator does not refer to them by name. It reads them from `Budgets`,
+# or from another constant with the same value.
 INDIRECT = {
     "REQUESTS_BYTES", "UNSENT_BYTES", "RESPONSES_BYTES", "WATCH_REVISIONS_BYTES", "LONG_KEYS_BYTES", "PROPOSALS_BYTES",
     "TOKEN_WAITS_BYTES", "max_concurrent_streams", "reserve_bytes", "slice_ns",

@@ -11,7 +11,7 @@ MS = 1_000_000
 
 
 class Endless(Job):
-    """A job whose steps take a millisecond each and are recorded."""
+    """A job that never finishes. It records each of its steps, and each step takes one millisecond."""
 
     def __init__(self, client, loop, steps, state=MORE):
         self.client = client

@@ -1,4 +1,4 @@
-"""A simulated member: the production packages on a loop with virtual time and a simulated disk."""
+"""A simulated member that runs the production code with virtual time and a simulated disk."""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ class FakeTransport(Transport):
 
 
 class ClusterBootstrap(Bootstrap):
-    """A first start with several initial members."""
+    """Bootstraps a member of a new cluster that has several initial members."""
 
     def _initial_cluster(self) -> Cluster:
         return Cluster.from_initial(self.log, self.options.initial_cluster, "t", self.config.max_learners)
@@ -225,7 +225,8 @@ def test_all_members_come_to_the_same_state(cluster: SimulatedCluster) -> None:
 
 def test_a_member_with_a_backlog_of_more_than_5000_entries_refuses_requests(cluster: SimulatedCluster) -> None:
     leader, lagging = cluster.leader(), cluster.followers()[0]
-    cluster.components[leader.member_id].config.snapshot_catchup_entries = 10_000  # Send entries, not a snapshot.
+    # Keep enough of the Raft log that the lagging member catches up from entries instead of a snapshot.
+    cluster.components[leader.member_id].config.snapshot_catchup_entries = 10_000
     cluster.isolated.add(lagging.member_id)
     answers = [cluster.put(leader, b"k", b"%d" % number) for number in range(6000)]
     cluster.wait(*answers)
@@ -246,7 +247,7 @@ def test_a_member_with_a_backlog_of_more_than_5000_entries_refuses_requests(clus
 
 
 def test_removed_leader_runs_until_last_voter_learns_of_removal(cluster: SimulatedCluster) -> None:
-    """If the leader exited earlier, the remaining member would still need its vote and could never be elected."""
+    """If the leader exited earlier, the last member would still need the leader's vote and could never be elected."""
     leader = cluster.leader()
     other, survivor = cluster.followers()
     done: list[RpcError | None] = []
@@ -382,7 +383,7 @@ def test_forwarded_lease_requests_wait_for_a_new_leader(cluster: SimulatedCluste
         follower.leasing.renew(5, lambda *found: renewals.append(found))
 
     cluster.isolated.add(old.member_id)
-    send_lease_requests()  # These go to the old leader, which is unreachable.
+    send_lease_requests()  # The follower forwards these requests to the old leader, which is unreachable.
     cluster.loop.run_until(lambda: follower.raft.leader == 0)
     send_lease_requests()
     assert not lookups
@@ -431,7 +432,8 @@ def test_new_leader_applies_pending_entries_before_handling_member_promote(clust
     old.members.add(["http://127.0.0.1:9"], True, lambda member, _: added.append(member))
     cluster.loop.run_until(lambda: bool(added))
     assert added[0] is not None
-    cluster.isolated.add(old.member_id)  # The followers do not know yet that the member add is committed.
+    # Isolate the leader before the followers learn that the entry adding the member is committed.
+    cluster.isolated.add(old.member_id)
     others = [server for server in cluster.servers.values() if server is not old]
     cluster.loop.run_until(lambda: any(server.raft.leading for server in others))
     new = next(server for server in others if server.raft.leading)
@@ -459,8 +461,9 @@ def test_stalled_leader_confirms_leadership_before_renewing_leases(cluster: Simu
 
 def test_a_new_leader_with_an_apply_backlog_renews_a_lease_granted_in_that_backlog(cluster: SimulatedCluster) -> None:
     old, (new, other) = cluster.leader(), cluster.followers()
-    new.applier.machine.part_keys = 1  # two entries per loop iteration
-    new.backend.suspend()  # the database commits nothing, so that applying stops
+    new.applier.machine.part_keys = 1  # Make the future leader apply only two entries per event-loop iteration.
+    # Suspend database commits. With too much uncommitted data (set below), the member stops applying entries.
+    new.backend.suspend()
     new.applier._unsaved = UNSAVED_BYTES + 1
     cluster.wait(cluster.put(other, b"backlog", b""))
     old.transfers.move(new.member_id, lambda error: None)
@@ -476,7 +479,7 @@ def test_a_new_leader_with_an_apply_backlog_renews_a_lease_granted_in_that_backl
 
 
 def test_deposed_leader_forwards_lease_renewals(cluster: SimulatedCluster) -> None:
-    """This includes renewals in flight, because a client may treat an error as the expiry of its lease."""
+    """Renewals in flight are forwarded too, because a client may take an error to mean that its lease expired."""
     old = cluster.leader()
     cluster.wait(grant(old, 60))
     outcomes: list[tuple[int, RpcError | None]] = []
@@ -590,7 +593,8 @@ def test_a_member_that_has_lost_its_log_stops(cluster: SimulatedCluster) -> None
 
 def test_removed_member_fails_pending_requests_and_stops_immediately(cluster: SimulatedCluster) -> None:
     follower = cluster.followers()[0]
-    cluster.isolated.add(follower.member_id)  # Peers do not respond to a removed member.
+    # Isolate the follower, to simulate that peers stop responding to a removed member.
+    cluster.isolated.add(follower.member_id)
     changes: list[RpcError | None] = []
     follower.members.update(follower.member_id, ["http://127.0.0.1:9"], changes.append)
     pending = [cluster.put(follower, b"k", b"v"), cluster.read(follower, b"k")]
@@ -677,7 +681,7 @@ def test_member_promote_waits_for_a_reachable_leader(cluster: SimulatedCluster) 
 
 
 def test_timeout_error_reports_a_lost_connection_to_the_leader(cluster: SimulatedCluster) -> None:
-    """Requests that are forwarded while the connection to the leader is briefly down are lost."""
+    """A follower loses the requests that it forwards during a brief disconnection from the leader."""
     leader = cluster.leader()
     follower = cluster.followers()[0]
     cluster.isolated.add(follower.member_id)
@@ -705,13 +709,13 @@ def test_initial_election_tick_advance_needs_two_connected_peers() -> None:
 
     early = first_leader_ns(isolated=False)
     assert early < SECOND
-    # With only one connected peer, etcd also waits for a full election timeout.
+    # With only one connected peer, a member waits a full election timeout before it campaigns, as in etcd.
     assert first_leader_ns(isolated=True) >= SECOND - 100 * MS
     assert first_leader_ns(isolated=False, advance=False) >= SECOND - 100 * MS
 
 
 def test_downgrade_lowers_cluster_and_storage_version_on_all_members(cluster: SimulatedCluster) -> None:
-    """The downgrade request is sent to a follower."""
+    """The downgrade takes effect on all members even though the client sends its request to a follower."""
     servers = list(cluster.servers.values())
     assert {str(server.cluster.version) for server in servers} == {"3.7.0"}
     assert {server.backend.get(schema.META, schema.STORAGE_VERSION) for server in servers} == {b"3.7.0"}

@@ -1,4 +1,7 @@
-"""A database that is ahead of the entries that Raft delivers, after a kill or a snapshot."""
+"""Tests of a member whose database already contains entries that Raft delivers to it again.
+
+This happens after the member is killed or installs a snapshot.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,7 @@ def log_of(node: Node) -> list[Entry]:
 
 
 def killed(snapshot_count: int = 10_000, padding: bytes = b"") -> tuple[Node, list[Entry]]:
-    """Kill a member that has applied its whole log. Return it, reopened but not started, and the log entries."""
+    """Kill a member that has applied its whole log. Return the member (reopened, not started) and its log entries."""
     node = Node().start()
     for number in range(PUTS):
         node.put(b"k", b"%d" % number + padding)
@@ -92,7 +95,7 @@ def test_commit_index_of_a_conf_change_is_durable_before_the_change_is_applied()
 
 
 def test_snapshot_taken_before_leader_election_is_used_at_the_next_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Otherwise the next start would need older WAL segments, which may have been purged.
+    # If the next start ignored this snapshot, it would need older WAL segments, which may have been purged.
     monkeypatch.setattr(Bootstrap, "_wal_options", lambda _: WalOptions(segment_bytes=1 << 10))
     node, entries = killed(snapshot_count=PUTS, padding=bytes(500))
     node.server.raft.run()
@@ -162,7 +165,10 @@ def test_force_new_cluster_ignores_a_partly_installed_snapshot(monkeypatch: pyte
 
 
 def two_member_disk(*own: int) -> tuple[SimDisk, int]:
-    """Return the disk and ID of a member whose WAL adds a peer, then has the given conf changes for the member."""
+    """Create a member's WAL, and return the disk and the member's ID.
+
+    The first entry adds a peer. Then, for each conf change type in `own`, one entry changes the member itself.
+    """
     other = Node()
     own_id, cluster_id = other.server.member_id, other.server.cluster.cluster_id
     changes = [ConfChange(1, ADD_NODE, 7, member_json(Member(7, ["http://x:1"])))]
@@ -282,7 +288,11 @@ def change_members(node: Node) -> tuple[int, int]:
 
 
 def follower_of(leader: Node) -> Node:
-    """Return a follower whose snapshot index is at the first member add, but whose database is fully up to date."""
+    """Return a follower whose database is ahead of its snapshot index.
+
+    The snapshot ends at the entry that adds a second member, but the database has all of the leader's membership
+    changes.
+    """
     leader.loop.advance(2 * SECOND)
     entries = log_of(leader)
     added = next(entry.index for entry in entries[1:] if entry.type == ENTRY_CONF_CHANGE)
@@ -368,7 +378,7 @@ def test_rejected_member_add_stays_rejected_on_replay_after_its_url_became_free(
 
 
 def raft_members(node: Node) -> tuple[list[int], list[int]]:
-    """Return voters and learners."""
+    """Return the IDs of the voters and of the learners in the member's Raft configuration."""
     state = node.server.applier.membership.conf_state
     return state.voters, state.learners
 

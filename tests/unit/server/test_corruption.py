@@ -1,4 +1,4 @@
-"""Corruption checks among three servers connected by the peer package, one of which has a different history."""
+"""Tests of the corruption checks in a three-member cluster in which one member's data has diverged."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_compact_hash_check_passes_and_checks_each_revision_once() -> None:
     cluster.loop.advance(3 * CHECK_NS)
     log = cluster.logs[cluster.leader()]
     done = [fields for text, fields in log.lines if text == "successfully checked hash on whole cluster"]
-    # A check may have run between the two compactions.
+    # Revision 4 is in the list only if a hash check happened to run between the two compactions.
     assert [fields["revision"] for fields in done] in ([8], [4, 8])
     assert ("finished compaction hash check", {"number-of-hashes-checked": 0}) in log.lines
     assert cluster.alarms() == [[], [], []]
@@ -151,7 +151,7 @@ def test_the_compact_hash_check_blames_the_minority(leads: bool) -> None:
     assert lines["Detected compaction hash mismatch"]["peer-ids"] == f"{corrupt.member_id:x}"
 
 
-def test_the_compact_hash_check_without_a_majority_blames_the_cluster() -> None:
+def test_compact_hash_check_blames_the_whole_cluster_if_no_hash_has_a_majority() -> None:
     cluster = CheckedCluster(periodic=False)
     cluster.fill()
     for number, name in enumerate(cluster.followers()):

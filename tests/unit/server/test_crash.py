@@ -34,7 +34,7 @@ from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop, Node, new_di
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 BATCH = 3
-CUTS = 12  # Power failures per test case. Each case starts at a different disk operation.
+CUTS = 12  # The number of power failures per test case. Each case starts at a different disk operation.
 
 
 def workload() -> list[tuple[int, object]]:
@@ -72,7 +72,7 @@ def state(node: Node) -> tuple[int, bytes, list[bytes]]:
     lease = node.server.lessor.lookup(5)
     assert answer.response is not None
     body = AnyResponse.FromString(answer.response)
-    # The keys, without the header, whose term may differ.
+    # Strip the response header and keep only the keys, because the Raft term in the header may differ between runs.
     rest = answer.response[2 + answer.response[1] :]
     return body.header.revision, rest, sorted(lease.keys) if lease else [b"-"]
 
@@ -204,7 +204,10 @@ def test_data_directory_of_a_joining_member_survives_power_loss(seed: int, monke
 
 
 class KillableDisk(SimDisk):
-    """A disk on which the process can also be killed: the page cache stays, handles and locks are gone."""
+    """A simulated disk that can also simulate killing the process.
+
+    A kill keeps the page cache, but closes the process's files and releases its locks.
+    """
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)

@@ -1,4 +1,4 @@
-"""Starting on a --wal-dir that holds other files, and on a database that was restored from a snapshot."""
+"""Tests of starting a member with other files in its --wal-dir, or with a database restored from a snapshot."""
 
 from __future__ import annotations
 

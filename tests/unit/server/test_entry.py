@@ -90,7 +90,7 @@ def test_v2_requests_are_distinguished_from_v3_requests() -> None:
     parsed = parse_entry(attributes.SerializeToString(), 5)
     assert parsed.kind == entry.V2
     assert parsed.request.Path == "/0/members/97e6743b0e6fffb3/attributes"  # type: ignore[attr-defined]
-    # As etcd 3.5.1 wrote it: every proto2 field present.
+    # These bytes are a v2 request as etcd 3.5.1 encodes it, which includes fields that have their default values.
     raw = (
         b"\x08\x9c\x97\x93\xa2\x1c\x12\x03PUT\x1a\x0a/0/version\x22\x053.5.0"
         b"\x28\x00\x32\x00\x38\x00\x48\x00\x50\x00\x58\x00\x60\x00\x68\x00\x70\x00\x78\x00\x80\x01\x00"
@@ -117,7 +117,8 @@ def deep_txn(levels: int, put: PutRequest | None = None) -> bytes:
     innermost = RequestOp(request_put=PutRequest(key=b"k", value=b"v") if put is None else put)
     raw = TxnRequest(success=[innermost]).SerializeToString()
     beside = RequestOp(request_range=RangeRequest(key=b"r")).SerializeToString()
-    compare = Compare(key=b"c", result=Compare.GREATER).SerializeToString()  # False, so the nested txn runs.
+    # This compare is false, so each level runs its failure branch, which holds the nested txn.
+    compare = Compare(key=b"c", result=Compare.GREATER).SerializeToString()
     around = [raw]  # Collect the levels from the inside out, to avoid quadratic copying.
     size = len(raw)
     for _ in range(levels - 1):

@@ -27,7 +27,8 @@ def test_fast_lease_keep_alive_renews_a_known_lease_despite_apply_backlog() -> N
     node = Node().start()
     node.grant(5, 100)
     assert renewals(node, 5) == [(100, None)]
-    assert renewals(node, 6) == []  # An unknown lease waits, because its grant may be in the backlog.
+    # The renewal of unknown lease 6 gets no response yet, because an unapplied entry might grant that lease.
+    assert renewals(node, 6) == []
     gate_off = Node(config=ServerConfig(fast_lease_keep_alive=False)).start()
     gate_off.grant(5, 100)
     assert renewals(gate_off, 5) == []

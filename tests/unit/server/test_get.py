@@ -44,7 +44,7 @@ def random_request(rng: random.Random, rev: int) -> RangeRequest:
     return request
 
 
-def test_a_get_equals_a_range_of_one_key() -> None:
+def test_single_key_fast_path_matches_the_general_range_path() -> None:
     rng = random.Random(1)
     store = Member().store
     for _ in range(300):

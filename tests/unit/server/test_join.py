@@ -16,7 +16,7 @@ STARTED = {"a": 1, "b": 2}
 
 
 class FakePeers(PeerProbe):
-    """Running peers a and b, which may disagree about which member has the peer URL of c."""
+    """Fake running members "a" and "b", which may report different members at the peer URL of joining member "c"."""
 
     def __init__(self, at_c: dict[str, dict[str, object] | None]) -> None:
         self.at_c = at_c

@@ -1,4 +1,7 @@
-"""The fast path that scans puts and Kubernetes' transactions without protobuf, compared with the general path."""
+"""Compare the fast write path with the general path.
+
+The fast path decodes puts and Kubernetes' transactions without the protobuf library.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ def guarded(key: bytes, target: int, expected: int, then: pb.RequestOp, gets: bo
 
 
 def random_request(rng: random.Random, key: bytes, numbers: tuple[int, int, int]) -> Request:
-    """Return a fast-path request. `numbers` are the key's version, create_revision and mod_revision."""
+    """Return a random request that qualifies for the fast path.
+
+    `numbers` are the key's version, create_revision and mod_revision.
+    """
     value = rng.randbytes(rng.choice([0, 1, 9, 127, 128, 3000]))
     put = pb.PutRequest(key=key, value=value, lease=rng.choice([0, 0, 0, 9, *LEASES]))
     if rng.random() < 0.25:
@@ -59,7 +65,7 @@ def scan(kind: int, raw: bytes) -> KeyWrite | None:
 
 
 def rebuilt(write: KeyWrite) -> Request:
-    """Return the request that the scanned fields describe."""
+    """Rebuild a protobuf request from the fields that the fast path decoded."""
     put = pb.PutRequest(key=write.key, value=write.value(), lease=write.lease)
     if write.kind == PUT:
         return put
@@ -163,7 +169,8 @@ class Member(Audited):
     """A member that executes requests on the fast path if `scans` is true, and otherwise on the general path."""
 
     def __init__(self, path: Path, scans: bool, auth: bool) -> None:
-        config = ServerConfig(client_cert_auth=True, warning_apply_ns=-1)  # every entry is logged as slow
+        # The negative threshold makes the member log every applied entry as slow.
+        config = ServerConfig(client_cert_auth=True, warning_apply_ns=-1)
         self.scans, self.server_log = scans, Lines()
         super().__init__(path, config=config, rules="skip method=Txn prefix=b", log=self.server_log)
         for lease in LEASES:
@@ -260,5 +267,6 @@ def test_failed_compare_returns_the_same_large_value_on_fast_and_general_paths(t
         machine, write = member.server.applier.machine, scan(TXN, request.SerializeToString())
         assert write is not None
         builder = machine.key_write(write, True) if scans else machine.txn(request, True)
-        answers.append(b"".join(builder.parts))  # a response of this size is sent in parts
+        # A response this large is built in chunks, so join them for the comparison.
+        answers.append(b"".join(builder.parts))
     assert answers[0] == answers[1]

@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long  # The fixture parses the whole source tree.
+pytestmark = pytest.mark.long  # These tests are slow, because their fixture parses the whole source tree.
 
 SOURCE = Path(__file__).resolve().parents[3] / "src" / "quorate"
 LEVELS = {"debug", "info", "warn", "error", "fatal"}
 
-# Files of etcd 3.7.4, as zap names them: the last directory and the file. Check upstream's source before adding one.
+# The source files of etcd 3.7.4 that a log line may name as its caller, in the "directory/file.go" form of etcd's
+# logger. Before you add a file, check that it exists in upstream etcd.
 ETCD_FILES = """
     auth/jwt.go auth/store.go backend/backend.go embed/config.go embed/config_logging.go embed/config_tracing.go
     embed/etcd.go embed/serve.go etcdhttp/health.go etcdhttp/metrics.go etcdhttp/utils.go etcdmain/config.go
@@ -28,13 +29,13 @@ ETCD_FILES = """
     txn/util.go v3/retry_interceptor.go v3discovery/discovery.go v3rpc/interceptor.go v3rpc/maintenance.go
     version/monitor.go wal/file_pipeline.go wal/repair.go wal/util.go wal/wal.go
 """
-# Features that etcd removed after 3.5. Their lines name the files of that release.
+# Log lines of features that etcd removed after 3.5 name these source files of etcd 3.5 as their caller.
 ETCD_3_5_FILES = "etcdutl/backup_command.go v2discovery/discovery.go"
 
 
 @pytest.fixture(scope="module")
 def nodes() -> list[tuple[str, ast.Constant | ast.Call]]:
-    """Return the constants that may be paths and the log calls in the source, with their locations."""
+    """Return (location, AST node) for each log call in the source, and for each constant that may be a file path."""
     return [
         (f"{path.relative_to(SOURCE)}:{node.lineno}", node)
         for path in sorted(SOURCE.rglob("*.py"))
@@ -69,7 +70,7 @@ def test_python_files_named_as_log_callers_exist(nodes: list[tuple[str, ast.Cons
 
 
 def test_log_calls_use_repr_only_for_errors(nodes: list[tuple[str, ast.Constant | ast.Call]]) -> None:
-    """The repr of a compiled object is an internal class name and an address."""
+    """The repr of a compiled object is useless in a log: it shows only an internal class name and a memory address."""
     found = []
     for place, node in nodes:
         if isinstance(node, ast.Call):

@@ -325,7 +325,10 @@ def test_range_sorted_by_create_revision_with_limit_1_reads_only_one_record(
 
 @pytest.mark.parametrize("step", range(8))
 def test_range_continues_across_a_snapshot_install(step: int) -> None:
-    """The old key index is freed during the read, including when only the count remains to be computed."""
+    """Installing a snapshot frees the key index that a paused range read was using.
+
+    The read must still finish, even if its only remaining work is to count the keys.
+    """
     member, leader = Member(), Member()
     for number in range(40):
         for store in (member.store, leader.store):

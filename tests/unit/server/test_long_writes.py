@@ -265,7 +265,7 @@ def test_txn_that_fails_after_a_long_compare_changes_nothing() -> None:
     assert all_pairs(node)[:2] == [(b"k000", b"v0"), (b"k001", b"after it")]
 
 
-def test_a_transaction_that_only_reads_sees_one_revision_from_its_first_compare_on() -> None:
+def test_read_only_txn_sees_one_revision_in_its_compares_and_ranges() -> None:
     node = filled()
     node.config.range_part_rows = node.server.reads.part_rows = 3
     request = TxnRequest(
@@ -336,7 +336,8 @@ def test_write_is_applied_even_if_its_response_exceeds_the_memory_budget() -> No
     assert node.get(b"x") == b"y"
 
 
-@pytest.mark.parametrize("part", [1, 2_000])  # Keys per time slice: many slices per txn, or only one.
+# `part` is the number of keys written per time slice. With 1, a txn needs several slices; with 2,000, only one.
+@pytest.mark.parametrize("part", [1, 2_000])
 def test_apply_is_throttled_when_database_commits_are_slow(part: int) -> None:
     node = Node(config=ServerConfig(write_part_keys=part)).start()
     node.loop.work_ns = 200 * MS
@@ -344,7 +345,7 @@ def test_apply_is_throttled_when_database_commits_are_slow(part: int) -> None:
     def sync(job, done):
         node.loop.later(MS, lambda: done(job(), None))
 
-    node.loop.sync = sync  # the WAL is on a fast disk
+    node.loop.sync = sync  # WAL fsyncs take only 1 ms, so only the database commits are slow.
     backend, answers, peak = node.server.backend, [Answer() for _ in range(60)], 0
     for number, answer in enumerate(answers):
         puts = [PutRequest(key=b"%d/%d" % (number, place), value=bytes(1 << 19)) for place in range(2)]

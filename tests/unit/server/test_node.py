@@ -1,4 +1,4 @@
-"""One simulated member: requests, reads, leases, alarms, snapshots, startup and shutdown."""
+"""Tests of requests, leases, alarms, snapshots, startup and shutdown in a simulated single-member cluster."""
 
 from __future__ import annotations
 
@@ -102,14 +102,15 @@ def test_concurrent_puts_are_batched_and_applied_in_order() -> None:
 def test_write_is_not_acknowledged_before_the_wal_fsync() -> None:
     config = ServerConfig(sync_inline_ns=0)  # Every fsync runs on the storage thread.
     node = Node(config=config).start()
-    inline = node.server.stats.syncs_inline_total  # Startup has already done some inline fsyncs.
+    # Startup has already run some fsyncs inline (on the event loop), so take that count as the baseline.
+    inline = node.server.stats.syncs_inline_total
     answer = Answer()
     request = PutRequest(key=b"k", value=b"v")
     node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
     node.loop.settle()
     assert not answer.done
     assert node.loop.jobs
-    # A read sees what was acknowledged, and does not wait for the disk.
+    # A read only has to see acknowledged writes, so it does not wait for the fsync of the pending put.
     read = Answer()
     node.server.reads.range(RangeRequest(key=b"k"), read)
     assert read.done
@@ -118,7 +119,7 @@ def test_write_is_not_acknowledged_before_the_wal_fsync() -> None:
     assert node.get(b"k") == b"v"
 
 
-def test_reads_before_the_first_entry_of_the_term_wait() -> None:
+def test_linearizable_reads_wait_for_the_first_entry_of_the_term() -> None:
     node = Node()
     early = Answer()
     node.server.reads.range(RangeRequest(key=b"k"), early)
@@ -315,7 +316,7 @@ def test_lease_lives_while_renewed_and_deletes_its_keys_on_expiry() -> None:
     assert renewed[-1] == (0, None)
 
 
-def test_checkpoints_are_stored_from_version_3_6_on() -> None:
+def test_lease_checkpoints_are_stored_from_version_3_6_on() -> None:
     node = Node().start()
     node.grant(5, 1000)
 
@@ -481,7 +482,7 @@ def test_large_entries_do_not_pile_up_in_memory() -> None:
     assert storage.snapshot().index >= storage.last_index() - limit // 5_000
 
 
-def test_old_files_are_purged() -> None:
+def test_old_snap_files_are_purged() -> None:
     config = ServerConfig(snapshot_count=10, max_snapshots=2)
     node = Node(config=config).start()
     for number in range(100):

@@ -1,4 +1,7 @@
-"""RangeStream with slow or disconnected readers, writes and compactions. See also tests/compat/api."""
+"""Tests of RangeStream with slow or disconnected clients, and during writes and compactions.
+
+More RangeStream tests are in tests/compat/api.
+"""
 
 from __future__ import annotations
 

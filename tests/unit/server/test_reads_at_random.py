@@ -146,7 +146,8 @@ def test_reads_interleaved_with_writes_match_uninterrupted_reads(seed: int) -> N
     for client, expected, sent in reads:
         assert client.ended, sent
         if client.error is COMPACTED:
-            # Until its compares finish, a txn cannot protect the old revisions that it will read from compaction.
+            # Only a txn that reads an old revision may fail as compacted. The txn protects that revision from
+            # compaction only after its compares have finished.
             assert any(op.request_range.revision for op in getattr(sent, "success", [])), sent
         elif client.error is not None:
             assert client.error.code == RESOURCE_EXHAUSTED, (client.error, sent)

@@ -1,4 +1,4 @@
-"""The same entries produce the same state on any member, and when some are replayed after a restart."""
+"""Applying the same Raft entries gives the same state on every member, even if a restart replays some entries."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def hash_of(node: Node) -> tuple[int, int, int]:
 
 
 def buckets(node: Node) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """Return everything that members must agree on."""
+    """Return the database contents that must be identical on all members."""
     backend = node.server.backend
     out = {name: backend.range(name, b"", b"") for name in schema.BUCKETS}
     volatile = (*schema.VOLATILE_META, schema.FINISHED_COMPACT_REV)
@@ -123,7 +123,8 @@ def test_raft_entries_from_older_etcd_versions_are_applied() -> None:
 
 
 def test_txn_proposed_by_another_member_is_validated_like_a_local_one() -> None:
-    # A member skips the ranges in another member's txn, but must still fail it on an invalid range (etcd issue 18667).
+    # A member does not execute the range reads in a txn that another member proposed. It must still fail the txn if one
+    # of those reads is invalid, as the proposing member does (etcd issue 18667).
     node = Node()
     applier = node.server.applier
     applier.apply(ENTRIES[:1])

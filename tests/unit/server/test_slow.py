@@ -1,4 +1,4 @@
-"""Log lines for slow requests: their fields, and that a member with a slow disk writes them."""
+"""Tests of the log lines for slow requests, such as requests to a member with a slow disk."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_requests_are_logged_in_etcd_text_format_without_values() -> None:
 
 
 def test_log_text_of_a_huge_request_is_truncated() -> None:
-    """Every member formats this text while it applies the entry, which blocks its event loop."""
+    """Every member formats the request for its log while applying it, so a long text would block the event loop."""
     long = b"\xc3\xa9" * 700_000
     octal, quoted = "\\303\\251" * 512, "é" * 512
     assert loggable(PutRequest(key=long, lease=5)) == f'key:"{octal}"... (1400000 bytes) lease:5 '

@@ -60,7 +60,8 @@ def test_startup_picks_the_newest_wal_snapshot_record_that_has_a_snap_file() -> 
     found = newest_recorded([first, *RECORDS], names, 40)
     assert found is not None
     assert (found.index, found.term, found.data) == (20, 2, None)
-    assert newest_recorded([first, *RECORDS], [], 40) is None  # The WAL is complete, so no snapshot is needed.
+    # The WAL still starts at index 0, so the member can replay all of it and needs no snapshot.
+    assert newest_recorded([first, *RECORDS], [], 40) is None
     found = newest_recorded(RECORDS, [], 25)
     assert found is not None
     assert found.index == 20

@@ -28,11 +28,13 @@ class Connections(Transport):
     ("leader", "led_since", "connected", "error"),
     [
         (OTHER, 945, {OTHER: 1}, TIMEOUT_DUE_TO_LEADER_FAIL),
-        (OTHER, 951, {OTHER: 1}, TIMEOUT),  # elected over two election timeouts after the request
-        (OTHER, 930, {OTHER: 1}, TIMEOUT),  # already the leader when the request arrived
+        # The leader was elected more than two election timeouts after the request arrived at tick 930.
+        (OTHER, 951, {OTHER: 1}, TIMEOUT),
+        (OTHER, 930, {OTHER: 1}, TIMEOUT),  # The leader had already been elected when the request arrived at tick 930.
         (OTHER, 5, {OTHER: 1}, TIMEOUT),
         (OTHER, 5, {}, TIMEOUT_DUE_TO_CONNECTION_LOST),
-        (OTHER, 5, {OTHER: 940}, TIMEOUT_DUE_TO_CONNECTION_LOST),  # reconnected after the request arrived
+        # The member reconnected to the leader at tick 940, after the request arrived at tick 930.
+        (OTHER, 5, {OTHER: 940}, TIMEOUT_DUE_TO_CONNECTION_LOST),
         (0, 5, {}, TIMEOUT),
         (OWN, 5, {OTHER: 1}, TIMEOUT),
         (OWN, 5, {}, TIMEOUT_DUE_TO_CONNECTION_LOST),

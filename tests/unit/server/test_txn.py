@@ -1,4 +1,4 @@
-"""Transactions and ranges, compared with the reference model in `naive`, and their edge cases."""
+"""Compare transactions and ranges with the reference model in naive.py, and test their edge cases."""
 
 from __future__ import annotations
 
@@ -232,7 +232,7 @@ def test_a_compare_looks_at_every_key_of_its_range(node: Node, count: int) -> No
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_tracking_of_keys_deleted_within_a_txn_matches_a_set(seed: int) -> None:
+def test_tracking_of_keys_deleted_within_a_txn_matches_a_set_based_model(seed: int) -> None:
     rng = random.Random(seed)
     keys = [bytes([byte]) * length for byte in b"abc\xff" for length in (1, 2, 70)]
     deleted, gone = DeletedKeys(), set[bytes]()
