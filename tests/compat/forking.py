@@ -46,7 +46,7 @@ class Run:
 
     def _read_number(self, timeout: float) -> int:
         self._connection.settimeout(timeout)
-        # Unbuffered, so that reading the pid does not consume the exit status too.
+        # Read without buffering, so that reading the pid line does not also consume the exit status line.
         with self._connection.makefile("rb", buffering=0) as replies:
             line = replies.readline()
         assert line, "the fork server has died"
@@ -107,8 +107,10 @@ def serve(program: str, client: socket.socket) -> None:
     if program == "etcdutl":
         for name in OFFLINE_MODULES:
             import_module(f"quorate.ops.offline.{name}")
-    gc.freeze()  # A garbage collection in a child would otherwise copy the shared pages.
-    children: dict[int, tuple[int, int]] = {}  # The pid and the connection of each child, by pidfd.
+    # Freeze existing objects, so that garbage collection in a forked child does not copy shared memory pages.
+    gc.freeze()
+    # Maps each child's pidfd to its pid and the file descriptor of its client connection.
+    children: dict[int, tuple[int, int]] = {}
     while True:
         for ready in select.select([client, *children], [], [])[0]:
             if ready is client:
@@ -125,7 +127,7 @@ def serve(program: str, client: socket.socket) -> None:
                 reply, finished = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), [ready, connection]
             try:
                 os.write(connection, b"%d\n" % reply)
-            except ConnectionError:  # A failed test has abandoned this run.
+            except ConnectionError:  # The test that started this process has failed and closed its connection.
                 pass
             for handle in finished:
                 os.close(handle)
@@ -153,6 +155,7 @@ def run_request(program: str, connection: int, streams: list[int]) -> NoReturn:
 
 if __name__ == "__main__":
     inherited = socket.socket(fileno=int(sys.argv[2]))
-    control = inherited.dup()  # select() needs a low descriptor number.
+    # Duplicate the socket to get a low file descriptor number, because select() rejects high numbers.
+    control = inherited.dup()
     inherited.close()
     serve(sys.argv[1], control)

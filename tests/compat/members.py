@@ -1,4 +1,4 @@
-"""Fast startup and copying of single-member clusters."""
+"""Helpers that start single-member clusters quickly and copy their data directories."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ class SingleMember(Member):
 
     def start(self, wait: bool = True) -> Member:
         new = not Path(self.data_dir).exists()
-        # If a new upstream member wins before its first backend commit (100 ms), it sets its storage version 4 s late.
+        # Use a longer election timeout for a new member. If upstream etcd wins its first election before its first
+        # backend commit (after 100 ms), it takes another 4 s to set its storage version.
         heartbeat_ms = 100 if new else 20
         self.env |= {"ETCD_HEARTBEAT_INTERVAL": str(heartbeat_ms), "ETCD_ELECTION_TIMEOUT": str(5 * heartbeat_ms)}
         super().start(wait)
@@ -42,7 +43,10 @@ def running_single(kind: str, data_dir: str | None = None, flags: list[str] | No
 
 
 def restart_with_open_streams(member: Member) -> None:
-    """Send SIGTERM and restart. Upstream waits over 5 s for open streams before it drops them, so kill it earlier."""
+    """Restart a member to which clients still have open streams.
+
+    The member is killed 0.5 s after SIGTERM, because upstream would wait more than 5 s for the streams to end.
+    """
     with suppress(subprocess.TimeoutExpired):
         member.stop(timeout=0.5)
     member.start()

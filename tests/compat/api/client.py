@@ -40,7 +40,7 @@ class Client:
     def call(
         self, path: str, request: Any, response_type: Any, metadata: tuple[tuple[str, str | bytes], ...] = ()
     ) -> Any:
-        """Make a unary call; return the response, or (code, text)."""
+        """Make a unary call. Returns the response, or the gRPC status code and message if the call fails."""
         raw = request if isinstance(request, bytes) else request.SerializeToString()
         method = self.channel.unary_unary(path, lambda data: data, response_type.FromString)
         try:
@@ -49,7 +49,7 @@ class Client:
             return (error.code().name, error.details())
 
     def call_masked(self, path: str, request: Any, response_type: Any, metadata: Any = ()) -> Any:
-        """Make a unary call; return the response as a masked dict, or (code, text)."""
+        """Make a unary call. Returns the response as a dict with IDs masked, or the error's status code and message."""
         answer = self.call(path, request, response_type, metadata)
         return answer if isinstance(answer, tuple) else masked(answer, self.own_id)
 
@@ -106,7 +106,7 @@ class Stream:
     def exchange(self, request: Any, count: int = 1) -> list[Any]:
         """Send one message and return the responses, of which there must be at least `count`."""
         self.send(request)
-        # An unexpected late response is still detected, by the next call on this stream.
+        # A short wait is enough: if an extra response arrives later, the next read from this stream detects it.
         return self.take(count, 0.02 if count else QUIET_S)
 
     def exchange_and_close(self, request: Any, count: int = 1) -> list[Any]:

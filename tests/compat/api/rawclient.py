@@ -17,7 +17,10 @@ RANGE = "/etcdserverpb.KV/Range"
 
 @dataclass
 class Response:
-    """How one request ended: HTTP status, gRPC status and message, or the code of a reset or GOAWAY, or a close."""
+    """The outcome of one request.
+
+    This is an HTTP status with a gRPC status and message, a RST_STREAM or GOAWAY error code, or a closed connection.
+    """
 
     http: str | None = None
     status: str | None = None
@@ -28,7 +31,7 @@ class Response:
 
 
 def prefixed(payload: bytes, flag: int = 0, length: int | None = None) -> bytes:
-    """Return a length-prefixed gRPC message. `length` overrides the correct length."""
+    """Return a length-prefixed gRPC message. Pass `length` to put a wrong length in the prefix."""
     size = len(payload) if length is None else length
     return bytes((flag,)) + size.to_bytes(4, "big") + payload
 
@@ -108,7 +111,10 @@ def _read(connection: h2.connection.H2Connection, events: list[object], response
 
 
 def raw(port: int, data: bytes, timeout: float = 10, finish: bool = False) -> bytes:
-    """Send bytes and return all that arrives until the server closes. `finish` half-closes after sending."""
+    """Send raw bytes, and return everything that the server sends until it closes the connection.
+
+    If `finish` is true, close the sending side of the socket after sending.
+    """
     response = b""
     with socket.create_connection(("127.0.0.1", port), timeout=timeout) as sock:
         try:

@@ -1,4 +1,4 @@
-"""Invalid input gets upstream etcd's error or a clean close, and the server keeps serving."""
+"""Quorate answers invalid input with upstream etcd's error or closes the connection, and then keeps serving."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ REQUESTS: dict[str, Callable[[int], Response]] = {
     "bad base64 in binary metadata": lambda port: request(port, GOOD, headers=[("x-bin", "!!!")]),
 }
 
-# The error text after these prefixes depends on the library, and is not compared.
+# Only these prefixes of an error are compared, because the rest comes from the protobuf or gzip library.
 LIBRARY_TEXT = ("grpc: error unmarshalling request:", "grpc: failed to decompress")
 
 
@@ -73,9 +73,10 @@ def comparable(response: Response) -> Response:
 QUORATE_RESPONSES = {
     # A non-gRPC request is routed to the HTTP handlers, as upstream does on a TLS port.
     "wrong content type": Response(http="404"),
-    # Quorate rejects this request, because in the Raft log it would crash etcd members older than 3.7.
+    # Quorate rejects a field with the wrong protobuf wire type. If the request reached the Raft log, it would crash
+    # etcd members older than 3.7.
     "wrong wire type": Response(http="200", status="13", message="grpc: error unmarshalling request:"),
-    # Upstream responds only after an empty DATA frame ends the stream.
+    # Upstream answers a request without a message only if the client ends the stream with an empty DATA frame.
     "no message": Response(http="200", status="2", message="EOF"),
 }
 

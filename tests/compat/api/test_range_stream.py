@@ -66,7 +66,7 @@ def stream(client: Client, metadata: Any = (), **fields: Any) -> list[Any]:
 
 
 def shape(client: Client, prefix: bytes, **fields: Any) -> list[tuple[int, int, bool]]:
-    """Return the number of key-value pairs, `count` and `more` of each message."""
+    """Summarize each message as its number of key-value pairs and its `count` and `more` fields."""
     messages = read_rest(open_stream(client, key=prefix, range_end=prefix + b"\xff", **fields))
     return [(len(message.kvs), message.count, message.more) for message in messages]
 
@@ -144,7 +144,7 @@ def test_range_stream_splits_messages_as_upstream_does() -> None:
     sizes = {f"r{number}/".encode(): [rng.choice((0, 50, 900, 15_000)) for _ in range(60)] for number in range(8)}
     for threshold in (REQUEST_BYTES // 2, REQUEST_BYTES * 2):
         for more in range(-8, 9, 2):
-            # The first ten values are sized so that the first message is close to the threshold.
+            # Choose the first ten values so that the size of the first RangeStream message is close to `threshold`.
             each = threshold // 10 - 30
             sizes[f"b{threshold}{more:+}/".encode()] = [threshold - 9 * (each + 20) - 90 + more, *[each] * 9, *[1] * 25]
     results = []
@@ -166,7 +166,10 @@ def sign_in(client: Client, name: str) -> Any:
 
 
 def test_range_stream_checks_permissions_as_upstream_does() -> None:
-    """Permissions are checked at the start. An auth change during the stream causes an error after the last message."""
+    """The server checks permissions when the stream starts.
+
+    If users or roles change while the stream is open, the stream ends with an error after its last message.
+    """
     results = []
     with clients("--bcrypt-cost=4") as pairs:
         for _, client in pairs:

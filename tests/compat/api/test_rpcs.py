@@ -265,7 +265,7 @@ def watches(client: Client) -> Lines:
     exchange("create empty", create(range_end=b"w"))
     exchange(
         "create at a negative revision", create(start_revision=-1, watch_id=51), count=0
-    )  # etcd 3.5.1 responds twice.
+    )  # etcd 3.5.1 sends two responses to a watch request with a negative revision.
     exchange("create everything", create(b"", range_end=b"\0", watch_id=60))
     exchange("create the empty key", create(b"", watch_id=61))
     exchange("create the future", create(start_revision=10**9, watch_id=62))
@@ -301,7 +301,8 @@ def watches(client: Client) -> Lines:
 
 def cluster(client: Client) -> Lines:
     def call(name, request, response):
-        # Upstream silently drops a membership change that arrives before Raft has marked the previous one as applied.
+        # Pause between membership changes. Upstream silently drops a change that arrives before Raft has marked the
+        # previous change as applied.
         time.sleep(0.1)
         result = client.call_masked(CLUSTER + name, request, response)
         lost = isinstance(result, tuple) and (result[0] == "DEADLINE_EXCEEDED" or "timed out" in result[1])
@@ -474,7 +475,10 @@ def auth_and_health(client: Client) -> Lines:
 
 
 def wait_until_deleted(client: Client, key: bytes) -> None:
-    """Wait until the server has deleted a canceled call's key. A late cleanup would delete the next call's key."""
+    """Wait until the server has deleted the key that a canceled call created.
+
+    The next call uses the same key, so a late deletion would remove the key of that call instead.
+    """
     until(lambda: not client.call(KV + "Range", pb.RangeRequest(key=key), pb.RangeResponse).kvs, 60)
 
 
@@ -519,8 +523,8 @@ def locks(client: Client) -> Lines:
         LEASE + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease), pb.LeaseTimeToLiveResponse
     )
     lines.append(("lock without a lease", (own.key[:4], time_to_live.grantedTTL)))
-    # A repeated Lock call rewrites its key in Quorate but not in upstream. Bring both servers to the same revision,
-    # because later scenarios compare revisions.
+    # Quorate's revision is now higher than upstream's, because only Quorate rewrites the key on a repeated Lock call.
+    # Later scenarios compare revisions, so write until the server reaches COMMON_REVISION.
     assert client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < COMMON_REVISION
     while client.call(KV + "Put", pb.PutRequest(key=b"level"), pb.PutResponse).header.revision < COMMON_REVISION:
         pass
@@ -626,7 +630,7 @@ def run_scenarios(kind: str) -> dict[str, Lines]:
 
 @pytest.fixture(scope="module")
 def transcripts() -> dict[str, Future[dict[str, Lines]]]:
-    """The responses of each kind of server. The scenarios mostly wait, so all servers run at once."""
+    """Run the scenarios on every kind of server in parallel, and return each server's responses."""
     with ThreadPoolExecutor(3) as pool:
         return {kind: pool.submit(run_scenarios, kind) for kind in ("3.5", "3.7", "quorate")}
 

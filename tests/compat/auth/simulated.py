@@ -17,7 +17,7 @@ READ, WRITE, READWRITE = 0, 1, 2
 
 
 class Call(FakeCall):
-    """A call, maybe with a client certificate."""
+    """A fake gRPC call, which can carry a client certificate."""
 
     name: str | None = None
 
@@ -26,7 +26,7 @@ class Call(FakeCall):
 
 
 class SimulatedMember:
-    """One simulated member. `token` identifies the caller, and b"" means unauthenticated."""
+    """One simulated member. In its methods, `token` is the caller's auth token, or b"" for an anonymous caller."""
 
     def __init__(self, config: ServerConfig | None = None, disk: Disk | None = None) -> None:
         config = config or ServerConfig()
@@ -39,7 +39,7 @@ class SimulatedMember:
         Services(self.server).register(self.router)
 
     def restart(self) -> SimulatedMember:
-        """Stop and start again on the same disk."""
+        """Stop the member and start it again on the same simulated disk."""
         self.node.stop()
         return SimulatedMember(self.node.config, self.node.disk)
 
@@ -101,7 +101,10 @@ class SimulatedMember:
 
 
 def member_with_auth(config: ServerConfig | None = None) -> tuple[SimulatedMember, bytes, bytes]:
-    """Return a member with auth enabled, root's token, and the token of a user who may read and write [a, c)."""
+    """Return a member with authentication enabled, root's token, and the token of an ordinary user.
+
+    That user may read and write the keys from "a" up to, but not including, "c".
+    """
     simulated = SimulatedMember(config)
     simulated.add_role("r", (READWRITE, b"a", b"c"))
     simulated.add_user("root", "root")

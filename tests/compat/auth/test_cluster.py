@@ -1,4 +1,7 @@
-"""Cluster authentication: tokens work on all members at once, both servers enforce it, snapshots include users."""
+"""Authentication in a cluster of several members.
+
+A new token is valid on every member, every member enforces permissions, and Raft snapshots include the users.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,8 @@ def test_every_member_accepts_tokens_of_others_and_enforces_permissions(kinds: l
             issuer, *others = clients[number % 3 :] + clients[: number % 3]
             issuer.log_in("alice", "alice")
             for other in others:
-                # This member may not yet have applied the entries that enabled authentication and issued the token.
+                # Use the new token on another member immediately. That member may not yet have applied the Raft entries
+                # that enabled authentication and issued the token.
                 other.token = issuer.token
                 response = other.put(b"a%d" % number)
                 for _ in range(100 if "upstream" in kinds else 0):

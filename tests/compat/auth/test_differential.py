@@ -63,7 +63,7 @@ class Pair:
         self.trace: list[object] = []
 
     def call(self, path: str, request: object, response: type, identity: Identity = None) -> object:
-        """Call both servers; return upstream's response, or (code, text)."""
+        """Send a request to both servers. Returns upstream's response, or its error code and message."""
         self.trace.append((path, identity, str(request).replace("\n", " ")))
         futures = []
         for side, channel in enumerate(self.channels):
@@ -152,7 +152,7 @@ class RandomWalk:
     # Methods that choose the caller of a request
 
     def user(self) -> Identity:
-        """Return the tokens of some user, which may not be valid any more."""
+        """Return a random user's tokens, one for each server. The tokens may no longer be valid."""
         return self.rng.choice(self.identities) if self.identities else self.root
 
     def any_caller(self) -> Identity:
@@ -170,7 +170,7 @@ class RandomWalk:
         return wrong, wrong
 
     def admin_caller(self) -> Identity:
-        """Return the identity for a user or role change, which is usually root."""
+        """Choose the caller of a request that changes a user or role. The caller is usually root."""
         return self.root if self.enabled and self.rng.random() < 0.8 else self.any_caller()
 
     # Methods that send a random request
@@ -260,7 +260,7 @@ class RandomWalk:
                 LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=9999), pb.LeaseGrantResponse, caller
             )
             return
-        # Leases are revoked only as root; see the module docstring.
+        # Only root revokes leases here, because etcd versions differ in their permission checks for leases.
         self.pair.call(LEASE + "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse, caller)
 
     def maintain(self) -> None:
@@ -329,7 +329,7 @@ class RandomWalk:
             ("AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse),
         ]
         name, request, response = rng.choice(queries)
-        # AuthStatus is compared only for root, because its permissions differ between etcd versions.
+        # Only root calls AuthStatus, because etcd versions differ in whether other users may call it.
         if name == "AuthStatus":
             caller = self.root
         self.pair.call(AUTH + name, request, response, caller)
@@ -353,7 +353,10 @@ class RandomWalk:
             assert self.root is not None
 
     def begin(self) -> None:
-        """Create the users and enable authentication. The first two attempts fail, because root is not set up yet."""
+        """Create the users and enable authentication.
+
+        The first two AuthEnable requests are expected to fail, because the root user is not set up yet.
+        """
         self.enable()
         for name in ("root", *USERS[:4]):
             add = pb.AuthUserAddRequest(name=name, password="pw" if name == "root" else "x")

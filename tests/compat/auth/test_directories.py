@@ -72,7 +72,7 @@ def set_up(client: Client) -> None:
 
 
 def write_as_users(client: Client, number: int) -> None:
-    """Write Raft entries as several users. Some are denied when they are applied."""
+    """Put keys as several users, so that the Raft log also holds writes that fail the permission check."""
     for name in ("alice", "bob", "root"):
         client.log_in(name, name)
         outcomes = [client.put(b"%c%d" % (first, number)) for first in b"abxz"]

@@ -1,4 +1,4 @@
-"""An operator's authentication script: upstream's etcdctl has the same output and exit codes with both servers."""
+"""A script that sets up authentication with upstream's etcdctl gives the same results on Quorate and on etcd."""
 
 from __future__ import annotations
 

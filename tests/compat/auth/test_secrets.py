@@ -158,7 +158,7 @@ def modes(folder: str) -> dict[str, str]:
 @pytest.mark.oracle
 @pytest.mark.parametrize("mask", [0o000, 0o027])
 def test_data_directory_permissions_match_upstream(mask):
-    """Also compares the warning about a directory that other users can access."""
+    """The test also compares the warning that each server logs if other users can access the data directory."""
     seen = {}
     for kind in ("upstream", "quorate"):
         old = os.umask(mask)

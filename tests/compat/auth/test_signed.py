@@ -48,7 +48,8 @@ def test_jwt_tokens_are_interchangeable_with_upstream(tmp_path: Path, method: st
             assert isinstance(status, pb.AuthStatusResponse), status
             client.token = tokens.sign("alice", status.authRevision)
             assert isinstance(client.put(b"a"), pb.PutResponse)
-    loop.now_ns = 0  # Set the fake clock to 1970, so that the servers' tokens have not expired.
+    # Set the test's fake clock to 1970, so that it treats the tokens that the servers issued as not yet expired.
+    loop.now_ns = 0
     for token in issued.values():
         claim = tokens.claim(token.encode())
         assert claim is not None

@@ -29,7 +29,7 @@ from quorate.proto import rpc_pb2 as pb
 MAX_TXN_OPS = 128
 INT64_MAX = (1 << 63) - 1
 INT64_MIN = -(1 << 63)
-EXTREME = 99  # `State.rev` maps this value to INT64_MAX, and its negation to INT64_MIN.
+EXTREME = 99  # A marker for extreme revisions: `State.rev` turns EXTREME into INT64_MAX, and -EXTREME into INT64_MIN.
 
 
 @dataclass
@@ -42,7 +42,10 @@ class State:
     deletions: set[int] = field(default_factory=set)
 
     def rev(self, pick: int) -> int:
-        """Map a small number to a revision: usually a readable one, sometimes compacted, future, zero or negative."""
+        """Convert a small generated number to a revision for a request.
+
+        The revision is usually readable. Sometimes it is compacted, in the future, zero or negative.
+        """
         if abs(pick) == EXTREME:
             return INT64_MAX if pick > 0 else INT64_MIN
         if pick < -2:
@@ -240,7 +243,7 @@ def _ignore_nothing(txn: pb.TxnRequest) -> None:
 
 
 def oversized_txns() -> st.SearchStrategy[Build]:
-    """Generate Txn requests at and just above the operation limit, which nested transactions share."""
+    """Generate Txn requests at and just above the limit on operations. Nested operations count toward the limit."""
 
     def build(outer: int, nested: int) -> Build:
         def make(s: State) -> pb.TxnRequest:

@@ -65,7 +65,7 @@ RESPONSES = {
     "/etcdserverpb.Nothing/Range": pb.RangeResponse,
 }
 
-# Errors of a transaction's operations, found before anything is executed.
+# The errors that a server can return when it validates a transaction's operations, before it executes any of them.
 CHECK_ERRORS = {
     ("NOT_FOUND", "etcdserver: requested lease not found"),
     ("INVALID_ARGUMENT", "etcdserver: key not found"),
@@ -121,7 +121,10 @@ class RecordedWatch:
         self.reader.join(5)
 
     def ids(self) -> set[int]:
-        """Return the IDs of the watchers whose cancel request gets a response. That includes compacted ones."""
+        """Return the IDs of the watchers for which the server would still answer a cancel request.
+
+        These are the active watchers, and the watchers that the server canceled because of a compaction.
+        """
         controls = [r for r in list(self.responses) if r.created or r.canceled]
         last = {r.watch_id: r.canceled and not r.compact_revision for r in controls}
         return {watch_id for watch_id, canceled in last.items() if not canceled}
@@ -131,13 +134,13 @@ class RecordedWatch:
         return {e.kv.mod_revision for r in list(self.responses) if r.watch_id == watch_id for e in r.events}
 
     def summary(self) -> dict[int, list[object]]:
-        """Return, by watch id, the control messages and the flattened events; how events are batched may differ."""
+        """Return the control messages and events of each watch ID, ignoring how events were grouped into responses."""
         found: dict[int, list[object]] = {-2: [self.end]} if self.end else {}
         for r in list(self.responses):
             if r.watch_id in (SENTINEL_ID, SENTINEL_ID + 1):
                 continue
             if r.watch_id == -1 and not r.created and not r.canceled:
-                continue  # Whether a progress request gets a response depends on timing.
+                continue  # Skip progress responses, because whether the server sends one depends on timing.
             items = found.setdefault(r.watch_id, [])
             if r.created or r.canceled:
                 items.append((r.created, r.canceled, r.compact_revision, r.cancel_reason))
@@ -205,7 +208,8 @@ class Runner:
         A request is a message or its bytes. If it contains server-specific IDs, pass Quorate's as `quorate_request`.
         """
         if path == KV + "Compact":
-            # Let watchers catch up first, because compaction cancels lagging watchers depending on timing.
+            # Let all watchers catch up before compacting. Otherwise the compaction might cancel a lagging watcher on
+            # only one of the servers.
             self.settle()
         self.trace.append((path, request))
         requests = (request, request if quorate_request is None else quorate_request)
@@ -243,7 +247,10 @@ class Runner:
                 self.state.deletions.add(revision)  # Any write other than a Put may have deleted a key.
 
     def reset(self) -> None:
-        """Start an example: one key, two leases, fresh streams; revisions in requests count from here."""
+        """Reset both servers for a new Hypothesis example, so that each has one key, two leases and new watch streams.
+
+        The example's requests choose their revisions relative to the revision after this reset.
+        """
         if self.difference:
             raise DifferenceError(self.difference)
         self.end_watches()
@@ -268,7 +275,7 @@ class Runner:
         assert self.watches is not None
         cancels = request.HasField("cancel_request") and request.cancel_request.watch_id in self.watches[0].ids()
         if cancels:
-            # Let the watcher catch up first, or the events that it gets before the cancel depend on timing.
+            # Let the watcher catch up before canceling it, so that it receives the same events from both servers.
             self.settle()
         self.trace.append(("Watch", request))
         before = [len(stream.responses) for stream in self.watches]
@@ -277,7 +284,8 @@ class Runner:
         self.operations += 1
         if request.HasField("create_request"):
             self.watched = self.new_watcher = True
-        # Upstream may send events before the confirmation, so look at all new responses.
+        # Wait for the `created` or `canceled` response. Search all new responses, because upstream may send events
+        # first.
         if cancels or request.HasField("create_request"):
             for stream, count in zip(self.watches, before, strict=True):
                 _wait(
@@ -401,13 +409,13 @@ class Runner:
             stream.close()
             return [(r.fragment, r.watch_id, r.header.revision, len(r.events)) for r in stream.responses]
 
-        # Upstream does not fragment events that overtake the `created` response (sendLoop in v3rpc/watch.go).
-        # Its usual result is the one with the most responses.
+        # Upstream occasionally sends the events before the `created` response, and then does not fragment them
+        # (sendLoop in v3rpc/watch.go). So run it three times, and use the run with the most responses.
         upstream, quorate = max((shape(self.upstream) for _ in range(3)), key=len), shape(self.quorate)
         self.operations += 1
         if upstream != quorate:
             self.report_difference(upstream, quorate)
-        # Compact, to free the space of the large values.
+        # Write a new revision and compact the history, to free the space that the large values use.
         self.call(KV + "Put", pb.PutRequest(key=b"start", value=b"1"))
         self.call(KV + "Compact", pb.CompactionRequest(revision=self.state.revision, physical=True))
 
@@ -466,7 +474,7 @@ def _outcome(future: grpc.Future) -> object:
 
 
 def _status(error: grpc.RpcError) -> tuple[str, str]:
-    # Quorate gives the reason why a message is malformed, and upstream does not.
+    # Remove the reason why the message is malformed from the error, because only Quorate gives a specific one.
     text = re.sub("(failed to unmarshal the received message:).*", r"\1", error.details() or "")
     return error.code().name, text
 
@@ -497,7 +505,8 @@ def same(path: str, request: object, upstream: object, quorate: object) -> bool:
     if path == LEASE + "LeaseLeases":
         return sorted(x.ID for x in a.leases) == sorted(x.ID for x in b.leases)
     if path == MAINTENANCE + "Hash":
-        return a.header == b.header  # The hashes differ, because they include each member's ID and URLs.
+        # Compare only the headers. The hashes always differ, because they cover each member's own ID and URLs.
+        return a.header == b.header
     if path == MAINTENANCE + "Status":
         return (a.header, [error.rstrip() for error in a.errors], a.isLearner, bool(a.leader)) == (
             b.header,
@@ -529,7 +538,7 @@ SORT_FIELD = {1: "version", 2: "create_revision", 3: "mod_revision", 4: "value"}
 
 
 def _same_range(request: pb.RangeRequest, a: pb.RangeResponse, b: pb.RangeResponse) -> bool:
-    """Compare two Range responses, ignoring the order of keys that sort equal."""
+    """Compare two Range responses. Keys that have the same value in the sort field may be in any order."""
     if request.keys_only and request.sort_target != pb.RangeRequest.VALUE and not any(kv.lease for kv in a.kvs):
         for kv in b.kvs:
             kv.lease = 0

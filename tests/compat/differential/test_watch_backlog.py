@@ -45,7 +45,8 @@ def on_both(scenario: Callable[[Member, Connection], Result]) -> tuple[Result, R
     except grpc.RpcError as error:
         if error.code() != grpc.StatusCode.RESOURCE_EXHAUSTED:
             raise
-        # Retry: in rare cases upstream sends events before `created`, and then does not fragment them.
+        # A message exceeded the client's size limit, so retry. This happens in the rare case that upstream sends events
+        # before the `created` response, because it does not fragment those events.
         upstream = run("upstream")
     return upstream, run("quorate")
 
@@ -76,19 +77,23 @@ def test_client_that_resumes_after_every_response_misses_no_event() -> None:
     quorate.check(upstream.events)
 
 
-def test_paused_live_watcher_with_the_default_message_limit_keeps_its_stream() -> None:
+def test_watcher_that_pauses_reading_gets_no_message_above_default_grpc_limit() -> None:
     def scenario(member: Member, writer: Connection) -> Received:
         with Connection(member.endpoint, DEFAULT_MESSAGE_LIMIT) as connection:
             stream = connection.watch(PREFIX)
-            # Upstream queues 128 responses for a stream. It merges revisions only after that.
+            # Write only 60 revisions. Once 128 responses are queued for a stream, upstream merges further revisions
+            # into one message, which could exceed the client's size limit.
             return stream.read_through(put_values(writer, 60, 300_000)[-1])
 
     upstream, quorate = on_both(scenario)
     quorate.check(upstream.events)
 
 
-def test_past_revisions_are_not_merged_above_the_default_message_limit() -> None:
-    """Upstream does merge them, so its client has no limit. Previous values count toward the size of a message."""
+def test_watch_of_past_revisions_gets_no_message_above_default_grpc_limit() -> None:
+    """Quorate keeps each message, including its previous values (`prev_kv`), within gRPC's default size limit.
+
+    Upstream merges past revisions into larger messages, so the test connects to upstream without a size limit.
+    """
 
     def scenario(member: Member, writer: Connection) -> Received:
         revisions = [revision for size in (1_400_000, 1_300_000, 100_000) for revision in put_values(writer, 6, size)]
@@ -99,7 +104,7 @@ def test_past_revisions_are_not_merged_above_the_default_message_limit() -> None
     quorate.check(upstream.events)
 
 
-def test_get_between_fragments_of_a_large_revision_is_answered() -> None:
+def test_get_is_answered_while_watch_is_receiving_fragments_of_large_revision() -> None:
     def read_with_gets(connection: Connection, revision: int) -> Received:
         received = Received()
         while received.last_revision < revision:
@@ -140,7 +145,8 @@ def test_cancel_and_create_are_handled_while_the_stream_has_a_backlog(backlog: s
             )
             old.add(stream.read())
 
-            # The client does not read now, so only the metric shows that the member has handled a request.
+            # The client has stopped reading responses, so use the member's watcher count metric to see when each
+            # request has been handled.
             stream.cancel(old_id)
             until(lambda: member.watchers() == 0, CALL_TIMEOUT_S, f"{member.kind}: the cancel request was not handled")
             stream.create(b"next/", watch_id=new_id)
@@ -164,7 +170,7 @@ def test_cancel_and_create_are_handled_while_the_stream_has_a_backlog(backlog: s
         return before_cancel, old, new
 
     (before_cancel, _, upstream_new), (_, old, new) = on_both(scenario)
-    # How much of its backlog a canceled watch still receives is not specified, but there must be no gap.
+    # A canceled watch may receive only the first part of its pending events, but that part must have no gaps.
     delivered = old.events + old.fragments
     assert delivered == before_cancel.events[: len(delivered)]
     old.check_headers(before_cancel.events, "canceled watch")

@@ -36,7 +36,8 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 SEED_COUNT = max(2, int(os.environ.get("QUORATE_DIFFERENTIAL_EXAMPLES", "0")) // 50)
 SEEDS = [int(os.environ["QUORATE_SEED"])] if os.environ.get("QUORATE_SEED") else range(1, SEED_COUNT + 1)
 
-# Each write creates one revision. Upstream's headers are exact only for a backlog of up to 1,000 revisions.
+# The range of revisions that the test writes. It is kept short, because upstream's watch responses have exact header
+# revisions only if the watcher is at most 1,000 revisions behind.
 FIRST_REVISION, LAST_REVISION = 2, 300
 BUSY, QUIET = b"app/busy/", b"app/quiet/"
 HABITS = ("slow", "pause", "get", "drop", "cancel", "progress")
@@ -51,19 +52,23 @@ class Plan:
     habits: tuple[str, ...]
     prefix: bytes
     joins_after: int  # the store's revision when the client creates its watch
-    start_revision: int  # 0 for a live watch
+    start_revision: int  # 0 means that the watch receives only new events
     prev_kv: bool
     fragment: bool
     filters: tuple[int, ...]
 
     @property
     def uses_default_limit(self) -> bool:
-        """Upstream sends a backlog in one message without `fragment`, and ignores `fragment` after a cancel request."""
+        """Return whether this client can keep gRPC's default limit on the size of received messages.
+
+        That is safe only if upstream fragments large responses. Upstream does so only if the watch sets `fragment`, and
+        stops doing so after a cancel request.
+        """
         return self.fragment and "cancel" not in self.habits
 
 
 def random_writes(rng: random.Random) -> list[list[pb.RequestOp]]:
-    """Return one transaction for each revision. The last one has an event for every prefix and filter."""
+    """Return one random transaction for each revision. The last transaction produces an event for every watcher."""
 
     def random_put(prefix: bytes, number: int) -> pb.RequestOp:
         return put(b"%skey/%d" % (prefix, number), rng.randbytes(rng.choice([0, 20, 2_000, 100_000, 300_000])))
@@ -77,7 +82,8 @@ def random_writes(rng: random.Random) -> list[list[pb.RequestOp]]:
             writes.append([random_put(QUIET, rng.randrange(2))])
         elif kind == "txn":
             writes.append([random_put(BUSY, number) for number in rng.sample(range(12), 4)])
-        elif kind == "delete":  # the put creates a revision even if there is nothing to delete
+        elif kind == "delete":
+            # Add a put to the delete, so that the transaction creates a revision even if no key is deleted.
             writes.append([delete(rng.choice([BUSY, QUIET]) + b"key/"), put(b"unwatched/delete")])
         else:
             writes.append(unrelated_puts())
@@ -85,13 +91,19 @@ def random_writes(rng: random.Random) -> list[list[pb.RequestOp]]:
 
 
 def random_plans(rng: random.Random) -> list[Plan]:
-    """Return a live client and a client with a past start revision for each habit. Each has a second habit."""
+    """Return two client plans for each behavior in HABITS.
+
+    One client watches only new events, and the other starts at a past revision. Most clients also get a second, random
+    behavior.
+    """
     plans = []
     for habit in HABITS:
         for live in (True, False):
             habits = {habit, rng.choice(HABITS)}
             if habits == {"cancel", "progress"}:
-                habits = {habit}  # a progress response does not say whether it is for the old watch or the new one
+                # Do not combine "cancel" with "progress". After a client has replaced its watch, it cannot tell whether
+                # a progress response refers to the old watch or the new one.
+                habits = {habit}
             joins_after = rng.randrange(FIRST_REVISION, 100) if live else rng.randrange(100, LAST_REVISION)
             plan = Plan(
                 seed=rng.getrandbits(32),
@@ -130,7 +142,7 @@ class Watcher:
         }
 
     def run(self, writes_done: threading.Event) -> Received:
-        """Read until a header names the last revision, at which point a real client believes it is up to date."""
+        """Read responses until a header reports LAST_REVISION. A real client would then consider itself up to date."""
         rng, habits = random.Random(self.plan.seed), self.plan.habits
         responses_before_pause = rng.randrange(4)
         resume_methods = [
@@ -191,7 +203,7 @@ def run_workload(kind: str, writes: list[list[pb.RequestOp]], plans: list[Plan])
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_imperfect_clients_receive_the_same_events_as_from_upstream(seed: int) -> None:
+def test_slow_and_reconnecting_watchers_receive_same_events_as_from_upstream(seed: int) -> None:
     rng = random.Random(seed)
     writes, plans = random_writes(rng), random_plans(rng)
     upstream = run_workload("upstream", writes, plans)

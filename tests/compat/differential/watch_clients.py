@@ -14,7 +14,7 @@ from tests.support import rpc
 
 CALL_TIMEOUT_S = 30
 STREAM_TIMEOUT_S = 60
-DEFAULT_MESSAGE_LIMIT = 4 << 20  # gRPC's default for received messages
+DEFAULT_MESSAGE_LIMIT = 4 << 20  # gRPC's default size limit for received messages, in bytes
 ALL_WATCHERS = -1  # the watch ID in the response to a progress request
 
 
@@ -39,7 +39,8 @@ class Received:
     def __init__(self) -> None:
         self.events: list[Event] = []
         self.fragments: list[Event] = []  # events of a response whose last fragment has not arrived
-        self.headers: list[tuple[int, int]] = []  # header revision, and the number of events received until then
+        # For each response: its header revision, and the total number of events received up to that response.
+        self.headers: list[tuple[int, int]] = []
 
     @property
     def last_revision(self) -> int:
@@ -62,7 +63,7 @@ class Received:
             assert count == due, f"{name}: a header named revision {revision} after {count} of its {due} events"
 
     def check(self, expected: Sequence[Event], name: object = "watcher") -> None:
-        """Check the headers, and that exactly the expected events arrived."""
+        """Check that the header revisions are safe to resume from, and that exactly the expected events arrived."""
         self.check_headers(expected, name)
         assert self.events == list(expected), name
 
@@ -159,5 +160,8 @@ def delete(prefix: bytes) -> pb.RequestOp:
 
 
 def unrelated_puts() -> list[pb.RequestOp]:
-    """Return a transaction that no test watches. Many of them make a server read the history in several steps."""
+    """Return puts of keys that no test watches.
+
+    They lengthen the history, so that a server needs several batches to read it for a lagging watcher.
+    """
     return [put(b"unwatched/%03d" % number) for number in range(120)]

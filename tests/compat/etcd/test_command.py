@@ -1,4 +1,4 @@
-"""Runs of `etcd` that exit before serving: messages, streams and exit statuses, compared with upstream's."""
+"""When `etcd` exits without starting a member, its stdout, stderr and exit status match upstream's."""
 
 from __future__ import annotations
 
@@ -148,7 +148,8 @@ def test_obsolete_settings_are_accepted_with_warning(tmp_path: Path) -> None:
     # process exit after it has logged the warnings.
     env = {
         "ETCD_ENABLE_V2": "true",
-        "ETCD_DISCOVERY_FALLBACK": "proxy",  # This value is rejected only if discovery is configured.
+        # The fallback "proxy" is accepted here, because it is an error only if discovery is configured.
+        "ETCD_DISCOVERY_FALLBACK": "proxy",
         "ETCD_PROXY": "off",
         "ETCD_PROXY_FAILURE_WAIT": "1000",
         "ETCD_PROXY_READ_TIMEOUT": "0",

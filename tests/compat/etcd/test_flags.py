@@ -1,4 +1,4 @@
-"""The table of settings, compared with upstream's --help, and the output that is generated from it."""
+"""Quorate's flag table matches upstream's --help, and the help and docs generated from the table are correct."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
 from tests.support.oracle import ROOT, upstream_binary, upstream_release
 
-# Defaults that upstream's --help omits, or prints in another notation.
+# The default values that upstream's --help omits or prints in a different format.
 DEFAULTS_NOT_IN_HELP = {
     "data-dir": "", "backend-bbolt-freelist-type": "", "backend-batch-interval": "0s",
     "max-concurrent-streams": "4294967295", "grpc-keepalive-interval": "2h0m0s", "enable-grpc-gateway": "true",

@@ -115,7 +115,7 @@ def test_arbitrary_flag_value_parses_or_raises_flag_value_error(text: str) -> No
             continue
 
 
-def test_an_empty_list_of_urls_leaves_the_default() -> None:
+def test_empty_url_list_flag_keeps_its_default_value() -> None:
     for name in (
         "listen-client-urls",
         "listen-peer-urls",

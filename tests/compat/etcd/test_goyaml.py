@@ -68,7 +68,7 @@ def upstream_error(folder: Path, content: str | bytes) -> str:
 
 
 def quorate_error(folder: Path) -> str:
-    """Return Quorate's error for the file that `upstream_error` has written."""
+    """Return Quorate's error message for the config file that the last call of `upstream_error` wrote."""
     with pytest.raises(SettingError) as caught:  # noqa: PT012
         values = Values(*read_config_file(str(folder / "etcd.yaml")), from_file=True)
         resolve(values, effective_gates(values), NullLog())
@@ -79,7 +79,8 @@ def quorate_error(folder: Path) -> str:
 @pytest.mark.oracle
 @pytest.mark.parametrize("text", SCALARS)
 def test_scalar_reads_as_in_upstream(text: str, tmp_path: Path) -> None:
-    # With this heartbeat interval every election timeout is invalid, and the error shows the parsed number.
+    # The huge heartbeat interval makes every election timeout invalid. Upstream's error message then shows which number
+    # it parsed from `text`.
     error = upstream_error(tmp_path, f"heartbeat-interval: 99999\nmax-wals: 1\nelection-timeout: {text}\n")
     if "unmarshal string" in error:
         assert upstream_error(tmp_path, f"auto-compaction-mode: {text}\n") == quorate_error(tmp_path)
@@ -108,19 +109,19 @@ def test_document_reads_as_in_upstream(content: str | bytes, tmp_path: Path) -> 
     assert upstream_error(tmp_path, content) == quorate_error(tmp_path)
 
 
-def test_errors_name_the_line() -> None:
+def test_yaml_errors_include_line_number() -> None:
     for content in (b"a: 1\nb: c: d\n", b"a: 1\n# caf\xe9 \n", b"a: 1\nb: *c\n"):
         with pytest.raises(YamlError, match=r"^line 2: "):
             load(content)
 
 
-def test_errors_name_invisible_white_space() -> None:
+def test_yaml_errors_identify_invisible_white_space_characters() -> None:
     with pytest.raises(YamlError, match="line 2 is indented with a tab"):
         load(b"a:\n\tb: 1\n")
     with pytest.raises(YamlError, match="line 2 has a no-break space"):
         load("a: 1\nb:\u00a02\nc: 3\n".encode())
 
 
-def test_deep_nesting_is_an_error() -> None:
+def test_too_deeply_nested_yaml_is_rejected() -> None:
     with pytest.raises(YamlError, match=r"nested too deeply|nesting depth"):
         load(b"[" * 5_000)

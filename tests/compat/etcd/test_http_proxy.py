@@ -1,6 +1,7 @@
-"""HTTP_PROXY, HTTPS_PROXY and NO_PROXY.
+"""Clients and members honor the environment variables HTTP_PROXY, HTTPS_PROXY and NO_PROXY.
 
-Endpoints have the host 0.0.0.0: it is this machine, but it is not a loopback address, so it is not exempt.
+Connections to loopback addresses always bypass the proxy. The tests therefore use the host 0.0.0.0, which reaches this
+machine but is not a loopback address.
 """
 
 from __future__ import annotations
@@ -69,13 +70,13 @@ def proxy(server: Member) -> Iterator[ProxyServer]:
         ("bücher.test", "xn--bcher-kva.test bücher.test", "bucher.test"),
     ],
 )
-def test_no_proxy_exempts_matching_hosts(no_proxy: str, exempt: str, proxied: str) -> None:
+def test_hosts_listed_in_no_proxy_variable_bypass_the_proxy(no_proxy: str, exempt: str, proxied: str) -> None:
     environ = {"HTTPS_PROXY": "proxy.test:3128", "no_proxy": no_proxy}
     hosts = [*exempt.split(), *proxied.split()]
     assert [host for host in hosts if proxy_for("https", host, 2379, environ)] == proxied.split()
 
 
-def test_variable_and_default_port_depend_on_the_protocol() -> None:
+def test_protocol_selects_proxy_environment_variable_and_default_proxy_port() -> None:
     environ = {"HTTP_PROXY": "upper", "http_proxy": "lower", "HTTPS_PROXY": "", "https_proxy": "socks5://secure"}
     found = [proxy_for("http", "a", 1, environ), proxy_for("https", "a", 1, environ), grpc_proxy_for("a", 1, environ)]
     assert [each and (each.scheme, each.host, each.port) for each in found] == [
@@ -114,7 +115,7 @@ def test_etcdctl_uses_proxy_in_same_cases_as_upstream(
         assert set(proxy.seen) == ({Seen("CONNECT", f"0.0.0.0:{server.client_port}", "me:p@ss")} if proxied else set())
 
 
-def test_client_and_scrapes_let_the_proxy_resolve_the_name(
+def test_client_and_metrics_scraper_let_the_proxy_resolve_host_names(
     server: Member, proxy: ProxyServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", proxy.address)
@@ -148,7 +149,7 @@ def test_errors_name_the_proxy_but_not_its_password(proxy: ProxyServer, url: str
         assert "secret" not in str(caught.value)
 
 
-def test_bytes_that_arrive_with_the_connect_response_are_kept() -> None:
+def test_data_received_together_with_proxy_connect_response_is_not_lost() -> None:
     def answer() -> None:
         with listener.accept()[0] as connection:
             connection.recv(4096)
@@ -167,11 +168,12 @@ def test_bytes_that_arrive_with_the_connect_response_are_kept() -> None:
     ("scheme", "proxy_scheme", "methods"),
     [("http", "http", {"GET", "POST"}), ("https", "http", {"CONNECT"}), ("http", "socks5", {"SOCKS5"})],
 )
-def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
+def test_mixed_cluster_works_when_peers_are_reachable_only_through_the_proxy(
     scheme: str, proxy_scheme: str, methods: set[str]
 ) -> None:
     members = [Member("upstream", name="upstream"), Member("quorate", name="quorate")]
-    ports = {free_port(): member.peer_port for member in members}  # nothing listens on the advertised ports
+    # Each member advertises an unused port, which only the proxy maps to the member's real peer port.
+    ports = {free_port(): member.peer_port for member in members}
     urls = [f"{scheme}://0.0.0.0:{port}" for port in ports]
     with ExitStack() as stack:
         proxies = [stack.enter_context(proxy_server(ports)) for _ in members]
@@ -200,7 +202,7 @@ def test_mixed_cluster_whose_peers_are_reachable_only_through_the_proxy(
 
 
 @pytest.mark.long
-def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tls_connection_works_through_proxy_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
     member, port = Member("quorate"), free_port()
     member.flags = ["--auto-tls", f"--listen-client-urls={member.url},https://127.0.0.1:{port}"]
     endpoint, tls = f"https://member.test:{port}", TlsOptions(skip_verify=True)
@@ -222,7 +224,7 @@ def test_tls_runs_through_the_tunnel(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.long
-def test_grpc_proxy_uses_the_proxy_for_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
+def test_grpc_proxy_uses_http_proxy_for_grpc_calls_but_not_for_metrics(server: Member, proxy: ProxyServer) -> None:
     endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
     command = [*quorate_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
     env = environment({"PYTHONPATH": quorate_path(), "HTTP_PROXY": proxy.address, "HTTPS_PROXY": proxy.address})

@@ -27,7 +27,7 @@ WITHOUT_ROOT_ACCESS = (
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
-    """A folder that cannot be written, with a file and a folder that cannot be read."""
+    """A read-only directory that contains an unreadable file and an unreadable subdirectory."""
     if WITHOUT_ROOT_ACCESS and shutil.which("setpriv") is None:
         pytest.skip("root may read everything, and setpriv is not installed")
     (tmp_path / "secret").write_text("x")
@@ -42,7 +42,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 
 def last_error(command: list[str], words: list[str], folder: Path) -> str:
-    """Run a command that must fail, and return the error of its last line."""
+    """Run a command that must fail, and return the error message from the last line that it prints."""
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}
     done = subprocess.run(
         [*WITHOUT_ROOT_ACCESS, *command, *words],

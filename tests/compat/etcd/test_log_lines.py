@@ -1,4 +1,4 @@
-"""Log lines compared with upstream etcd's: requests at level debug, refused entries and invalid outputs."""
+"""Quorate logs the same lines as upstream etcd for requests, failed Raft entries and invalid --log-outputs."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_slow_request_is_logged_without_values() -> None:
         assert "secret" not in Path(member.log_path).read_text()
 
 
-def test_request_stats_have_the_size_of_a_response_that_is_sent_in_parts() -> None:
+def test_request_log_reports_total_size_of_response_sent_in_parts() -> None:
     with (
         running_single("quorate", flags=["--warning-unary-request-duration=1ns"]) as member,
         Client(member.endpoint) as client,

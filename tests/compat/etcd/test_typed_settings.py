@@ -1,4 +1,4 @@
-"""Settings as people type them: units, unknown keys, removed settings, duplicates and secrets."""
+"""How `etcd` handles hand-written settings: values with units, unknown or removed names, duplicates and secrets."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Start(NullLog):
         return self._resolve(Values(*read_config_file(write(self.folder, text)), from_file=True))
 
     def everywhere(self, given: dict[str, str]) -> list[MemberSettings]:
-        """Give the same settings as flags, as variables and in a file."""
+        """Parse the same settings from flags, from environment variables and from a config file. Returns all three."""
         return [
             self.flags(*[f"--{name}={text}" for name, text in given.items()]),
             self.flags(**{variable_of(name): text for name, text in given.items()}),
@@ -123,13 +123,15 @@ def test_scalar_is_taken_as_written_where_a_string_is_expected(start: Start, tex
         ("{zzzz:tulip}", "zzzz", ""),
     ],
 )
-def test_unknown_key_warns_with_the_nearest_key(start: Start, text: str, key: str, nearest: str) -> None:
+def test_unknown_key_warns_with_the_most_similar_config_key_as_suggestion(
+    start: Start, text: str, key: str, nearest: str
+) -> None:
     start.file(text)
     hint = f'; did you mean "{nearest}"?' if nearest else ""
     assert start.warnings == [f'unknown key "{key}" in the config file is ignored{hint}']
 
 
-def test_key_that_exists_only_as_a_flag_warns(start: Start) -> None:
+def test_key_that_exists_only_as_a_flag_is_ignored_in_config_file_with_warning(start: Start) -> None:
     assert start.file("client-crl-file: a").client_tls.crl_file == ""
     assert "only as a flag" in start.warnings[0]
 

@@ -38,7 +38,10 @@ HELP_FOOTER = 'Use "quorate --help" for the commands that Quorate adds, such as 
 
 
 class Setup:
-    """An etcdctl and its server. `client` is "quorate" or an upstream version. Every command gets `flags`."""
+    """One etcdctl program and the server that it connects to.
+
+    `client` selects the program: "quorate" or an upstream version. `flags` are added to every command.
+    """
 
     def __init__(self, client: str, member: Member, flags: Sequence[str] = ()) -> None:
         self.client = client
@@ -80,7 +83,7 @@ class Setup:
 
 
 class Command:
-    """A running command that exits without a signal."""
+    """A running etcdctl command that is expected to exit on its own."""
 
     def __init__(self, setup: Setup, words: list[str], stdin: str | None, env: dict[str, str] | None) -> None:
         self._files = [tempfile.TemporaryFile("w+", errors="surrogateescape", newline="") for _ in range(3)]  # noqa: SIM115
@@ -91,7 +94,8 @@ class Command:
 
     def wait(self, limit_s: float = LIMIT_S) -> Outcome:
         if isinstance(self._process, subprocess.Popen):
-            # Popen.wait polls if it has a timeout, which can double the duration of a short command.
+            # Wait on a pidfd. Popen.wait with a timeout sleeps between checks, which can double the time that a short
+            # command takes.
             exited, poller = os.pidfd_open(self._process.pid), select.poll()
             poller.register(exited, select.POLLIN)
             poller.poll(limit_s * 1000)
@@ -158,7 +162,7 @@ class Job:
 
 
 class Comparison(ABC):
-    """Setups whose servers have the same history."""
+    """Runs each command in several setups (an etcdctl and its server), and compares the results."""
 
     def __init__(self, *setups: Setup) -> None:
         self.setups = setups
@@ -202,7 +206,10 @@ class Comparison(ABC):
         endpoint: bool = True,
         sort: bool = False,
     ) -> list[Outcome]:
-        """Run a command in every setup and compare. `sort` is for output that is ordered by random IDs."""
+        """Run a command in every setup, and compare the results.
+
+        Pass `sort` if the order of the output lines depends on random IDs.
+        """
         found = self.outcomes(*args, stdin=stdin, env=env, endpoint=endpoint)
         self._compare(found, args, sort)
         if code is not None:
@@ -234,7 +241,7 @@ class Comparison(ABC):
         return int(re.findall(r'"revision":(\d+)', upstream.stdout)[0])
 
     def save(self, name: str, pattern: str, outcomes: Sequence[Outcome]) -> None:
-        """Save the first group of `pattern` from each output, for use as `{name}` in later commands."""
+        """Save what the first regex group of `pattern` matches in each output. Later commands use it as `{name}`."""
         for setup, outcome in zip(self.setups, outcomes, strict=True):
             match = re.search(pattern, outcome.stdout)
             assert match, outcome
@@ -247,7 +254,7 @@ class Comparison(ABC):
         return started
 
     def finish(self, jobs: Sequence[Job], lines: int = 0, sig: int = signal.SIGINT) -> list[Outcome]:
-        """Wait until each job has printed `lines` lines or has exited, then signal it and compare."""
+        """Wait until each job has printed `lines` lines or has exited. Then signal the jobs and compare the output."""
         found = []
         for job in jobs:
             if lines:
@@ -259,7 +266,7 @@ class Comparison(ABC):
 
 
 class ClientComparison(Comparison):
-    """Compares Quorate's etcdctl, on both kinds of server, with upstream's etcdctl."""
+    """Compares Quorate's etcdctl with upstream's. Quorate's etcdctl runs against both upstream etcd and Quorate."""
 
     def __init__(
         self,
@@ -267,7 +274,10 @@ class ClientComparison(Comparison):
         make: Callable[[str, list[str]], Member] | None = None,
         version: str = REFERENCE,
     ) -> None:
-        """`make` creates a server from its kind and flags. Use `version="3.5"` for commands that 3.7 has removed."""
+        """Create the setups. `make` is a function that creates a server from its kind and flags.
+
+        Pass `version="3.5"` to compare commands that etcdctl 3.7 no longer has.
+        """
         make = make or (lambda kind, flags: SingleMember(kind, flags=flags))
         kind, flags = "upstream" if version == REFERENCE else version, ["--bcrypt-cost=4"]
         self.upstream = Setup(version, make(kind, [*flags, *upstream_flags]))
@@ -283,7 +293,8 @@ class ClientComparison(Comparison):
         if setup is self.upstream and out.startswith("A simple command line client for etcd3.\n"):
             out += HELP_FOOTER
         if self.upstream.client == "3.5":
-            # etcdctl 3.5.1 prints some errors twice, and prints its differently formatted help on stdout.
+            # Keep only the distinct error lines, because etcdctl 3.5.1 prints some errors twice. Its help text on
+            # stdout also has a different format.
             words = ("Error:", "watch was", "Invalid", "Failed")
             error = "\n".join(dict.fromkeys(line for line in errors if line.startswith(words)))
             out = as_printed_by_3_5(out)
@@ -297,7 +308,7 @@ class ClientComparison(Comparison):
 
 
 class ServerComparison(Comparison):
-    """Compares two servers or proxies, as upstream's etcdctl sees them."""
+    """Runs upstream's etcdctl against two servers or proxies, and compares the results."""
 
     def __init__(self, upstream: Member, quorate: Member) -> None:
         self.upstream, self.quorate = (Setup(REFERENCE, member, LONG_TIMEOUT_FLAGS) for member in (upstream, quorate))
@@ -308,13 +319,13 @@ class ServerComparison(Comparison):
         return cls(*(SingleMember(kind, flags=[*flags]) for kind in ("upstream", "quorate")))
 
     def view(self, setup: Setup, outcome: Outcome) -> Outcome:
-        """Ignore column widths and the client's log, because the client is the same in both setups."""
+        """Return the part of an outcome to compare, which excludes column widths and etcdctl's own log lines."""
         errors = "\n".join(line for line in outcome.stderr.splitlines() if line.startswith("Error:"))
         return Outcome(without_widths(setup.normalize(outcome.stdout)), setup.normalize(errors), outcome.code)
 
 
 def wait_watchers(setups: Sequence[Setup], count: int) -> None:
-    """Wait until each server has `count` watchers. `etcdctl watch` prints nothing when it starts."""
+    """Wait until each server has `count` watchers, because `etcdctl watch` does not report when it is ready."""
     for setup in setups:
         until(lambda setup=setup: setup.member.watchers() == count, LIMIT_S)
 

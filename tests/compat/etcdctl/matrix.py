@@ -30,7 +30,7 @@ KEYS = {"k/1": "v1", "k/2": "v2", "k/3": "v3"}
 
 @dataclass(frozen=True)
 class Run:
-    """One comparison: the arguments after the command name, stdin and environment variables."""
+    """The input for one etcdctl run: the arguments after the command name, stdin and environment variables."""
 
     words: str
     stdin: str = ""
@@ -208,7 +208,7 @@ def section(text: str, name: str) -> str:
 
 
 def upstream_commands(*path: str) -> list[str]:
-    """Return the leaf commands of upstream's etcdctl below a command path."""
+    """Return all commands of upstream's etcdctl under the given parent command that have no subcommands."""
     text = upstream_help(*path)
     names = [name for group in re.findall(r" [Cc]ommands:?\n((?:  \S.*\n)+)", text) for name in first_words(group)]
     return [command for name in names for command in upstream_commands(*path, name)] or [" ".join(path)]
@@ -246,7 +246,10 @@ def covers(found: list[Run], flag: str) -> bool:
 
 
 def covered_by(command: str, flag: str = "") -> str:
-    """Return the tests that compare a command or one of its flags, or the reason for having none, or ""."""
+    """Return the tests that cover a command or one of its flags.
+
+    If there are no tests, return the reason listed in HOLES, or "" if no reason is listed.
+    """
     name = f"{command} --{flag}" if command and flag else flag or command
     found = GLOBALS.get(flag, []) if not command else RUNS.get(command, [])
     other_test = ELSEWHERE.get(name, "")
@@ -256,7 +259,7 @@ def covered_by(command: str, flag: str = "") -> str:
 
 
 def table(output: Callable[[str], object] = print) -> None:
-    """Print the matrix."""
+    """Print a table of all etcdctl commands and flags, with the tests that cover them."""
     output("| command | flag | compared in |\n|---|---|---|")
     for flag in upstream_flags(""):
         output(f"| (all) | `--{flag}` | {covered_by('', flag) or '**nowhere**'} |")

@@ -44,7 +44,7 @@ class Normalizer:
 
     def _id(self, match: re.Match[str]) -> str:
         word = match.group(0)
-        # The output format decides whether an ID is printed in hexadecimal or in decimal.
+        # Look up both notations, because the same ID is hexadecimal in some output formats and decimal in others.
         for known in (word, _as_decimal(word)):
             if known in self.ids:
                 return self.ids[known]
@@ -83,6 +83,7 @@ def normalize_log_line(text: str) -> str:
     """Return a line of the client's JSON log, with times, pointers and local addresses masked."""
     fields = {**json.loads(text), "ts": "TS"}
     fields["caller"] = re.sub(r"@v[\d.]+", "", fields["caller"])
-    if "DeadlineExceeded" in fields.get("error", ""):  # The details depend on when the deadline expired.
+    # The details of a DeadlineExceeded error are not compared, because they depend on timing.
+    if "DeadlineExceeded" in fields.get("error", ""):
         fields["error"] = fields["peer"] = ""
     return re.sub(r"0x[0-9a-f]{8,}", "POINTER", re.sub(r"LocalAddr: '[^']*'", "LocalAddr", json.dumps(fields)))

@@ -1,4 +1,7 @@
-"""`check perf` and `check datascale` print upstream's text, bars and verdicts. Full runs need `make slow`."""
+"""`etcdctl check perf` and `check datascale` print the same messages, progress bars and results as upstream.
+
+The full-length checks run only with `make slow`.
+"""
 
 from __future__ import annotations
 

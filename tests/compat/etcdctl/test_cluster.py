@@ -1,4 +1,4 @@
-"""lease, member, endpoint, alarm, defrag, snapshot, move-leader and auth print the same as upstream's etcdctl."""
+"""etcdctl's administration commands, such as lease, member, snapshot and auth, print the same as upstream's."""
 
 from __future__ import annotations
 
@@ -107,7 +107,8 @@ def test_endpoint_health_and_hashkv_match_upstream(clients: ClientComparison) ->
     clients.run("endpoint", "health", "-w", "protobuf")
     clients.run("endpoint", "health", "--endpoints=127.0.0.1:1", "--command-timeout=300ms", endpoint=False)
     clients.run("put", "k", "v")
-    # Both clients query the same server, because the hash depends on its random lease IDs.
+    # Run both etcdctl programs against the same server. Hashes differ between servers, because they cover random lease
+    # IDs.
     for setup in clients.setups[1:]:
         quorate = setup.run(["endpoint", "hashkv"]).stdout
         words = [upstream_binary("etcdctl"), "endpoint", "hashkv", f"--endpoints={setup.member.endpoint}"]

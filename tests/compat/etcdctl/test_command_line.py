@@ -1,4 +1,4 @@
-"""Flags, environment, help, endpoints and start-up."""
+"""How etcdctl handles flags, environment variables, help and endpoints, and what it imports at startup."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ COMMANDS = (
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_matches_upstream(clients: ClientComparison, command: str) -> None:
-    """Help equals 3.7's byte for byte, except for one last line in the overview."""
+    """The help text is identical to that of etcdctl 3.7, except that the top-level help has one extra last line."""
     args = [*command.split(), "--help"]
     upstream = subprocess.run(
         [upstream_release("3.7", "etcdctl"), *args], capture_output=True, text=True, check=True
@@ -93,7 +93,8 @@ def test_environment_variables_are_handled_as_upstream_does(clients: ClientCompa
         env = {**endpoints[id(setup)], "ETCDCTL_WRITE_OUT": "json", "ETCDCTL_API": "3"}
         found = setup.run(("get", "k"), None, env, False)
         assert json.loads(found.stdout)["count"] == 1
-        if setup is not clients.upstream:  # Upstream's etcdctl 3.7 warns that ETCDCTL_API is an unrecognized variable.
+        # Only Quorate's stderr must be empty, because upstream's etcdctl 3.7 warns about ETCDCTL_API.
+        if setup is not clients.upstream:
             assert found.stderr == ""
         clash = setup.run(("get", "k"), None, {"ETCDCTL_ENDPOINTS": f"http://{setup.member.endpoint}"})
         assert clash.code == 1
@@ -161,7 +162,7 @@ def test_get_imports_only_client_modules(clients: ClientComparison) -> None:
 
 
 def test_downgrade_commands_match_upstream(clients: ClientComparison) -> None:
-    """The response to a second `enable` depends on the cluster version, so the test waits until that is 3.6."""
+    """The test waits for cluster version 3.6 before it repeats `downgrade enable`, whose response depends on it."""
 
     def are_at(version: str) -> bool:
         return all(f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version") for setup in clients.setups)

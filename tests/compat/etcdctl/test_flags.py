@@ -1,4 +1,4 @@
-"""Global flags that need a special server (TLS, SRV records, an unresponsive server), and --debug."""
+"""Tests of --debug, and of the global etcdctl flags that need TLS, DNS SRV records or an unresponsive server."""
 
 from __future__ import annotations
 
@@ -158,9 +158,9 @@ def test_endpoints_are_discovered_from_srv_records(clients: ClientComparison) ->
     clients.run("get", "k", "--discovery-srv=nowhere.invalid", endpoint=False, code=1)
 
 
-@pytest.mark.slow  # grpc-go sends keepalive pings at most every 10 s
+@pytest.mark.slow  # This test is slow, because grpc-go waits at least 10 s between keepalive pings.
 def test_watch_fails_over_from_unresponsive_server(clients: ClientComparison) -> None:
-    """A watch on a server that hangs goes to the next endpoint when a ping is not answered in time."""
+    """If the server does not answer a keepalive ping in time, the watch moves to the next endpoint."""
     other = clients.quorate
     setup = clients.quorate_on_upstream
     flags = ["--keepalive-time=1s", "--keepalive-timeout=1s"]

@@ -1,4 +1,4 @@
-"""How etcdctl splits typed input and reads variables, compared with upstream."""
+"""etcdctl parses interactive input and environment variables as upstream's etcdctl does."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 SPACES = " \t\v\f\r\x1c\x1f\x85\xa0\u1680\u2003\u200b\u2028\u202f\u3000\ufeff"
 
 
-def test_txn_splits_and_trims_as_upstream(clients: ClientComparison) -> None:
+def test_txn_splits_and_trims_input_lines_as_upstream_does(clients: ClientComparison) -> None:
     requests = "".join(f"put split/{n}/a{space}b c{space}d{space}\n" for n, space in enumerate(SPACES))
     clients.run("txn", stdin=f"\n{requests}\n\n", code=0)
     found, *_ = clients.run("get", "--prefix", "split/", code=0)
     assert "a\u3000b\nc\u3000d\n" in found.stdout
 
 
-def test_txn_compares_allow_any_white_space(clients: ClientComparison) -> None:
+def test_txn_conditions_accept_any_unicode_white_space(clients: ClientComparison) -> None:
     compares = "".join(f'mod({s}"none"){s}={s}"0"{s}\n' for s in ("\t", "\xa0", "\u3000", " \t "))
     found, *_ = clients.run("txn", stdin=f"{compares}\r\nput k v\r\n\u3000\n\r\n", code=0)
     assert found.stdout.startswith("SUCCESS")
@@ -38,7 +38,7 @@ def test_txn_skips_a_byte_order_mark(clients: ClientComparison) -> None:
     assert clients.quorate.run(["txn"], "\ufeff\r\nput k v\r\n\r\n\r\n").stdout == "SUCCESS\n\nOK\n"
 
 
-def test_interactive_watch_splits_as_upstream(clients: ClientComparison) -> None:
+def test_interactive_watch_splits_input_lines_as_upstream_does(clients: ClientComparison) -> None:
     clients.run("put", "watched\u3000key", "v")
     jobs = clients.background("watch", "-i", stdin=True)
     for job in jobs:
@@ -48,7 +48,7 @@ def test_interactive_watch_splits_as_upstream(clients: ClientComparison) -> None
 
 
 @pytest.mark.parametrize("text", ['"ENDPOINT"', '"ENDPOINT","http://ENDPOINT"', '" ENDPOINT "\r', "\nENDPOINT\n"])
-def test_endpoints_are_a_csv_record(clients: ClientComparison, text: str) -> None:
+def test_endpoint_list_is_parsed_as_csv(clients: ClientComparison, text: str) -> None:
     clients.run("get", "none", env={"ETCDCTL_ENDPOINTS": text}, endpoint=False, code=0)
     clients.run(f"--endpoints={text}", "get", "none", endpoint=False, code=0)
 
@@ -71,7 +71,7 @@ def test_environment_variable_with_same_value_as_flag_is_accepted(clients: Clien
     assert (found.code, found.stderr) == (0, "")
 
 
-def test_secrets_in_variables_are_not_printed(clients: ClientComparison) -> None:
+def test_secrets_in_environment_variables_are_not_printed(clients: ClientComparison) -> None:
     env = {"ETCDCTL_USER": "root:tulip", "ETCDCTL_PASSWORD": "tulip", "ETCDCTL_AUTH_JWT_TOKEN": "tulip"}
     env |= {"ETCDCTL_USR": "root:tulip"}
     found = clients.quorate.run(["get", "none", "--debug"], None, env)

@@ -31,7 +31,10 @@ def handlers() -> Iterator[None]:
 
 @pytest.mark.usefixtures("handlers")
 def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]) -> None:
-    """The command fails with "context canceled" before it holds the lock, and exits 0 once it has printed its key."""
+    """If interrupted before it holds the lock, `etcdctl lock` fails with "context canceled".
+
+    If interrupted after it has printed the lock key, it exits with status 0.
+    """
     statuses = []
     is_shown = is_queued = False
 

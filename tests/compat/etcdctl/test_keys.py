@@ -19,7 +19,8 @@ MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 @pytest.mark.parametrize("mode", MODES)
 def test_put_get_and_del_match_upstream_in_every_output_format(clients: ClientComparison, mode: str) -> None:
     out = f"--write-out={mode}"
-    raw = mode == "protobuf"  # Member and cluster IDs cannot be masked in binary output.
+    # Protobuf output needs special handling, because it is binary and its member and cluster IDs cannot be masked.
+    raw = mode == "protobuf"
     for args in (
         ["put", "k", "v1"],
         ["put", "k", "v2", "--prev-kv"],

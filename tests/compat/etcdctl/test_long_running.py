@@ -1,4 +1,4 @@
-"""watch, lock, elect, keep-alive, make-mirror: the commands that run until a signal."""
+"""Tests of the etcdctl commands that run until interrupted: watch, lock, elect, lease keep-alive and make-mirror."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def put_until_seen(clients: ClientComparison, jobs: list[Job], key: str, lines: 
     ],
 )
 def test_watch_output_matches_upstream(clients: ClientComparison, args: list[str], first: int, last: int) -> None:
-    """`first` and `last` are the numbers of output lines after the first and after the last event."""
+    """The watch must have printed `first` lines after the first event, and `last` lines after the last event."""
     clients.run("del", "w/", "--prefix")
     jobs = clients.background("watch", *args)
     put_until_seen(clients, jobs, "w/a", first)
@@ -218,7 +218,7 @@ def test_make_mirror_copies_existing_keys_and_later_changes(clients: ClientCompa
 
 
 def test_make_mirror_authenticates_to_destination(clients: ClientComparison) -> None:
-    """Covers a wrong password, a password in --dest-user, and one in --dest-password."""
+    """The test tries a wrong password, and passes the correct password in --dest-user and in --dest-password."""
     clients.run("user", "add", "root:pw", code=0)
     clients.run("put", "u/1", "v1", code=0)
     destinations = [SingleMember("upstream", flags=["--bcrypt-cost=4"]) for _ in clients.setups]

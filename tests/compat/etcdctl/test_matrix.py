@@ -1,4 +1,4 @@
-"""Every command and flag of upstream's etcdctl has a run here or a test elsewhere."""
+"""Every command and flag of upstream's etcdctl is tested, either here or by a test that matrix.py names."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def test_global_flag_matches_upstream(filled: ClientComparison, flag: str) -> No
 
 
 def test_every_upstream_command_and_flag_is_tested() -> None:
-    """An untested command or flag needs a reason in HOLES, and the tables may name only existing ones."""
+    """Each untested command or flag must have a reason in `matrix.HOLES`.
+
+    The tables in matrix.py must not list a command or flag that upstream does not have.
+    """
     names = {"": ["", *matrix.upstream_flags("")]}
     for command in matrix.upstream_commands():
         names[command] = ["", *matrix.upstream_flags(command)]
@@ -87,7 +90,8 @@ def test_help_shows_only_known_additions_to_upstream_commands_and_flags() -> Non
     assert all(flags <= quorate[command] for command, flags in upstream.items())
     own_globals = {flag.name for flag in GLOBAL_FLAGS} - set(matrix.upstream_flags(""))
     assert set(quorate) - set(upstream) - hidden == set()
-    assert more == {"defrag": {"data-dir"}}  # Upstream had this flag until 3.5.
+    # Quorate's only extra flag is `defrag --data-dir`, which upstream's etcdctl had up to version 3.5.
+    assert more == {"defrag": {"data-dir"}}
     assert own_globals == set()
 
 

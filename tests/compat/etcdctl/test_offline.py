@@ -36,7 +36,7 @@ def offline() -> Iterator[ClientComparison]:
 
 
 def compare_with_notice(clients: ClientComparison, *args: str) -> None:
-    """Compare a command, including the deprecation notice at the start of stderr."""
+    """Run a command in every setup and compare the results, including the deprecation notice on stderr."""
     found = clients.run(*args, endpoint=False)
     first = [outcome.stderr.partition("\n\n")[0].partition("\nUsage:")[0] for outcome in found]
     assert first[1:] == 2 * first[:1]

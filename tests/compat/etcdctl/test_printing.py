@@ -1,4 +1,4 @@
-"""Formatting a long response does not copy the output once per item."""
+"""etcdctl formats a long response in linear time: it does not copy all earlier output for each item."""
 
 import pytest
 

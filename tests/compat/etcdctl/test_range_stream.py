@@ -23,7 +23,7 @@ def member() -> Iterator[Member]:
 
 
 def run(member: Member, client: str, *words: str) -> tuple[int, str, list[str]]:
-    """Return status, output, and errors without log lines."""
+    """Run etcdctl, and return its exit status, its stdout, and its stderr without log lines."""
     done = Setup(client, member).run(words)
     return done.code, done.stdout, [line for line in done.stderr.splitlines() if not line.startswith("{")]
 

@@ -44,7 +44,7 @@ def session_of(member: Member) -> Iterator[Session]:
 
 
 def invalidate_tokens(member: Member) -> None:
-    """Invalidate all of root's tokens. Any password change does that, even to the same password."""
+    """Invalidate all of root's tokens by setting root's password again to the same value."""
     with BlockingClient(member.endpoint, user="root", password="toor") as root:
         root.user_change_password("root", "toor")
 
@@ -72,7 +72,7 @@ def test_waiting_lock_survives_server_restart() -> None:
 
 
 def test_watches_share_one_new_connection_after_server_restart() -> None:
-    """The watches also share the new token, and must not close each other's connection."""
+    """The watches must also share one new auth token, and no watch may close a connection that another one uses."""
     with (
         member_with_auth("upstream") as member,
         session_of(member) as session,
@@ -94,7 +94,7 @@ def test_watches_share_one_new_connection_after_server_restart() -> None:
 
 
 def test_lease_renewal_authenticates_again_when_token_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A renewal that fails only because of its token must not lose the lease."""
+    """etcdctl must keep the lease if a renewal fails only because the auth token is no longer valid."""
     ahead_s = 0
     monkeypatch.setattr(lease, "clock_s", lambda: clock_s() + ahead_s)
     with member_with_auth("quorate") as member, session_of(member) as session:

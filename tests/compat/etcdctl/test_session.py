@@ -19,7 +19,7 @@ from quorate.wire import frames
 def test_deadline_that_passes_while_process_is_paused_reports_deadline_exceeded(
     etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The server's stream reset then arrives before the client checks its own deadline."""
+    """When the process resumes, it reads the server's stream reset before it notices that its deadline has passed."""
 
     def pump(conn: DirectConnection, until_s: float) -> None:
         time.sleep(max(until_s - time.monotonic(), 0) + 0.1)

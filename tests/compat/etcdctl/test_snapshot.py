@@ -1,4 +1,4 @@
-"""Destinations of `snapshot save`: files, links, pipes and full disks."""
+"""`etcdctl snapshot save` handles different destinations: files, symlinks, pipes and full disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Progress bars and hints appear on a terminal but not in a pipe. Completion works in a real shell."""
+"""Interactive features of etcdctl: shell completion, and progress bars and hints that appear only on a terminal."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def run_on_terminal(clients: ClientComparison, *words: str, env: dict[str, str] 
 
 
 def test_output_on_terminal_equals_output_in_pipe(clients: ClientComparison) -> None:
-    """Scripts run etcdctl on terminals, too: `kubectl exec -it`, `expect`."""
+    """The output must not change on a terminal, because scripts that use `kubectl exec -it` or `expect` parse it."""
     clients.quorate_on_upstream.run(["put", "k", "v"])
     for words in (["member", "list"], ["get", "k"], ["user", "list"], ["lease", "list"], ["alarm", "list"]):
         piped = clients.quorate_on_upstream.run(words)

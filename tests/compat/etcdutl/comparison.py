@@ -62,7 +62,8 @@ def _outcome(code: int, stdout: bytes, stderr: bytes) -> Outcome:
 
 def _fields(text: str) -> str:
     fields = json.loads(text)
-    # Drop fields that vary between runs or versions, and mask sizes, which depend on how pages are filled.
+    # Drop the log fields that vary between runs or versions. Database sizes are masked too, because they depend on how
+    # each implementation fills its pages.
     for name in ("stack", "initial-memory-map-size", "added-peer-is-learner", "took"):
         fields.pop(name, None)
     return json.dumps({name: "SIZE" if "size" in name else value for name, value in fields.items()})
@@ -85,7 +86,7 @@ def upstream(folder: Path, *args: str) -> Outcome:
 
 
 class Pair:
-    """One working directory for each etcdutl. `snapshot` and `directory` create the same files in both."""
+    """Runs Quorate's etcdutl and upstream's, each in its own working directory with the same input files."""
 
     def __init__(self, base: Path) -> None:
         self.base = base

@@ -125,7 +125,7 @@ def test_snapshot_restore_errors_match_upstream(pair: Pair, args: list[str], cod
     actual, expected = pair.run("snapshot", "restore", *given)
     assert (actual.stdout, actual.code) == (expected.stdout, expected.code) == (b"", code)
     if "Usage:" in expected.errors:
-        # Compare only the error lines around the usage text, whose flags differ between versions.
+        # Compare only the first and last lines. The usage text between them differs between etcdutl versions.
         lines = expected.errors.splitlines()
         assert [actual.errors.splitlines()[0], actual.errors.splitlines()[-1]] == [lines[0], lines[-1]]
     else:
@@ -223,7 +223,8 @@ def test_backup_matches_etcdutl_3_5(pair: Pair, data_dir_3_5: Path, flags: list[
     pair.compare("backup", "--data-dir=data", "--backup-dir=b", *flags, code=0, version="3.5")
     actual = [sorted(str(each.relative_to(folder)) for each in folder.rglob("*")) for folder in pair.folders.values()]
     assert actual[0] == actual[1]
-    # The new member and cluster IDs depend on the time, so only the length and the start of the WALs are compared.
+    # Compare only the length and the start of the two WALs. Each backup gets new member and cluster IDs, which depend
+    # on the current time.
     facts = []
     for folder in pair.folders.values():
         status = json.loads(upstream(folder, "snapshot", "status", "b/member/snap/db", "-wjson").stdout)
@@ -257,7 +258,10 @@ def test_completion_names_every_command(tmp_path: Path, shell: str) -> None:
 
 
 def test_check_v2store_detects_keys_written_through_v2_api(tmp_path: Path, data_dir_3_5: Path) -> None:
-    """Neither etcdutl 3.5.1 nor 3.7 has this command, so only Quorate's runs, on data that etcd 3.5 wrote."""
+    """There is no comparison with upstream, because neither etcdutl 3.5.1 nor 3.7 has `check v2store`.
+
+    The test runs Quorate's etcdutl on a data directory that etcd 3.5 wrote.
+    """
     fine = quorate(tmp_path, "check", "v2store", f"--data-dir={data_dir_3_5}")
     assert (fine.code, fine.stdout) == (0, b"No custom content found in both v2store and WAL records.\n")
     member = SingleMember("3.5", flags=["--enable-v2", "--snapshot-count=10"])

@@ -1,4 +1,4 @@
-"""Compressed snapshots, other spellings of a peer URL, and a new volume as the data directory."""
+"""etcdutl accepts compressed snapshots, equivalent forms of a peer URL, and directories that hold only lost+found."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_every_command_reads_a_compressed_snapshot(pair: Pair, kind: str, monkey
     content, folder, scratch = pair.snapshot(), pair.folders["quorate"], pair.base / "scratch"
     scratch.mkdir()
     monkeypatch.setenv("TMPDIR", str(scratch))
-    # Parallel compressors write several concatenated streams, like this file.
+    # Build the file from two concatenated compressed streams, as parallel compression tools do.
     pair.put("packed", FORMATS[kind](content[:5000]) + FORMATS[kind](content[5000:]))
     for words in (["snapshot", "status"], ["hashkv"], ["verify"]):
         plain, packed = quorate(folder, *words, "snap.db"), quorate(folder, *words, "packed")
@@ -71,7 +71,9 @@ def test_error_names_unsupported_archive_format(tmp_path: Path) -> None:
             SnapshotDisk(str(path), 0).open(str(path), read_only=True)
 
 
-def test_unusable_temporary_directory_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_temporary_directory_error_suggests_setting_tmpdir(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "backup.gz"
     path.write_bytes(gzip.compress(b"a"))
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
@@ -116,7 +118,8 @@ def test_restore_accepts_wal_dir_that_holds_only_lost_and_found(pair: Pair) -> N
         ("[2001:DB8::1]:2380", "[2001:db8:0::1]:2380", 0),
         ("127.0.0.1:2380", "[::ffff:127.0.0.1]:2380", 0),
         ("127.0.0.1:2380", "127.0.0.1:02380", 0),
-        ("127.0.0.1:2380", "LOCALHOST:2380", 0),  # Only lower-case "localhost" is exempt from name resolution.
+        # "LOCALHOST" is resolved, so it matches 127.0.0.1. Lower-case "localhost" is never resolved, so it does not.
+        ("127.0.0.1:2380", "LOCALHOST:2380", 0),
         ("127.0.0.1:2380", "localhost:2380", 1),
         ("[::1]:2380", "[0::2]:2380", 1),
     ],

@@ -1,4 +1,8 @@
-"""Recovery drills: restores into Quorate and etcd clusters, loss of two of three members, volume copies under load."""
+"""Disaster recovery with etcdutl.
+
+The tests restore snapshots into Quorate and etcd clusters, recover from the loss of two of three members, and start
+members from data directories that were copied under load.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    """A member, not started."""
+    """A member that has not been started yet."""
     found = SingleMember("quorate", str(tmp_path / "data"))
     yield found
     found.close()
@@ -57,7 +61,8 @@ def assert_same_data(after: View, before: View) -> None:
     assert (after.leases, after.alarms) == (before.leases, before.alarms)
 
 
-# Mixed combinations of the server that saves a snapshot, the etcdutl that restores it, and the restored server.
+# Each combination says whether Quorate or etcd 3.7 saves the snapshot, restores it, and serves the restored data. Only
+# combinations that use both implementations are included.
 COMBINATIONS = [kinds for kinds in itertools.product(("quorate", "3.7"), repeat=3) if len(set(kinds)) > 1]
 
 
@@ -94,7 +99,7 @@ def test_snapshot_restores_into_three_member_cluster(kinds: list[str]) -> None:
 
 
 def compacted_watch(member: Member, revision: int) -> int:
-    """Watch from a revision on; return the compact revision that the cancellation names."""
+    """Start a watch at a compacted revision, and return the `compact_revision` of the server's cancel response."""
     with Client(member) as client:
         stream = client.channel.stream_stream(*parts("Watch/Watch"))
         create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=revision)
@@ -159,7 +164,8 @@ def test_cluster_is_recovered_after_permanent_loss_of_two_of_three_members(tmp_p
         finally:
             alone.close()
 
-    # Recovery from the snapshot creates a new cluster. The revision bump cancels the watches of old clients.
+    # The second way to recover is to restore the snapshot into a new cluster. The restore raises the revision and marks
+    # it as compacted, so that watches resumed from the old cluster are canceled.
     new = Cluster(["quorate"] * 3)
     try:
         bump = ["--bump-revision=1000", "--mark-compacted", "--initial-cluster-token=new"]
@@ -228,7 +234,10 @@ def test_member_starts_from_volume_snapshot_taken_under_load(member: Member, tmp
 def test_copied_directory_with_wal_older_than_database_loses_no_writes(
     member: Member, tmp_path: Path, kind: str
 ) -> None:
-    """`cp -r` can create such a copy. Upstream starts on it too, but skips one new write for each missing entry."""
+    """Copying a running member's directory with `cp -r` can give a WAL that is older than the database.
+
+    Upstream also starts from such a copy, but then skips one new write for each entry that the WAL lacks.
+    """
     member.kind = kind
     member.start()
     with Client(member) as client:
@@ -296,7 +305,8 @@ def upstream_3_5(folder: Path, *args: str) -> Outcome:
 def test_member_starts_from_legacy_etcdutl_backup(
     member: Member, tmp_path: Path, by: str, starts: str, more: list[str]
 ) -> None:
-    member.kind = "3.5" if "3.5" in (by, starts) else "quorate"  # etcd 3.5 cannot open a data directory of version 3.7.
+    # If version 3.5 makes or opens the backup, etcd 3.5 must also write the data, because it cannot read 3.7's format.
+    member.kind = "3.5" if "3.5" in (by, starts) else "quorate"
     member.flags = ["--snapshot-count=20"]
     member.start()
     with Client(member) as client:

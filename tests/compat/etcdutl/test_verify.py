@@ -1,4 +1,4 @@
-"""etcdutl verify: its findings, their locations, and its exit status."""
+"""`etcdutl verify` reports what is corrupt and where, and sets its exit status accordingly."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DB, EXIT_OK, EXIT_CANNOT_CHECK, EXIT_CORRUPT = "member/snap/db", 0, 1, 2
 
 @pytest.fixture(scope="module", params=["quorate", "upstream"])
 def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory of a member that was killed, with snapshots."""
+    """The data directory of a member that took Raft snapshots and was then killed."""
     target = tmp_path_factory.mktemp("template") / "data"
     member = SingleMember(request.param, str(target), flags=["--snapshot-count=25"])
     member.health_path = "/health?exclude=NOSPACE"
@@ -178,9 +178,12 @@ def test_verify_checks_snapshot_checksum(tmp_path: Path) -> None:
 
 
 def test_verify_detects_inconsistent_key_history(tmp_path: Path) -> None:
-    """A changed key in a file without a checksum leaves the pages valid, so only the record check finds it."""
+    """The test removes a snapshot's checksum and changes one key.
+
+    The database pages stay valid, so only the check of each key's history can detect the corruption.
+    """
     content = saved("quorate")[0].read_bytes()[:-32]
-    # These bytes are the protobuf field with the key "k29" and the tag of create_revision.
+    # Find the last record of the key "k29" by its protobuf encoding: the key field, then the create_revision tag.
     at = content.rindex(b"\n\x03k29\x10")
     (tmp_path / "bad.db").write_bytes(content[: at + 4] + b"8" + content[at + 5 :])
     code, found = verify(tmp_path, "bad.db")

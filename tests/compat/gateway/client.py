@@ -108,7 +108,10 @@ class GatewayClient:
 
 
 def expect(gateway: GatewayClient, test: str, responses: dict[str, Any]) -> None:
-    """Compare responses with the recorded ones of a test. With QUORATE_RECORD set, record upstream's first."""
+    """Compare a test's responses with those recorded from upstream etcd.
+
+    If QUORATE_RECORD is set and the server is upstream etcd, update the recording first.
+    """
     if os.environ.get("QUORATE_RECORD") and gateway.member.kind != "quorate":
         RECORDED[test] = responses
         RECORD.write_text(_lines({test: _lines(RECORDED[test], json.dumps) for test in sorted(RECORDED)}, str) + "\n")
@@ -139,11 +142,11 @@ class ChunkedRequest:
         self.response: http.client.HTTPResponse | None = None
 
     def send(self, data: bytes) -> None:
-        """Send a piece of the body."""
+        """Send one chunk of the request body."""
         self.socket.sendall(b"%x\r\n%s\r\n" % (len(data), data))
 
     def end(self) -> None:
-        """End the body."""
+        """End the request body."""
         self.socket.sendall(b"0\r\n\r\n")
 
     def line(self) -> str:

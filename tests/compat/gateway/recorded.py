@@ -17,17 +17,17 @@ Request = tuple[str, str, Body, dict[str, Any]]
 
 
 def b64(text: str | bytes) -> str:
-    """Return base64."""
+    """Return the argument encoded as base64."""
     return base64.b64encode(text.encode() if isinstance(text, str) else text).decode()
 
 
 def of(**fields: Any) -> str:
-    """Return a JSON object."""
+    """Return the keyword arguments as the text of a JSON object."""
     return json.dumps(fields)
 
 
 def put(key: str, value: str, **more: Any) -> str:
-    """Return a PutRequest."""
+    """Return the JSON body of a PutRequest."""
     return of(key=b64(key), value=b64(value), **more)
 
 
@@ -447,7 +447,7 @@ CLUSTER: list[Request] = [
     ("add nothing", "/v3/cluster/member/add", "{}", {}),
     ("add bad", "/v3/cluster/member/add", of(peerURLs=["nonsense"]), {}),
     ("add learner", "/v3/cluster/member/add", of(peerURLs=["http://127.0.0.1:1"], isLearner=True), {"keep": "learner"}),
-    # This put separates two membership changes, because upstream drops one that follows too soon.
+    # Upstream drops a membership change that follows another one too soon, so send a put in between.
     ("settle 0", "/v3/kv/put", put("settled", "x"), {}),
     ("add its URL again", "/v3/cluster/member/add", of(peerURLs=["http://127.0.0.1:4", "http://127.0.0.1:1"]), {}),
     ("promote", "/v3/cluster/member/promote", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
@@ -460,9 +460,11 @@ CLUSTER: list[Request] = [
         {},
     ),
     ("update unknown", "/v3/cluster/member/update", of(ID="5", peerURLs=["http://127.0.0.1:3"]), {}),
-    ("settle 1", "/v3/kv/put", put("settled", "x"), {}),  # This put separates two membership changes.
+    # Upstream drops a membership change that follows another one too soon, so send a put in between.
+    ("settle 1", "/v3/kv/put", put("settled", "x"), {}),
     ("remove", "/v3/cluster/member/remove", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
-    ("settle 2", "/v3/kv/put", put("settled", "x"), {}),  # This put separates two membership changes.
+    # Upstream drops a membership change that follows another one too soon, so send a put in between.
+    ("settle 2", "/v3/kv/put", put("settled", "x"), {}),
     ("remove again", "/v3/cluster/member/remove", lambda memory: of(ID=memory["learner"]["member"]["ID"]), {}),
     ("promote unknown", "/v3/cluster/member/promote", of(ID=5), {}),
     ("alarms", "/v3/maintenance/alarm", "{}", {}),

@@ -1,4 +1,4 @@
-"""Gateway calls: large responses, concurrency limits, and responses that cannot be converted to JSON."""
+"""How the JSON gateway handles large responses, too many concurrent calls, and responses that it cannot convert."""
 
 from __future__ import annotations
 
@@ -194,7 +194,10 @@ def test_txn_response_counts_against_memory_limit_until_client_reads_it() -> Non
 
 
 def test_calls_above_concurrency_limit_wait_in_order() -> None:
-    """Upstream's gateway uses one gRPC connection, so --max-concurrent-streams limits all its calls together."""
+    """--max-concurrent-streams limits the total number of gateway calls, over all HTTP connections.
+
+    This matches upstream, whose gateway forwards all calls over one gRPC connection.
+    """
     slots = CallSlots(2)
     calls = [call_of(ROUTES["/v3/watch"], slots=slots)[0] for _ in range(5)]
     received_by_call: list[list[bytes]] = []
@@ -221,7 +224,7 @@ def test_calls_above_concurrency_limit_wait_in_order() -> None:
 
 
 @pytest.mark.parametrize(("count", "size"), [(5, 1 << 20), (20_000, 0)])
-def test_queued_call_that_sends_too_much_gets_status_429(count: int, size: int) -> None:
+def test_queued_call_that_sends_too_much_data_gets_status_429(count: int, size: int) -> None:
     slots = CallSlots(1)
     call_of(ROUTES["/v3/watch"], slots=slots)[0].begin(None)
     call, reply, _ = call_of(ROUTES["/v3/watch"], slots=slots)
@@ -292,7 +295,7 @@ def test_event_for_many_watchers_is_converted_to_json_once(monkeypatch: pytest.M
     assert sum(len(message.events) for message in translated) == 1
 
 
-def test_events_awaiting_json_conversion_count_once_against_budget_and_are_freed() -> None:
+def test_events_queued_for_many_watchers_count_once_against_memory_budget_until_freed() -> None:
     node = Node().start()
     txn = node.server.store.begin()
     for number in range(6):
@@ -349,7 +352,7 @@ def test_large_invalid_watch_response_ends_stream_with_internal_error() -> None:
     assert len(failures) == 1
 
 
-def test_a_stream_is_backpressured_when_its_connection_is() -> None:
+def test_stream_reports_backpressure_when_connection_buffer_is_full() -> None:
     call, reply, _ = call_of(ROUTES["/v3/watch"])
     assert not call.backpressured()
     reply.full = True

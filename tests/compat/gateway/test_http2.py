@@ -22,7 +22,7 @@ pytestmark = pytest.mark.process
 
 
 class Http2:
-    """One connection with one request."""
+    """An HTTP/2 connection over TLS that sends a single request to the gateway."""
 
     def __init__(self, gateway: GatewayClient, context: ssl.SSLContext, path: str) -> None:
         self.gateway = gateway
@@ -70,7 +70,7 @@ class Http2:
         return [self.seen_headers(), self.gateway.normalize(self.data.decode())]
 
     def seen_headers(self) -> dict[str, str]:
-        """Return the headers to compare. Over TLS, upstream adds those of its internal gRPC call, which are omitted."""
+        """Return the response headers to compare, without the internal gRPC headers that upstream adds over TLS."""
         unlike = ("date", "content-length", "grpc-metadata-")
         return {name: value for name, value in self.headers.items() if not name.startswith(unlike)}
 

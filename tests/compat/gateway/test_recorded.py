@@ -17,13 +17,13 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture(params=KINDS)
 def gateway(request: pytest.FixtureRequest) -> Iterator[GatewayClient]:
-    """A server with the default election timeout, which determines the recorded minimum lease TTL."""
+    """Run a server with the default election timeout, because the lease TTLs in the recorded responses depend on it."""
     with running(request.param) as member:
         yield GatewayClient(member)
 
 
 def given(gateway: GatewayClient, what: Any) -> Any:
-    """Return a body or headers. If they are given as a function, call it with the saved responses."""
+    """Return a request's body or headers. If the value is a function, compute it from the saved earlier responses."""
     return what(gateway.memory) if isinstance(what, Callable) else what
 
 

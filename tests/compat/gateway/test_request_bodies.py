@@ -1,4 +1,7 @@
-"""The gateway parses request bodies in short time slices, with backpressure. Only work advances the test clock."""
+"""The gateway parses request bodies in short time slices, and pauses reading when it falls behind.
+
+The tests use a fake clock that advances only when the gateway does work.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gateway settings: enabling it, allowed hosts and origins, and its port."""
+"""Tests of the flags that disable the gateway, restrict its allowed hosts and origins, and choose its port."""
 
 from __future__ import annotations
 

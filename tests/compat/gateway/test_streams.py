@@ -1,4 +1,4 @@
-"""Streams through the gateway: watches, keepalives, snapshots, observers; bodies sent whole and in pieces."""
+"""Streaming calls through the JSON gateway, with request bodies that are sent at once or in chunks."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_watch_sends_one_line_per_response(gateway: GatewayClient) -> None:
     expect(gateway, "watch", responses)
 
 
-def test_watch_takes_several_requests_from_one_body(gateway: GatewayClient) -> None:
+def test_watch_accepts_several_requests_in_one_http_body(gateway: GatewayClient) -> None:
     body = (
         of(create_request={"key": b64("a"), "watch_id": "7"})
         + of(create_request={"key": b64("b"), "watch_id": 7})

@@ -1,4 +1,4 @@
-"""JSON to messages and back, without a server."""
+"""The gateway's conversion between JSON and protobuf messages, tested without a server."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest, WatchRequest
 
 
 def read(data: bytes) -> Value:
-    """Return the first value in the data."""
+    """Parse and return the first JSON value in `data`."""
     value = Decoder(data, ended=True).value()
     assert value is not None
     return value
 
 
 def fill(message: Message, value: Value) -> None:
-    """Set the fields of a message."""
+    """Set the fields of a protobuf message from a parsed JSON value."""
     for _ in decode.fill(message, value):
         pass
 
@@ -114,7 +114,7 @@ def test_decoder_rejects_array_with_more_than_10000_entries() -> None:
 
 
 def test_string_split_into_many_chunks_is_parsed_in_linear_time() -> None:
-    """Rescanning the string for each chunk would read 30 GB."""
+    """A decoder that rescanned the whole string after each chunk would have to read 30 GB in this test."""
     decoder = Decoder(b'"')
     for _ in range(60_000):
         decoder.feed(b"0123456789abcdef")
@@ -255,7 +255,7 @@ def test_fields_are_declared_in_the_order_of_their_numbers() -> None:
             messages += [each for each in nested if each not in messages]
 
 
-def test_every_method_has_a_path_and_every_path_a_method() -> None:
+def test_every_grpc_method_has_gateway_path_and_vice_versa() -> None:
     methods = {
         method.full_name for service in rpc_pb2.DESCRIPTOR.services_by_name.values() for method in service.methods
     }

@@ -1,4 +1,4 @@
-"""The gateway over WebSockets, with the library websocket-client, on Quorate and on upstream etcd."""
+"""WebSocket calls to the gateway of Quorate and of upstream etcd, made with the websocket-client library."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_watch_over_websocket_delivers_events_and_can_be_canceled(member, client
         assert ask(socket, cancel_request={"watch_id": 7})["result"]["canceled"]
 
 
-def test_a_large_revision_is_one_message(member, client):
+def test_events_of_large_revision_arrive_in_one_websocket_message(member, client):
     for number in range(6):
         client.put(f"k{number}", b"v" * 1_000_000)
     with connect(member) as socket:
@@ -76,7 +76,7 @@ def test_lease_keepalive_works_over_websocket(member):
             assert ask(socket, ID=lease)["result"]["TTL"] == "60"
 
 
-def test_requests_may_be_binary_fragmented_or_several_in_a_message(member):
+def test_gateway_accepts_binary_fragmented_and_multi_request_websocket_messages(member):
     create = json.dumps({"create_request": {"key": b64("k")}})
     with connect(member) as socket:
         socket.send_binary(create.encode())
@@ -87,7 +87,7 @@ def test_requests_may_be_binary_fragmented_or_several_in_a_message(member):
 
 
 @pytest.mark.parametrize("clean", [True, False])
-def test_pings_are_answered_and_closing_ends_the_watch(member, clean):
+def test_gateway_answers_pings_and_ends_watch_when_websocket_closes(member, clean):
     until(lambda: member.metric("etcd_debugging_mvcc_watcher_total") == 0)
     with connect(member) as socket:
         ask(socket, create_request={"key": b64("k")})
@@ -100,12 +100,12 @@ def test_pings_are_answered_and_closing_ends_the_watch(member, clean):
     until(lambda: member.metric("etcd_debugging_mvcc_watcher_total") == 0)
 
 
-def test_an_unknown_path_is_reported_as_a_message(member):
+def test_unknown_path_returns_not_found_error_in_websocket_message(member):
     with connect(member, "/v3/nothing") as socket:
         assert receive(socket) == {"code": 5, "message": "Not Found"}
 
 
-def test_another_protocol_version_is_refused(member):
+def test_unsupported_websocket_version_is_refused(member):
     with pytest.raises(websocket.WebSocketBadStatusException) as refused:
         connect(member, header={"Sec-WebSocket-Version": "8"})
     assert (refused.value.status_code, refused.value.resp_headers["sec-websocket-version"]) == (400, "13")
@@ -126,8 +126,8 @@ def test_auth_token_is_accepted_as_subprotocol_or_cookie(kind):
                 assert socket.getheaders().get("sec-websocket-protocol") == ("Bearer" if options is protocol else None)
 
 
-def test_the_host_and_origin_checks_apply():
-    """Upstream etcd checks only the host."""
+def test_websocket_with_disallowed_host_or_origin_is_refused():
+    """This test runs only on Quorate, because upstream etcd checks the Host header but not the Origin header."""
     with running_single("quorate", flags=["--cors=http://good.example:81", "--host-whitelist=127.0.0.1"]) as member:
         for options in ({}, {"suppress_origin": True}, {"origin": "http://good.example:81"}):
             with connect(member, **options) as socket:
@@ -138,7 +138,7 @@ def test_the_host_and_origin_checks_apply():
             assert refused.value.status_code == status
 
 
-def test_single_request_method_starts_at_first_websocket_message():
+def test_method_that_takes_one_request_runs_after_first_websocket_message():
     with running_single("quorate") as member, BlockingClient(member.endpoint) as client:
         client.put("k", b"v" * 100_000)
         with connect(member, "/v3/kv/range") as socket:
@@ -153,13 +153,17 @@ def test_single_request_method_starts_at_first_websocket_message():
 
 def test_an_invalid_frame_closes_the_connection():
     with running_single("quorate") as member, connect(member) as socket:
-        socket.sock.sendall(b"\x81\x02{}")  # a client must mask its frames
+        # This frame is invalid because it is unmasked. WebSocket clients must mask every frame.
+        socket.sock.sendall(b"\x81\x02{}")
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data[:2]) == (websocket.ABNF.OPCODE_CLOSE, (1002).to_bytes(2, "big"))
 
 
 def test_the_socket_stays_open_until_the_client_has_answered_the_close_frame():
-    """A slow client's ping would otherwise reset the connection before it has read the response."""
+    """If the server closed the socket earlier, a late ping from the client would cause a TCP reset.
+
+    A slow client would then lose the response that it has not read yet.
+    """
     with running_single("quorate") as member, connect(member, "/v3/kv/range") as socket:
         assert "header" in ask(socket, key=b64("k"))
         assert socket.recv_frame().opcode == websocket.ABNF.OPCODE_CLOSE

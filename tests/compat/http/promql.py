@@ -20,7 +20,7 @@ _TOKEN = re.compile(
 _WORDS = {"by", "without", "on", "ignoring", "group_left", "group_right"}
 _OPERATORS = {"and", "or", "unless", "bool", "offset"}
 
-# Labels and metrics that Prometheus generates, which are therefore not in a scrape.
+# Prometheus itself adds these labels and metrics, so they do not appear in a member's /metrics output.
 _ADDED = {"job", "instance"}
 _SYNTHETIC = {"up"}
 
@@ -49,7 +49,7 @@ def tokens(expression: str) -> list[str]:
 
 
 def selectors(expression: str) -> tuple[list[Selector], set[str]]:
-    """Return the selectors of an expression, and all labels that it groups by. ValueError: it does not parse."""
+    """Return the selectors and the grouping labels of a PromQL expression. Raises ValueError if it is invalid."""
     words = tokens(expression)
     found: list[Selector] = []
     grouped: set[str] = set()

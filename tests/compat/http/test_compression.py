@@ -1,4 +1,4 @@
-"""gzip for /metrics and for gRPC, with Quorate and with upstream etcd."""
+"""Quorate and upstream etcd both support gzip compression for /metrics and for gRPC calls."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.rpc import Client
         ("br", False),
     ],
 )
-def test_metrics_are_gzipped_when_asked(member: Member, accepted: str, compressed: bool) -> None:
+def test_metrics_are_gzipped_if_client_accepts_gzip(member: Member, accepted: str, compressed: bool) -> None:
     request = urllib.request.Request(f"{member.url}/metrics", headers={"Accept-Encoding": accepted})
     with urllib.request.urlopen(request, timeout=30) as response:
         assert (response.headers["Content-Encoding"] == "gzip") == compressed

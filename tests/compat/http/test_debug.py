@@ -23,7 +23,7 @@ pytestmark = pytest.mark.process
 
 
 def get(url: str, method: str = "GET", body: bytes | None = None) -> tuple[int, str, bytes]:
-    """Return status, content type and body."""
+    """Send an HTTP request, and return the response's status, content type and body."""
     request = urllib.request.Request(url, body, method=method)
     try:
         with urllib.request.urlopen(request, timeout=20) as answer:

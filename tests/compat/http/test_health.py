@@ -1,4 +1,7 @@
-"""/health, /livez, /readyz, /version and the peer paths, with a fake server and compared with upstream etcd."""
+"""Tests of /health, /livez, /readyz, /version and the HTTP endpoints on the peer port.
+
+Some tests use a fake server, and the others compare a real member with upstream etcd.
+"""
 
 from __future__ import annotations
 

@@ -26,11 +26,12 @@ VALUES_NOT_COMPARED = {
     "etcd_disk_backend_commit_duration_seconds",
     "etcd_disk_wal_fsync_duration_seconds",
     "etcd_disk_wal_write_duration_seconds",
-    "etcd_disk_wal_write_bytes_total",  # The sizes of the encoded entries differ.
+    "etcd_disk_wal_write_bytes_total",  # Encoded WAL entries have different sizes in Quorate and upstream.
     "etcd_mvcc_db_open_read_transactions",
-    "etcd_mvcc_db_total_size_in_bytes",  # Quorate's new database file has fewer pages.
+    "etcd_mvcc_db_total_size_in_bytes",  # A new database file has fewer pages in Quorate than in upstream.
     "etcd_mvcc_db_total_size_in_use_in_bytes",
-    "etcd_network_client_grpc_sent_bytes_total",  # This includes the snapshot, so it depends on the database size.
+    # The bytes sent include a snapshot download, whose size depends on the size of the database file.
+    "etcd_network_client_grpc_sent_bytes_total",
     "grpc_server_msg_sent_total",  # tests/compat/gateway/test_settings.py compares this metric.
     "os_fd_limit",
     "os_fd_used",

@@ -22,7 +22,10 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    """An etcd 3.4 member that is not started. Tests change its kind and data directory, but keep its ports."""
+    """An etcd 3.4 member that has not been started yet.
+
+    Tests restart it on the same ports with another implementation (`kind`) or data directory.
+    """
     found = SingleMember("3.4", str(tmp_path / "data"))
     yield found
     found.close()

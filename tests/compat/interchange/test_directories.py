@@ -27,7 +27,10 @@ FLAGS = {"from the WAL alone": [], "with snapshots": ["--snapshot-count=25"]}
 
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
-    """A member that is not started. Tests change its kind and data directory, but keep its ports."""
+    """A member that has not been started yet.
+
+    Tests restart it on the same ports with another implementation (`kind`) or data directory.
+    """
     found = SingleMember("quorate", str(tmp_path / "data"))
     found.health_path = "/health?exclude=NOSPACE"
     yield found
@@ -133,12 +136,14 @@ def test_restored_snapshot_starts_in_quorate_and_upstream(member: Member, tmp_pa
     )
     facts = json.loads(status.stdout)
     assert facts["revision"] == before.revision
-    assert facts["totalSize"] == saved.stat().st_size - 32  # The last 32 bytes are the SHA-256 checksum.
+    # The reported size excludes the 32-byte SHA-256 checksum at the end of the snapshot file.
+    assert facts["totalSize"] == saved.stat().st_size - 32
     assert facts["totalKey"] >= len(before.kvs)
     restored = tmp_path / "restored"
     restore(saved, restored, member)
     for number, successor in enumerate(("3.7", "quorate", "3.7")):
-        # The first two servers start on copies of the restored directory. The third starts on Quorate's copy.
+        # etcd 3.7 and Quorate each start on their own copy of the restored directory. Then etcd 3.7 starts on the copy
+        # that Quorate has used.
         if number < 2:
             copy_sparse(restored, tmp_path / successor)
         member.kind, member.data_dir = successor, str(tmp_path / ("quorate" if number == 2 else successor))

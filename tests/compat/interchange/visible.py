@@ -1,4 +1,4 @@
-"""Reads a member's client-visible state, and writes a history that creates every kind of state."""
+"""Helpers that fill a member with every kind of data, and read back all the state that clients can see."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NOSPACE = pb.AlarmType.NOSPACE
 
 @dataclass
 class View:
-    """The state that must survive a switch between Quorate and upstream. It excludes only terms and times."""
+    """The client-visible state, except Raft terms and times. It must survive a switch between Quorate and upstream."""
 
     revision: int
     compact_revision: int
@@ -46,7 +46,7 @@ class Client(rpc.Client):
         return self.call("KV/Put", pb.PutRequest(key=key, value=value, lease=lease))
 
     def alarm(self, action: int, member_id: int = 0) -> pb.AlarmResponse:
-        """Get (0), raise (1) or disarm (2) NOSPACE."""
+        """Send an Alarm request for NOSPACE. Action 0 lists the alarms, 1 raises the alarm, and 2 disarms it."""
         kind = NOSPACE if action else pb.AlarmType.NONE
         return self.call("Maintenance/Alarm", pb.AlarmRequest(action=action, memberID=member_id, alarm=kind))
 
@@ -65,7 +65,7 @@ class Client(rpc.Client):
         return events
 
     def leases(self) -> dict[int, tuple[int, list[bytes]]]:
-        """Return the leases' granted TTLs and keys by id."""
+        """Return the granted TTL and the attached keys of each lease, by lease ID."""
         listed = self.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
         found = {}
         for status in listed.leases:

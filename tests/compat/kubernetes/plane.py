@@ -39,7 +39,10 @@ def command(name: str) -> str:
 
 
 class ControlPlane:
-    """A context manager that runs an API server on the given etcd endpoints. TOKEN has admin permissions."""
+    """A context manager that runs a Kubernetes API server on the given etcd endpoints.
+
+    Requests that carry the bearer token TOKEN have admin permissions.
+    """
 
     def __init__(self, endpoints: str, *flags: str, controllers: bool = False) -> None:
         self.url = f"https://127.0.0.1:{free_port()}"
@@ -82,7 +85,7 @@ class ControlPlane:
             "--service-account-issuer=https://kubernetes.default.svc",
             "--service-cluster-ip-range=10.0.0.0/16",
             "--authorization-mode=RBAC",
-            # Without controllers, nothing creates the default service accounts.
+            # This admission plugin needs default service accounts, which exist only if the controllers run.
             "--disable-admission-plugins=ServiceAccount",
             "--endpoint-reconciler-type=none",
             *self._flags,
@@ -135,7 +138,7 @@ class ControlPlane:
             try:
                 with urllib.request.urlopen(request, timeout=5, context=unverified()):
                     return
-            except OSError:  # This includes HTTPError, which is raised while the server is not ready.
+            except OSError:  # OSError includes the HTTPError that is raised while the API server is not ready.
                 time.sleep(0.1)
 
     def text(self, method: str, path: str, body: Any = None, status: int | None = HTTPStatus.OK) -> str:

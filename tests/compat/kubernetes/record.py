@@ -34,7 +34,7 @@ def main() -> None:
         newest: dict[str, bytes] = {}
         for pair in sorted(client.range("/registry/", prefix=True).kvs, key=lambda pair: pair.create_revision):
             found = read_value(pair.value)
-            # Values without a name are internal to the API server.
+            # Skip values without `metadata.name`, because they are internal to the API server.
             if isinstance(found, dict) and "name" in found.get("metadata", ()):
                 newest[found["kind"]] = pair.key
         recorded = [record(client, plane, key) for key in newest.values()]
@@ -43,7 +43,7 @@ def main() -> None:
 
 
 def record(client: BlockingClient, plane: ControlPlane, key: bytes) -> list[object]:
-    """Return an object's stored value and kubectl's YAML. Retries if the API server updates it in between."""
+    """Return an object's value in etcd and its YAML from kubectl. Retries if the object changes between the reads."""
     while True:
         (pair,) = client.range(key).kvs
         found = read_value(pair.value)

@@ -1,4 +1,4 @@
-"""A deleted namespace comes back through `quorate undo`, and a whole cluster through `quorate restore --to`."""
+"""`quorate undo` restores a deleted Kubernetes namespace, and `quorate restore --to` restores a whole cluster."""
 
 from __future__ import annotations
 
@@ -48,7 +48,8 @@ def plane(member: Member, agent: AgentProcess) -> Iterator[ControlPlane]:
         plane.kubectl("wait", "--for=condition=Established", "crd/widgets.example.com")
         for name in ("shop", "shop2"):
             plane.create([f"# {name}\n{line}" for line in MANIFESTS.replace("NAME", name).strip().splitlines()])
-        # Five objects were created in each, and controllers add a ReplicaSet, two pods, an account and a ConfigMap.
+        # Wait for 10 objects in each namespace: the five created above, plus the ReplicaSet, two pods, service account
+        # and ConfigMap that the controllers add.
         until(lambda: len(objects(plane, "-n", "shop")) == len(objects(plane, "-n", "shop2")) == 10, 120)
         yield plane
 
@@ -61,7 +62,7 @@ def objects(plane: ControlPlane, *where: str) -> list[str]:
 
 
 def checkpoint(agent: AgentProcess) -> str:
-    """Return a time at which the agent has seen all earlier writes."""
+    """Wait until the backup agent has received all writes so far, and return the current time."""
     agent.settle()
     return datetime.now(UTC).isoformat()
 
@@ -77,7 +78,8 @@ def test_undo_restores_deleted_namespace(member: Member, agent: AgentProcess, pl
     with BlockingClient(member.endpoint, timeout_s=30) as client:
         revision = client.range("none").header.revision
         delete_namespace(plane, "shop")
-        # The manual requires this restart, because the garbage collector remembers the deleted Deployment.
+        # Restart the controllers before the undo, as Quorate's manual requires. Otherwise the Kubernetes garbage
+        # collector would still treat the restored Deployment as deleted.
         plane.restart_controllers()
         plane.kubectl("create", "configmap", f"later-{source}", "-n", "shop2")
         plane.kubectl("patch", "configmap/settings", "-n", "shop2", "-p", f'{{"data": {{"color": "{source}"}}}}')
@@ -93,7 +95,8 @@ def test_undo_restores_deleted_namespace(member: Member, agent: AgentProcess, pl
     assert f"from the {source}'s history" in output
     until(lambda: objects(plane, "-n", "shop") == before, 60, lambda: (objects(plane, "-n", "shop"), before))
     assert plane.api("GET", "/api/v1/namespaces/shop")["status"]["phase"] == "Active"
-    plane.kubectl("delete", "serviceaccount/default", "-n", "shop")  # a controller recreates it in an active namespace
+    # Check that the restored namespace is active: if so, a controller recreates the deleted service account.
+    plane.kubectl("delete", "serviceaccount/default", "-n", "shop")
     until(lambda: len(objects(plane, "-n", "shop")) == len(before), 120)
     assert [line for line in set(before) - set(objects(plane, "-n", "shop")) if "ServiceAccount" not in line] == []
     assert objects(plane, "-n", "shop2") == others

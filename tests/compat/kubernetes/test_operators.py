@@ -26,7 +26,8 @@ from tests.support.waiting import until as until_soon
 
 pytestmark = [pytest.mark.slow, pytest.mark.process, pytest.mark.oracle]
 
-# Errors that the API server also logs with upstream etcd: on leader loss, after compaction and at shutdown.
+# These API server errors are expected, because they also occur with upstream etcd: when the leader is lost, after a
+# compaction and at shutdown.
 EXPECTED_ERRORS = re.compile(
     "grpc: addrConn.createTransport failed to connect|connection refused|error reading from server: EOF|"
     "etcdserver: request timed out|required revision has been compacted|compact failed: context canceled"
@@ -131,7 +132,7 @@ def test_a_custom_resource_is_watched_from_a_revision(plane: ControlPlane) -> No
     assert [json.loads(line)["type"] for line in seen] == ["ADDED", "MODIFIED", "DELETED"]
 
 
-def test_paginated_list_reads_one_revision(plane: ControlPlane) -> None:
+def test_all_pages_of_paginated_list_come_from_same_revision(plane: ControlPlane) -> None:
     plane.api("POST", "/api/v1/namespaces", {"metadata": {"name": "pages"}})
     path = "/api/v1/namespaces/pages/configmaps"
     for number in range(120):

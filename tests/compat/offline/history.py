@@ -18,9 +18,13 @@ _kept: list[tempfile.TemporaryDirectory[str]] = []
 
 
 def records(log: Path) -> list[tuple[int, str]]:
-    """Return the decoded WAL records of a restored member. Raw bytes differ in which zero fields are omitted."""
+    """Return the decoded WAL records of a restored member.
+
+    The raw bytes cannot be compared, because Quorate and upstream omit different zero-valued protobuf fields.
+    """
     with log.open("rb") as file:
-        data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)  # Most of the 64 MB file is unused.
+        # Map the WAL file instead of reading it, because most of its 64 MB is unused.
+        data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     at, found = 0, []
     while word := int.from_bytes(data[at : at + FRAME_BYTES], "little"):
         size, padding = word & (1 << 56) - 1, word >> 56 & 7

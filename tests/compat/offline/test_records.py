@@ -1,4 +1,4 @@
-"""Which database records count as corruption."""
+"""Tests of the check that decides whether a key-value record in the database is corrupt."""
 
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key

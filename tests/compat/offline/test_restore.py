@@ -98,10 +98,10 @@ def test_restored_directory_matches_that_of_upstream_etcdutl(
 
 
 def stored(content: bytes) -> tuple[str, bytes]:
-    """Return the configuration and the store of a .snap file, without its counters."""
+    """Return the Raft configuration and the v2 store from a .snap file, without the store's counters."""
     snapshot = decode_snap(content)
     data = snapshot.data or b""
-    # Upstream adds the members in random order, so their indexes vary.
+    # Remove the v2 store indexes, which vary because upstream adds the members in random order.
     data = re.sub(rb'"(Created|Modified)Index":\d+', b"", data.partition(b'"WatcherHub"')[0])
     return repr((snapshot.index, snapshot.term, snapshot.conf_state)), data
 

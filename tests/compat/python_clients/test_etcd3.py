@@ -1,4 +1,7 @@
-"""Typical python-etcd3 usage with quorate.compat.etcd3. tools/etcd3_suite.py runs that package's own tests."""
+"""Typical code written for python-etcd3 works with its replacement, quorate.compat.etcd3.
+
+python-etcd3's own test suite is run separately, by tools/etcd3_suite.py.
+"""
 
 from __future__ import annotations
 
@@ -123,7 +126,7 @@ def test_watch_survives_server_restart_and_ends_when_client_closes() -> None:
             next(events)
 
 
-def test_concurrent_first_watches_share_one_watcher(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_threads_starting_first_watch_share_one_watcher_object(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulates a second thread that asks for the watcher while the first thread is constructing it."""
     others: list[watch.Watcher] = []
 

@@ -45,7 +45,7 @@ def watching(gateway: Etcd3Client, prefix: str, **options: Any) -> Iterator[Call
             pytest.fail(f"the watch stopped after {len(taken)} of {count} events")
         return taken
 
-    # `Etcd3Client.watch` uses the same class, but its iterator has no timeout.
+    # Use Watcher directly instead of `Etcd3Client.watch`, whose iterator would block forever if an event is lost.
     watcher = Watcher(gateway, prefix, events.put, range_end=prefix[:-1] + "0", **options)
     try:
         yield take

@@ -1,1 +1,1 @@
-"""What has been released keeps working: the public surface, data directories and snapshots."""
+"""Backward compatibility with the public API, data directories and snapshots of earlier Quorate releases."""

@@ -31,7 +31,7 @@ COMPACTED = 30
 
 
 def fill(endpoint: str) -> None:
-    """Write some of everything that a member stores."""
+    """Write an example of every kind of data that a member stores."""
     with BlockingClient(endpoint, timeout_s=30) as client:
         for number in range(60):
             client.put(f"/pods/{number % 3}/{number % 40}", bytes([number]) * number * 4)
@@ -54,7 +54,7 @@ def fill(endpoint: str) -> None:
 
 
 def as_root(rpc: Client) -> list[tuple[str, str]]:
-    """Return the metadata of calls by the user root."""
+    """Return the gRPC metadata that authenticates a call as the root user."""
     return [("token", rpc.call("Auth/Authenticate", pb.AuthenticateRequest(name="root", password="secret")).token)]
 
 
@@ -85,7 +85,8 @@ def record(commit: str, scratch: Path) -> None:
     out.mkdir()
     os.environ.pop("QUORATE_ETCD", None)
     os.environ["QUORATE_PATH"] = str(scratch / "src")
-    # With the long batch interval, the last writes of the killed member are only in its WAL.
+    # A long backend batch interval delays database commits, so that the last writes are only in the WAL when the member
+    # is killed.
     member = Member(
         "quorate", str(out / "stopped"), ["--snapshot-count=40", "--bcrypt-cost=4", "--backend-batch-interval=1h"]
     )

@@ -25,7 +25,7 @@ LISTING = Path(__file__).with_name("surface.txt")
 MODULES = [
     "quorate.client", "quorate.client.ops", "quorate.compat.etcd3", "quorate.testing", "quorate.testing.fixtures",
 ]  # fmt: skip
-# Documented names in modules that are otherwise internal.
+# These names are public because they are documented, although the rest of their modules is internal.
 NAMES = [
     "quorate.runtime.embedded.MemberThread", "quorate.runtime.member.Member", "quorate.runtime.member.MemberThread",
     "quorate.runtime.settings.MemberSettings",
@@ -111,7 +111,7 @@ def program_entries() -> Entries:
     names = [f"script {name}" for name in (*project["project"]["scripts"], *scripts)]
     names += [f"pytest plugin {name}" for name in project["project"]["entry-points"]["pytest11"]]
     names += [f"flag etcd --{flag.name}" for flag in flags.definitions()]
-    # Every flag of etcd is a keyword too.
+    # EmbeddedMember also accepts every etcd flag as a keyword argument. Those flags are already listed above.
     names += [f"keyword EmbeddedMember {name}" for name in (*keywords._FIELDS, *keywords._ALIASES)]
     yield from ((name, []) for name in names)
     for path, root in {
@@ -122,7 +122,8 @@ def program_entries() -> Entries:
         "quorate-benchmark": "quorate.cli.benchmark.commands:ROOT",
         "quorate-certs": "quorate.cli.certs.command:ROOT",
         "quorate": "quorate.cli.quorate.commands:ROOT",
-        # `quorate server`, `ctl` and `utl` have the flags of etcd, etcdctl and etcdutl, which are listed above.
+        # `quorate server`, `quorate ctl` and `quorate utl` need no entries here, because they have the same flags as
+        # etcd, etcdctl and etcdutl.
         "quorate benchmark": "quorate.cli.benchmark.subcommand:ROOT",
         "quorate certs": "quorate.cli.certs.command:ROOT",
     }.items():
@@ -138,7 +139,7 @@ def parse(text: str) -> Surface:
 
 
 def incompatibilities(listed: Surface, current: Surface) -> Iterator[str]:
-    """Yield every change that can break a program written for the listed surface."""
+    """Yield every API change that could break a program written for the API listed in surface.txt."""
     for name, before in listed.items():
         if name not in current:
             yield f"{name} is gone"

@@ -1,6 +1,7 @@
-"""Backup archives of every released format still verify and restore.
+"""Backup archives in the format of every earlier release can still be verified and restored.
 
-`python -m tests.compat.released.test_archive` records the current format. The secret key in the file protects nothing.
+`python -m tests.compat.released.test_archive` records an archive in the current format. The secret key stored with the
+archive is only for this test.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def test_archive_of_every_released_format_restores(number: int, tmp_path: Path) 
 
 
 def record(folder: Path) -> None:
-    """Write an archive with every kind of frame."""
+    """Write a backup archive that contains every frame type of the archive format."""
     states, recipient = [], f"--recipient={keygen(folder / 'identity')}"
     with (
         running("quorate") as member,

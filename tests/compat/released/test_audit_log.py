@@ -24,7 +24,7 @@ RECORDED = Path(__file__).with_name("data") / "audit-1.jsonl"
 
 
 def scenario(path: Path) -> None:
-    """Write every field and every event to a log."""
+    """Write an audit log that contains every field and every type of event."""
     old = Audited(path)
     old.ask(kinds.PUT, pb.PutRequest(key=b"/a", value=b"value"))
     old.audit.stop()

@@ -1,4 +1,4 @@
-"""Data directories and snapshots that released commits wrote still open, with the same content (see record.py)."""
+"""Data directories and snapshots from earlier Quorate releases still open with the same content (see record.py)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def recorded(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     with tarfile.open(DATA / f"{request.param}.tar.xz") as tar:
         tar.extractall(folder, filter="data")
     yield folder
-    shutil.rmtree(folder)  # WAL segments are large
+    shutil.rmtree(folder)  # Free the disk space now, because WAL segments are large.
 
 
 def assert_opens(data_dir: Path, recorded: Path) -> None:

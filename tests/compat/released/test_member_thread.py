@@ -1,4 +1,4 @@
-"""`MemberThread` works under its released name."""
+"""`MemberThread` can still be imported and used under the name that it had in earlier releases."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from quorate.runtime.member import MemberThread
 from quorate.testing import EmbeddedMember
 
 
-def test_start_returns_when_clients_are_served(tmp_path: Path) -> None:
+def test_start_returns_when_clients_can_use_the_member(tmp_path: Path) -> None:
     etcd = EmbeddedMember(tmp_path / "data")
     thread = MemberThread(etcd.settings(), ZapLog(level="fatal")).start()
     try:

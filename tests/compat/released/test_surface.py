@@ -1,4 +1,4 @@
-"""The public surface equals the checked-in listing."""
+"""Quorate's public Python names, commands and flags match the list in surface.txt."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.support.oracle import ROOT, environment
 
 @pytest.fixture(scope="module")
 def current() -> Surface:
-    """The surface of the source tree, even if this process has loaded the compiled package."""
+    """List the public API from the source files, even if this process has imported the compiled package."""
     command = [sys.executable, "-m", "tests.compat.released.surface"]
     return parse(subprocess.check_output(command, cwd=ROOT, env=environment(), text=True, timeout=100))
 
 
-def test_no_released_name_or_parameter_was_removed(current: Surface) -> None:
+def test_no_public_name_or_parameter_of_earlier_release_was_removed(current: Surface) -> None:
     assert list(incompatibilities(parse(LISTING.read_text()), current)) == []
 
 

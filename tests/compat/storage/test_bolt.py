@@ -40,7 +40,7 @@ def call(member: Member, path: str, **fields: object) -> dict[str, object]:
 
 @pytest.fixture(scope="module")
 def upstream_data(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, bytes]]:
-    """The data directory of a stopped upstream member after some writes and a compaction, and its keys."""
+    """Write keys to an upstream member, compact and stop it, and return its data directory and its keys."""
     data = tmp_path_factory.mktemp("upstream") / "data"
     keys: dict[bytes, bytes] = {}
     rng = random.Random(1)
@@ -273,7 +273,7 @@ def test_upstream_member_runs_on_database_rewritten_by_quorate(
 
 
 def test_leaves_with_one_large_value_are_accepted_by_upstream_and_waste_little_space(tmp_path: Path) -> None:
-    """Quorate leaves some pages with one entry, which bbolt would have merged."""
+    """Quorate writes some B+tree leaf pages with a single entry, whereas bbolt would merge such pages."""
 
     def overwrite_and_compact(kind: str, data: Path, seed: int) -> tuple[dict[bytes, bytes], int]:
         rng = random.Random(seed)

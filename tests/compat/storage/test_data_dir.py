@@ -206,7 +206,9 @@ def test_torn_wal_tail_is_repaired_as_upstream_does(member: Member, copy: Path, 
     values = serve(member, upstream.parent)
     broken = [[(path.name, path.read_bytes()) for path in (side / "wal").glob("*.broken")] for side in (copy, upstream)]
     assert broken[0] == broken[1]
-    assert broken[0] or back > 8  # A longer truncation may end exactly at a record boundary, and then needs no repair.
+    # A repair leaves a .broken file. If more than 8 bytes were cut off, the WAL may end exactly at a record boundary
+    # and need no repair.
+    assert broken[0] or back > 8
     kept = snapfile.load_newest(DISK, f"{copy}/snap", valid_snapshots(DISK, f"{copy}/wal", LOG), LOG)
     assert kept is not None
     wal, after = open_wal(upstream, WalSnapshot(kept.index, kept.term))

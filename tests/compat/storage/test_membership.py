@@ -64,7 +64,8 @@ def test_upstream_starts_from_raft_snapshot_encoded_by_quorate():
         again = decode_v2store(
             Snapshot.FromString(snap_pb2.snapshot.FromString(snap_file(member.data_dir).read_bytes()).data).data
         )
-        # etcd 3.7 reads the membership from the database, so it ignores the ID that was added to the snapshot.
+        # The extra removed-member ID that the test wrote into the snapshot is gone, because etcd 3.7 reads the
+        # membership from the database and not from the snapshot.
         assert again.removed == {int(learner, 16)}
         assert again.members == found.members
         assert again.version == V3_7

@@ -82,7 +82,7 @@ def apply_txn(etcd: Etcd, member: Member, rng: random.Random) -> None:
 
 
 def compare_ranges(etcd: Etcd, member: Member, rng: random.Random, first_rev: int) -> None:
-    """Compare random ranges. For sorts that can have ties, compare only the sort field."""
+    """Compare the results of random Range requests. If keys can tie in the sort order, compare only the sort field."""
     for _ in range(150):
         key = rng.choice(KEYS)
         end = rng.choice((b"", b"\x00", b"b", b"cc", b"d"))
@@ -147,7 +147,7 @@ def hash_of(member: Member, rev: int) -> int:
 
 
 def compare_watch(etcd: Etcd, member: Member) -> None:
-    """Replay the whole history through a watch with previous values on both sides."""
+    """Watch the whole history with `prev_kv` in upstream and in Quorate's store, and compare the events."""
     sink = Sink()
     WatchStream(member.hub, sink, "client").watch(b"a", b"c", 1, 0, [], True)
     member.loop.run()

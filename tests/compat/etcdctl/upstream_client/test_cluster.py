@@ -55,7 +55,8 @@ def test_lease_commands_print_the_same_for_both_servers(servers: ServerCompariso
     servers.run("lease", "keep-alive", "{lease}")
     servers.run("lease", "grant", "9000000001", code=1)
     servers.save("shortest", r"lease (\w+) granted", servers.run("lease", "grant", "0"))
-    servers.outcomes("lease", "revoke", "{shortest}")  # Not compared, because the lease may already have expired.
+    # The results of this revoke are not compared, because the short lease may already have expired.
+    servers.outcomes("lease", "revoke", "{shortest}")
     servers.run("lease", "grant", "abc")
     servers.run("lease", "revoke", "zzz")
     servers.run("lease", "list")

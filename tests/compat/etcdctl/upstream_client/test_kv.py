@@ -108,7 +108,7 @@ def test_get_sorts_the_same_for_both_servers(servers: ServerComparison, order: s
     servers.prepare(fill)
     for target in ("KEY", "VERSION", "CREATE", "MODIFY", "VALUE", "WRONG"):
         if order != "WRONG" and target == "VERSION":
-            continue  # many keys share a version and the order of ties is unspecified
+            continue  # Skip sorting by version, because many keys have the same version and their order is unspecified.
         servers.run("get", "a", "c", f"--order={order}", f"--sort-by={target}")
         servers.run("get", "a", "c", f"--order={order}", f"--sort-by={target}", "--limit=2", "-w", "json")
 

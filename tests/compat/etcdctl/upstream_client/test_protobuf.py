@@ -1,4 +1,4 @@
-"""`etcdctl -w protobuf` prints the response as it came over the wire: the messages must be equal, field for field."""
+"""Quorate and upstream etcd send equal protobuf responses, as printed by upstream's `etcdctl -w protobuf`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def printed(setup: Setup, words: tuple[str, ...], stdin: str | None) -> tuple[in
 def compare(
     servers: ServerComparison, response_type: type[Message] | None, *words: str, stdin: str | None = None
 ) -> list[Message]:
-    """Compare exit codes and messages of both servers, ignoring IDs and terms. A type of None expects no output."""
+    """Run a command against both servers, and compare the exit codes and the responses, ignoring IDs and terms.
+
+    If the response type is None, the command must print nothing.
+    """
     outcomes = [printed(setup, words, stdin) for setup in servers.setups]
     assert outcomes[0][0] == outcomes[1][0], words
     if response_type is None:
