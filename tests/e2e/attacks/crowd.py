@@ -1,4 +1,4 @@
-"""Many clients list all keys while a probe measures write latency.
+"""Measures one client's write latency (the probe) while many other clients list all keys.
 
     python -m tests.e2e.attacks.crowd [--members 1] [--clients 100] [--keys 300000] [--value 1000] [--minutes 0]
 
@@ -20,14 +20,14 @@ from tests.e2e.attacks.table import ALL, LEADERS, Probe, fill
 from tests.e2e.cluster.harness import cluster
 
 WINDOW = (1 << 31) - 1
-CONNECTION_WINDOW = (
-    1 << 30
-)  # below WINDOW, because the window updates also count frame headers and must not overflow it
+# Stay well below HTTP/2's maximum window size. The client's window updates also count frame headers, so the window
+# grows a little with each response.
+CONNECTION_WINDOW = 1 << 30
 HEAD = 9  # size of an HTTP/2 frame header
 
 
 class Lister:
-    """A client that lists everything and reads as fast as it can."""
+    """A client that requests all keys, and reads the response as fast as it can."""
 
     def __init__(self, port: int) -> None:
         self.raw = RawConnection(port)

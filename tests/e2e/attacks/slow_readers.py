@@ -1,12 +1,13 @@
-"""Rows of `make bench-attacks`: another client's latency while slow or stalled watchers receive one 150 MB revision.
+"""Measures a client's latency while slow or stalled watchers receive a revision with 150 MB of events.
 
-Each row starts a new member and deletes a prefix with 150 values of 1 MB. The readers watch the prefix with `prev_kv`,
-each on its own connection. Half of them watch live, and the others start from the revision of the delete. Half of
-each group set `fragment`. The row "readers-0" shows the cost of the delete alone.
+Each scenario is one row in the output of `make bench-attacks`. It starts a new member and deletes a prefix with 150
+values of 1 MB. The watchers ("readers") watch the prefix with `prev_kv`, each on its own connection. Half of them start
+before the delete. The others start afterwards, from the revision of the delete. Half of each group set `fragment`. The
+row "readers-0" shows the cost of the delete alone.
 
-The measurement starts when the delete is sent. The probe sends a get and a put every 20 ms, without waiting for
-earlier responses, so a long stall counts for all the requests that it delays. The latency of a watch event is the
-time from sending the put to receiving its event.
+The measurement starts when the delete is sent. The measuring client (the "probe") sends a get and a put every 20 ms,
+without waiting for earlier responses, so a long stall counts for all the requests that it delays. The latency of a
+watch event is the time from sending the put to receiving its event.
 """
 
 from __future__ import annotations
@@ -36,11 +37,13 @@ VALUES, VALUE_BYTES = 150, 1_000_000
 SLOW_BYTES_PER_S = 400_000
 READ_EVERY_S = 0.1
 PROBE_EVERY_S = 0.02
-SETTLE_S = 1  # for the member to commit the values to its database
+# How long to wait for the member to commit the test values to its database.
+SETTLE_S = 1
 GRACE_S = 10  # how long the probe waits for outstanding responses after its last request
-MAX_RSS_GB = 10  # upstream can need more than 150 MB for each reader
+# The member is killed above this memory use, because upstream etcd can need more than 150 MB for each watcher.
+MAX_RSS_GB = 10
 
-# Name: number of readers, and the bytes per second that each one reads.
+# Maps each table row's name to the number of watchers, and the bytes per second that each watcher reads.
 ROWS = {
     "readers-0": (0, 0),
     **{f"slow-{count}": (count, SLOW_BYTES_PER_S) for count in (1, 8, 100)},
@@ -55,7 +58,7 @@ HEADING = (
 class Reader:
     """A watcher on a raw socket that discards what it reads.
 
-    Its HTTP/2 windows are larger than the revision, so only TCP flow control slows the member down.
+    Its HTTP/2 flow-control windows are larger than all the events together, so only TCP slows the member down.
     """
 
     def __init__(self, port: int, fragment: bool) -> None:
@@ -91,7 +94,10 @@ class Reader:
 
 
 def run_readers(port: int, count: int, bytes_per_s: int, parent: Pipe) -> None:
-    """Create the live watches, wait for the revision, create the other watches, and read until the parent says stop."""
+    """Run `count` watchers that each read `bytes_per_s`, until the parent process tells them to stop.
+
+    Half of them start watching at once. The others start from the revision of the delete, which the parent sends later.
+    """
     readers = [Reader(port, fragment=number % 4 in (0, 3)) for number in range(count)]
     for reader in readers[::2]:
         reader.watch(0)
@@ -113,7 +119,7 @@ def run_readers(port: int, count: int, bytes_per_s: int, parent: Pipe) -> None:
 
 @contextmanager
 def reader_process(port: int, count: int, bytes_per_s: int) -> Iterator[Pipe]:
-    """Start the readers in a separate process, and wait until the live ones are watching."""
+    """Start the watchers in a separate process, and wait until those that start before the delete are watching."""
     context = multiprocessing.get_context("spawn")
     pipe, child_pipe = context.Pipe()
     process = context.Process(target=run_readers, args=(port, count, bytes_per_s, child_pipe), daemon=True)
@@ -137,7 +143,8 @@ class Probe:
     def __init__(self, endpoint: str) -> None:
         self.sent_at: list[float] = []
         self.latencies_s: dict[str, list[float]] = {"get": [], "put": [], "event": []}
-        self._calls: list[grpc.Future] = []  # grpcio cancels a call that is no longer referenced
+        # Keep a reference to each call, because grpcio cancels calls that are garbage-collected.
+        self._calls: list[grpc.Future] = []
         self._connection = Connection(endpoint)
         self._connection.write([put(self.KEY)])
         self._stream = self._connection.watch(self.KEY, timeout=None)
@@ -145,7 +152,7 @@ class Probe:
         self._thread.start()
 
     def send(self) -> None:
-        """Send one get and one put. The get is for a prefix, because a member may handle a single key differently."""
+        """Send one get and one put. The get reads a prefix, because single-key reads may take a special code path."""
         number = len(self.sent_at)
         self.sent_at.append(time.monotonic())
         for name, method, request in (
@@ -169,7 +176,7 @@ class Probe:
         return any(len(latencies) < len(self.sent_at) for latencies in self.latencies_s.values())
 
     def cell(self, name: str) -> str:
-        """Return p99 and the maximum. A request that failed or was not answered counts as infinitely slow."""
+        """Return the p99 and maximum latency as text. Failed or unanswered requests count as infinitely slow."""
         ordered = sorted(1000 * latency for latency in self.latencies_s[name])
         missing = len(self.sent_at) - len(ordered)
         ordered += [math.inf] * missing
@@ -208,19 +215,21 @@ class MemoryGuard:
 
 
 def count_readers(member: Member) -> str:
-    """Return how many readers have a watch, which shows whether the member has disconnected or refused any."""
+    """Return how many slow readers still have a watch on the member, which may have refused or disconnected some."""
     try:
-        return str(member.watchers() - 1)  # one watch is the probe's
+        # Do not count the watch of the client that measures latency.
+        return str(member.watchers() - 1)
     except OSError:
         return "unknown"
 
 
 def measure(member: Member, count: int, bytes_per_s: int, seconds: float) -> list[str]:
-    """Run one row on an empty member, and return the cells with its results."""
+    """Run one benchmark scenario on an empty member, and return its results as table cells."""
     with Connection(member.endpoint) as writer:
         for number in range(VALUES):
             writer.write([put(b"%s%03d" % (PREFIX, number), b"v" * VALUE_BYTES)])
-        os.sync()  # so that the probe does not wait for the disk to write these values
+        # Flush the test values to disk now, so that writing them does not add to the measured latency.
+        os.sync()
         time.sleep(SETTLE_S)
         with (
             closing(Probe(member.endpoint)) as probe,

@@ -232,7 +232,7 @@ def fill(member: Member, keys: int, value_bytes: int = VALUE_BYTES) -> None:
 
 
 def repeat(row: str, port: int, seconds: float) -> None:
-    """Repeat one table row's load for `seconds`."""
+    """Send the requests of one benchmark scenario repeatedly for `seconds`."""
     act = ROWS[row][1]
     end = time.monotonic() + seconds
     while time.monotonic() < end:
@@ -241,7 +241,7 @@ def repeat(row: str, port: int, seconds: float) -> None:
 
 
 def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, bool]:
-    """Run one row. Return the probe, the memory growth in MB, and whether the leader changed."""
+    """Run one benchmark scenario. Return the latency probe, the memory growth in MB, and whether the leader changed."""
     assert member.process is not None
     process = psutil.Process(member.process.pid)
     base, peak, before = process.memory_info().rss, 0, member.metric(LEADERS)

@@ -1,4 +1,8 @@
-"""Thousands of idle, half-open or slow connections, fragmented HTTP/1, ping floods and descriptor exhaustion."""
+"""A member keeps serving when clients abuse connections.
+
+The clients open thousands of idle or slow connections, send endless HTTP/1 requests, flood the member with pings or
+logins, and use up its file descriptors.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +61,7 @@ def descriptors(member: Member) -> int:
 
 
 def test_member_survives_slowloris_headers(member):
-    """Slowloris: each connection sends a byte now and then."""
+    """In a Slowloris attack, many connections stay open by sending their request headers one byte at a time."""
     with (
         HealthMonitor(member, 60) as monitor,
         raw_connections(member.client_port, 100, b"GET / HTTP/1.1\r\nX-A: ") as clients,
@@ -89,7 +93,7 @@ def test_endless_http1_headers_and_bodies_are_rejected(member):
 
 
 def test_too_frequent_pings_close_connection_like_upstream():
-    """With --grpc-keepalive-min-time, both servers send GOAWAY (too_many_pings) after about as many pings."""
+    """Quorate and upstream etcd answer about the same number of pings before they send GOAWAY (too_many_pings)."""
     found = {}
     for kind in ("upstream", "quorate"):
         member = Member(kind, flags=["--grpc-keepalive-min-time=30s"])
@@ -100,7 +104,8 @@ def test_too_frequent_pings_close_connection_like_upstream():
                 answered = 0
                 for number in range(10):
                     client.send(frames.frame(frames.PING, 0, 0, number.to_bytes(8, "big")))
-                    # The server's own ping, which measures bandwidth, needs no answer here.
+                    # Stop when the server closes the connection instead of answering. Pings that the server sends are
+                    # ignored.
                     if not answers_ping(client, number):
                         break
                     answered += 1
@@ -114,7 +119,7 @@ def test_too_frequent_pings_close_connection_like_upstream():
 
 
 def answers_ping(client: RawConnection, number: int) -> bool:
-    """Read until a ping is answered; False when the connection ends instead."""
+    """Read until the server acknowledges this ping. Return False if the server ends the connection instead."""
     wanted = (frames.PING, 1, 0, number.to_bytes(8, "big"))
     while True:
         seen = whole_frames(client.seen)

@@ -1,4 +1,4 @@
-"""Floods of frames, requests and objects against the client port of a running server."""
+"""A member keeps serving when its client port is flooded with HTTP/2 frames, requests, watches or leases."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_distinct_large_header_lists_use_bounded_memory(member):
 
 
 def test_incomplete_messages_on_many_streams_use_bounded_memory(member):
-    """Both the connection and the listener limit the memory for partly received requests."""
+    """The memory for partly received requests is limited per connection, and also for all connections together."""
     prefix = b"\0" + (2_000_000).to_bytes(4, "big")
     with HealthMonitor(member, 250) as monitor, raw_connections(member.client_port, 2) as clients:
         for client in clients:

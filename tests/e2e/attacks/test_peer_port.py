@@ -101,7 +101,7 @@ def test_deeply_nested_json_is_rejected(member, peer):
 
 
 def test_thousands_of_unknown_peers_use_bounded_memory(member, peer):
-    """The member remembers the X-PeerURLs of unknown senders, but only for a limited number of them."""
+    """The member remembers the X-PeerURLs header of unknown senders, but only for a limited number of senders."""
     body = encode_message(Message(MSG_HEARTBEAT, peer.id + 1, 7, 0))
     with HealthMonitor(member, 60) as monitor:
         for start in range(0, 3000, 100):
@@ -142,7 +142,7 @@ def test_raft_stream_request_from_unknown_member_gets_404(member, peer):
 
 @pytest.mark.parametrize("name", ["PING", "SETTINGS", "CONTINUATION"])
 def test_flood_of_useless_frames_gets_goaway(member, peer, name):
-    """The peer port speaks HTTP/2 too."""
+    """The peer port also accepts HTTP/2, so it needs the same protection against frame floods as the client port."""
     with HealthMonitor(member, 40) as monitor:
         client = RawConnection(peer.port)
         if name == "CONTINUATION":

@@ -1,4 +1,4 @@
-"""Clients that do not read, do not write, or do either too slowly."""
+"""A member's memory stays bounded when clients read responses or send requests slowly, or not at all."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_large_ranges_with_zero_flow_control_window_use_bounded_memory(big):
         client.close()
 
 
-def test_unread_large_ranges_of_one_client_use_bounded_memory(big):
+def test_unread_large_range_responses_for_one_client_use_bounded_memory(big):
     with HealthMonitor(big, 250) as monitor:
         client = RawConnection(big.client_port, receive_buffer=4096)
         client.send(frames.window_update(0, 1 << 30) + frames.settings_frame([(4, 1 << 30)]))
@@ -47,7 +47,7 @@ def test_unread_large_ranges_of_one_client_use_bounded_memory(big):
         client.close()
 
 
-def test_unread_large_ranges_of_many_clients_use_bounded_memory(big):
+def test_unread_large_range_responses_for_many_clients_use_bounded_memory(big):
     with HealthMonitor(big, 800) as monitor, raw_connections(big.client_port, 60, receive_buffer=4096) as clients:
         for client in clients:
             client.send(call(1, KV + b"Range", EVERYTHING) + call(3, KV + b"Range", EVERYTHING))
@@ -115,7 +115,7 @@ def test_unread_watches_on_one_connection_use_bounded_memory(member):
         client.close()
 
 
-def test_unread_historical_watches_use_bounded_memory(member):
+def test_unread_watches_from_past_revisions_use_bounded_memory(member):
     """300 streams request the same 6 MB of events, with a flow-control window of zero."""
     with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
         put = unary(channel, "KV/Put")
@@ -133,7 +133,7 @@ def test_unread_historical_watches_use_bounded_memory(member):
 
 
 def test_messages_in_tiny_frames_use_bounded_memory(member):
-    """Incomplete messages that arrive in two-byte DATA frames must take little more memory than their size."""
+    """When messages arrive in two-byte DATA frames, buffering them must not take much more memory than their size."""
     with HealthMonitor(member, 150) as monitor:
         client = RawConnection(member.client_port)
         client.discard_responses()

@@ -1,8 +1,10 @@
-"""make client-faults: how watches, locks and reads behave under faults, with each Python client for etcd.
+"""Compares how the watches, locks and reads of Python clients for etcd behave under faults (`make client-faults`).
 
-Prints a Markdown table. Each cell is one run against a new member. CLIENTS is a directory with a subdirectory
-for each client that pip could install. Arguments: member kind ("upstream" or "quorate"), then clients; none means all.
-ROWS selects rows by name prefix, for example "lock".
+The script prints a Markdown table, in which each cell is one run against a new member. The first argument is the kind
+of member ("upstream" or "quorate"). Further arguments name the clients to compare; the default is all clients.
+
+CLIENTS is a directory with a subdirectory for each client that pip could install. The environment variable ROWS selects
+table rows by name prefix, for example "lock".
 """
 
 from __future__ import annotations
@@ -83,7 +85,8 @@ async def watch(name: str, member: Member, fault: Callable[[int, Client, Proxy],
     try:
         if not await program.wait_started():
             return "does not begin: " + (await program.end())[:60]
-        await asyncio.sleep(0.5)  # some clients cannot report when the watch is created
+        # Give the program time to create its watch, because some client libraries cannot report when that is done.
+        await asyncio.sleep(0.5)
         async with Client(member.endpoint, timeout_s=30) as writer:
             for number in range(EVENTS):
                 await writer.put(f"w/{number:05}", "x")
@@ -105,7 +108,7 @@ async def watch(name: str, member: Member, fault: Callable[[int, Client, Proxy],
 
 
 async def watch_cuts(name: str, member: Member) -> str:
-    """A watch, its connection cut ten times."""
+    """A watch whose connection is cut ten times."""
 
     async def fault(number: int, _: Client, proxy: Proxy) -> None:
         if number % 100 == 50:
@@ -115,7 +118,7 @@ async def watch_cuts(name: str, member: Member) -> str:
 
 
 async def watch_restart(name: str, member: Member) -> str:
-    """A watch, its member killed and started."""
+    """A watch on a member that is killed and then restarted."""
 
     async def fault(number: int, _: Client, __: Proxy) -> None:
         if number == EVENTS // 2:
@@ -140,7 +143,10 @@ async def watch_compaction(name: str, member: Member) -> str:
 
 
 async def lock(name: str, member: Member, fault: Callable[[Program, Proxy, Client], Awaitable[None]]) -> str:
-    """Let one program hold a lock while another waits. Inject a fault, and report how long both hold the lock."""
+    """Inject a fault while one program holds a lock and another program waits for the lock.
+
+    Report for how long both programs held the lock at the same time.
+    """
     proxy = await Proxy(member.client_port).start()
     first = Program(name, "lock", proxy.endpoint)
     second = None
@@ -210,7 +216,7 @@ async def lock_partitioned(name: str, member: Member) -> str:
 
 
 async def hung_member(name: str, member: Member) -> str:
-    """20 reads with a 1 s timeout, while one of two endpoints hangs."""
+    """A client makes 20 reads with a 1 s timeout, while one of its two endpoints hangs."""
     with socket.socket() as hung:
         hung.bind(("127.0.0.1", 0))
         hung.listen()

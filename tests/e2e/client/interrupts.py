@@ -1,4 +1,7 @@
-"""Injects an interrupt at the interpreter's n-th signal check, or a cancellation at a task's n-th await."""
+"""Helpers that interrupt the code under test at an exact point, so that a test can try every possible point.
+
+`SignalInjector` simulates a signal in blocking code. `canceled_at` cancels a coroutine at a chosen await.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,8 @@ from typing import Any
 
 # CPython runs signal handlers after these bytecode instructions, and on function entry.
 CHECKED = ("CALL", "JUMP_BACKWARD")
-SWALLOWING = ("weakref", "importlib")  # exceptions raised in these modules' callbacks are ignored
+# No interrupt is injected inside these modules, because Python ignores exceptions that are raised in their callbacks.
+SWALLOWING = ("weakref", "importlib")
 
 
 class SignalInjector:
@@ -24,7 +28,8 @@ class SignalInjector:
     def __init__(self, at: int, handler: Callable[[], object]) -> None:
         self._left = at
         self._handler = handler
-        self._checked: FrameType | None = None  # the frame that has just executed a CHECKED instruction
+        # The stack frame whose last bytecode instruction was one after which CPython checks for signals.
+        self._checked: FrameType | None = None
         self.fired = False
 
     def __enter__(self) -> SignalInjector:
@@ -66,7 +71,9 @@ def interrupt() -> None:
 
 @types.coroutine
 def canceled_at(work: Coroutine[Any, Any, None], at: int, late: bool) -> Generator[Any, Any, bool]:
-    """Run a coroutine in this task, and cancel it during await number `at` (with `late`, right after that await).
+    """Run the coroutine `work` in the current task, and cancel it while it is suspended at await number `at`.
+
+    If `late` is true, the cancellation arrives just after that await has finished.
 
     Return whether the coroutine reached that await.
     """

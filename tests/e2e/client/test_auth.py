@@ -1,4 +1,4 @@
-"""Client authentication: logins, invalidated tokens and permission errors, for calls, watches and leases."""
+"""Tests how the client logs in, replaces invalidated auth tokens, and reports permission errors."""
 
 from __future__ import annotations
 
@@ -92,7 +92,8 @@ def test_client_authenticates_once_auth_is_enabled(auth_member: Member) -> None:
         ):
             await root.auth_disable()
             try:
-                await alice.put("b/1", "x")  # allowed because authentication is disabled
+                # Alice may write any key here, because authentication is still disabled.
+                await alice.put("b/1", "x")
             finally:
                 await root.auth_enable()
             async with alice.watch("a/", prefix=True):
@@ -105,7 +106,7 @@ def test_client_authenticates_once_auth_is_enabled(auth_member: Member) -> None:
 
 
 def test_lease_keepalive_reauthenticates_without_other_calls(auth_member: Member) -> None:
-    """A program that only holds a lock makes no other call that would refresh its token."""
+    """Lease keepalives must get a new auth token themselves, because a lock holder may make no other calls."""
 
     async def run() -> None:
         async with (
@@ -194,7 +195,7 @@ def test_client_replaces_token_issued_before_snapshot_restore(auth_member: Membe
                 async with asyncio.timeout(5):
                     await asyncio.gather(*[watcher.ready() for watcher in watchers])
                 streams = [watcher._stream for watcher in watchers]
-                # All watches share one new token.
+                # All watch streams have the same request headers, which shows that they share one new auth token.
                 assert len({str(stream.headers) for stream in streams if stream is not None}) == 1
         finally:
             await proxy.close()
@@ -203,7 +204,7 @@ def test_client_replaces_token_issued_before_snapshot_restore(auth_member: Membe
 
 
 def test_login_continues_after_triggering_call_times_out(auth_member: Member) -> None:
-    """This lets a client authenticate even if its call timeout is shorter than a login."""
+    """The login finishes in the background, so a client gets a token even if logins take longer than its timeout."""
 
     async def run() -> None:
         proxy = await Proxy(auth_member.client_port).start()

@@ -70,7 +70,7 @@ def test_a_misspelt_option_is_a_type_error() -> None:
 
 @pytest.mark.oracle
 @pytest.mark.process
-def test_close_ends_the_calls_of_other_threads(member: Member) -> None:
+def test_closing_client_ends_pending_calls_in_other_threads(member: Member) -> None:
     for _ in range(20):
         client = BlockingClient(member.endpoint)
         client.put("k", "v")
@@ -110,7 +110,7 @@ def test_unclosed_client_leaks_no_threads_or_descriptors(member: Member) -> None
     until(lambda: not resources() - before)
 
 
-def test_a_blocking_watch_is_closed_by_another_thread() -> None:
+def test_blocking_watch_can_be_closed_from_another_thread() -> None:
     with BlockingClient(f"127.0.0.1:{free_port()}") as client:
         watcher = client.watch("k")
         seen: list[object] = []

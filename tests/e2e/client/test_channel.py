@@ -1,4 +1,4 @@
-"""Endpoint selection and failover: unresponsive members, learners, dead addresses, and closing the client."""
+"""Tests how the client chooses an endpoint, and how it fails over when a member hangs, is down or is a learner."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_close_ends_pending_calls_and_watches() -> None:
 
 
 def test_watch_backoff_grows_when_stream_fails_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A member without a leader ends each watch as soon as it begins."""
+    """The fake stream fails at once, as on a member without a leader. Each retry must wait longer than the last."""
     pauses: list[int] = []
 
     def pause(attempt: int) -> float:
@@ -165,7 +165,7 @@ def test_watch_backoff_grows_when_stream_fails_immediately(monkeypatch: pytest.M
 
 
 def test_watch_does_not_request_fragmentation() -> None:
-    """Upstream etcd's fragmentation takes time that is quadratic in the number of events."""
+    """The client avoids the `fragment` option, because upstream etcd needs quadratic time to split up a response."""
     received: list[watch.pb.WatchRequest] = []
 
     def begin(requests: Iterator[bytes], _: object) -> Iterator[bytes]:
@@ -242,7 +242,7 @@ def test_failover_abandons_both_connections_to_hung_member() -> None:
 
 
 def test_client_fails_over_from_learner_to_voter() -> None:
-    """A learner refuses even logins."""
+    """A learner rejects Authenticate requests too, so the client must also fail over while it logs in."""
 
     def respond_with(answer: Any) -> Method:
         def method(requests: Iterator[bytes], _: object) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""The asyncio client against upstream etcd and Quorate: calls, failover, and retries after connection loss."""
+"""Tests the asyncio client's calls, failover and retries against both upstream etcd and Quorate."""
 
 from __future__ import annotations
 
@@ -258,7 +258,8 @@ def test_slow_watch_consumer_receives_all_events(member: Member) -> None:
     async def run() -> None:
         async with Client(member.endpoint) as client, Client(member.endpoint) as other, client.watch("big") as watcher:
             for _ in range(100):
-                # Each event exceeds an HTTP/2 frame, and together they exceed the client's buffer.
+                # The values are large, so that each watch event spans several HTTP/2 frames and the 100 events do not
+                # fit into the client's receive buffer.
                 await other.put("big", b"x" * 20_000)
             for _ in range(10):
                 await client.get("big")  # these round trips give the events time to arrive
@@ -388,7 +389,8 @@ def test_election_hands_over_leadership_and_barrier_blocks_until_released(member
         assert leader.value == b"uno"
         await first.resign()
         await waiting
-        # The new leader is found although its key is older than the previous leader's last proclaim.
+        # wait_leader must report the second candidate as the new leader, even though that candidate wrote its key at an
+        # earlier revision than the first leader's proclaim("uno").
         assert (await first.wait_leader(leader, timeout_s=10)).value == b"two"
         await second.resign()
         barrier = client.barrier("b")

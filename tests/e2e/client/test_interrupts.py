@@ -21,7 +21,7 @@ from tests.support.waiting import until
 pytestmark = [
     pytest.mark.oracle,
     pytest.mark.process,
-    # An interrupt can arrive before a coroutine has started. The resulting warning is harmless.
+    # An interrupt can arrive between creating a coroutine and awaiting it. Python's warning about that is harmless.
     pytest.mark.filterwarnings("ignore:coroutine .* was never awaited"),
 ]
 TTL_S = 600  # long enough that a leaked lease does not expire before the check
@@ -31,7 +31,8 @@ Work = Callable[[Client], Coroutine[Any, Any, None]]
 
 def assert_no_keys_or_leases(client: BlockingClient) -> None:
     assert client.range("", prefix=True, keys_only=True).count == 0
-    until(lambda: not client.leases(), LIMIT_S)  # a revocation may finish in the background
+    # Poll, because the client may still be revoking a lease in the background.
+    until(lambda: not client.leases(), LIMIT_S)
 
 
 def clear(member: Member) -> None:
@@ -58,7 +59,10 @@ def client(empty_member: Member) -> Iterator[BlockingClient]:
 
 
 def each_signal_check(handler: Callable[[], object]) -> Iterator[SignalInjector]:
-    """Yield an injector for each successive signal check, until the code under test ends before reaching it."""
+    """Yield injectors that run `handler` at CPython's first check for signals, then at the second check, and so on.
+
+    Stop when an injector did not fire, because the code under test has then been interrupted at every possible point.
+    """
     for at in count():
         injector = SignalInjector(at, handler)
         yield injector
@@ -72,12 +76,15 @@ ACQUISITIONS: dict[str, Callable[[BlockingClient], object]] = {
     "with lock": lambda client: client.lock("interrupted", ttl_s=TTL_S).__enter__(),
     "campaign": lambda client: client.election("interrupted", ttl_s=TTL_S).campaign("me"),
     "with lead": lambda client: client.lead("interrupted", "me", ttl_s=TTL_S).__enter__(),
-    "lease": lambda client: client.lease(TTL_S),  # closing the client does not revoke this lease
+    # Unlike the lease of a lock or an election, a plain lease is not revoked when the client closes.
+    "lease": lambda client: client.lease(TTL_S),
 }
 
 
 @pytest.mark.parametrize("what", ACQUISITIONS)
-def test_interrupted_lock_campaign_or_grant_leaves_no_key_or_lease(client: BlockingClient, what: str) -> None:
+def test_interrupt_while_acquiring_lock_leadership_or_lease_leaks_no_key_or_lease(
+    client: BlockingClient, what: str
+) -> None:
     for injector in each_signal_check(interrupt):
         with suppress(KeyboardInterrupt), injector:
             ACQUISITIONS[what](client)
@@ -182,7 +189,7 @@ def test_cancellation_at_any_await_leaks_no_task_lease_or_key(empty_member: Memb
 
 @pytest.mark.parametrize("late", [False, True])
 def test_cancelled_connect_aborts_connections_it_opened(late: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The second address connects while the first is still pending, and then the caller is cancelled."""
+    """The client dials two addresses, and only the second connects. A cancellation must close that connection."""
     monkeypatch.setattr(link, "STAGGER_S", 0.001)
     made: list[Mock] = []
 
@@ -208,7 +215,7 @@ def test_cancelled_connect_aborts_connections_it_opened(late: bool, monkeypatch:
     asyncio.run(main())
 
 
-def test_mirror_is_closed_even_if_its_exit_is_cancelled(empty_member: Member) -> None:
+def test_mirror_is_closed_even_if_task_is_cancelled_while_leaving_with_block(empty_member: Member) -> None:
     async def main() -> None:
         async with Client(empty_member.endpoint) as client:
             live = client.mirror("ended")

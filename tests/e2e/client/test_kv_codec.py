@@ -59,7 +59,7 @@ def test_decoded_responses_print_same_json_as_protobuf_messages(
 
 
 def _value(field: FieldDescriptor) -> bytes | int:
-    """Return a value that no other field has, as far as its type allows."""
+    """Return a test value for a protobuf field. Each field gets a different value, except for booleans and enums."""
     if field.type in (field.TYPE_BYTES, field.TYPE_STRING):
         return field.name.encode()
     return 1 if field.type in (field.TYPE_BOOL, field.TYPE_ENUM) else 1000 + field.number

@@ -92,10 +92,14 @@ def test_guarded_block_is_cancelled_when_lease_expires(clock: Clock) -> None:
         with pytest.raises(LeaseLostError):
             async with Guard(held):
                 await asyncio.sleep(30)
-        assert held.lost  # the event loop's timer fired, although the fake clock did not advance
+        # The lease counts as lost because its expiry timer fired, even though the fake clock is still 50 ms short of
+        # the TTL.
+        assert held.lost
         with pytest.raises(LeaseLostError):
             async with Guard(granted(clock)):
-                clock.now_s += TTL_S  # a block without an await cannot be cancelled, so it fails on exit
+                # Let the lease expire inside the block. The block has no await at which it could be cancelled, so the
+                # guard raises LeaseLostError when the block exits.
+                clock.now_s += TTL_S
         with pytest.raises(ValueError, match="its own"):
             async with Guard(granted(clock)):
                 raise ValueError("its own")
@@ -106,7 +110,7 @@ def test_guarded_block_is_cancelled_when_lease_expires(clock: Clock) -> None:
 def test_guarded_block_is_cancelled_when_lease_expires_during_system_suspend(clock: Clock) -> None:
     async def run() -> None:
         held = granted(clock)
-        # As in a system suspend, the event loop's clock does not advance.
+        # Simulate a system suspend: the lease's clock jumps ahead by the TTL, but the event loop's clock does not.
         asyncio.get_running_loop().call_soon(clock.sleep, TTL_S)
         with pytest.raises(LeaseLostError):
             async with Guard(held):

@@ -30,7 +30,7 @@ def run(member: Member, body: Callable[[Client], Awaitable[None]]) -> None:
 
 
 async def wait_for_queue(client: Client, name: str, length: int) -> list[int]:
-    """Wait until the lock queue has `length` keys. Return their leases, the holder's first."""
+    """Wait until `length` clients hold or wait for the lock. Return their lease IDs, starting with the holder's."""
     while True:
         found = await client.range(f"{name}/", prefix=True, order="ascend", sort_by="create")
         if len(found.kvs) == length:
@@ -79,7 +79,8 @@ def test_lock_holder_is_cancelled_when_its_lease_is_revoked(member: Member) -> N
         await client.compact((await client.put("elsewhere", "x")).header.revision)
         await client.delete(lock.key)
         await lock.wait_lost(timeout_s=LIMIT_S)
-        await lock.acquire(10)  # a lost lock can be acquired again without a release
+        # After a lock was lost, acquire() works again without a call to release() first.
+        await lock.acquire(10)
         assert lock.held
         await lock.release()
 
@@ -97,7 +98,9 @@ def test_tasks_sharing_one_lock_object_exclude_each_other(member: Member) -> Non
                 inside.append(number)
                 await asyncio.sleep(0.01)
                 if number % 2:
-                    await lock.release()  # after this early release, leaving the block must not affect the next holder
+                    # Release the lock early. Leaving the `async with` block afterwards must not release the lock a
+                    # second time, because another task may hold it by then.
+                    await lock.release()
                 inside.remove(number)
 
         await asyncio.gather(*[work(number) for number in range(6)])
@@ -133,7 +136,8 @@ def test_reacquiring_expired_lock_first_cancels_previous_holder(
         working = asyncio.create_task(work())
         await inside.wait()
         monkeypatch.setattr(lease, "clock_s", lambda: clock_s() + 60)
-        await lock.acquire(LIMIT_S / 2)  # called before the event loop has noticed the expiry
+        # The holder's lease has now expired, but the timer that would cancel the holder has not fired yet.
+        await lock.acquire(LIMIT_S / 2)
         assert working.done()
         with pytest.raises(LeaseLostError):
             await working
@@ -154,7 +158,8 @@ def test_holder_is_cancelled_when_another_task_releases_its_lock(member: Member)
 
         working = asyncio.create_task(work())
         await inside.wait()
-        await lock.release()  # as a previous holder would, if it has not noticed that it lost the lock
+        # Release the lock from a task that does not hold it. A former holder could do this by mistake.
+        await lock.release()
         with pytest.raises(LeaseLostError):
             await working
         async with lock:
@@ -164,7 +169,7 @@ def test_holder_is_cancelled_when_another_task_releases_its_lock(member: Member)
 
 
 def test_thread_cannot_release_lock_held_by_another_thread(member: Member) -> None:
-    """This covers a thread that has lost the lock, and a thread that failed to acquire it."""
+    """Neither a thread that has lost the lock nor a thread that failed to acquire it can release the lock."""
     with BlockingClient(member.endpoint) as client:
         lock = client.lock("threads", timeout_s=LIMIT_S)
         seen: list[object] = []
@@ -201,7 +206,8 @@ def test_thread_cannot_release_lock_held_by_another_thread(member: Member) -> No
         thread.start()
         thread.join(LIMIT_S)
         assert lock.held
-        lock.release()  # allowed because the thread that acquired the lock has exited
+        # This thread may release the lock, because the thread that acquired the lock has exited.
+        lock.release()
         assert not lock.held
 
 
@@ -227,7 +233,7 @@ def test_resign_from_another_task_aborts_pending_campaign(member: Member) -> Non
 
 
 def test_holder_does_not_resume_after_pause_longer_than_ttl(member: Member) -> None:
-    """Simulates SIGSTOP and SIGCONT: after the pause, all timers of the event loop are due at once."""
+    """The test blocks the event loop for longer than the lock's TTL, to simulate a process paused by SIGSTOP."""
 
     async def body(client: Client) -> None:
         late: list[float] = []
@@ -235,8 +241,8 @@ def test_holder_does_not_resume_after_pause_longer_than_ttl(member: Member) -> N
         async def work() -> None:
             async with client.lock("asleep", ttl_s=2):
                 started_s = time.monotonic()
-                # Block the event loop while this task sleeps. A task that is already runnable would run before the
-                # expiry timer.
+                # Use call_soon, so that the event loop is blocked only after this task has gone to sleep. If the task
+                # were runnable during the pause, it would resume before the lease's expiry timer could cancel it.
                 asyncio.get_running_loop().call_soon(time.sleep, 2.2)
                 while not late:
                     await asyncio.sleep(1)
@@ -262,7 +268,8 @@ def test_lock_wait_ends_promptly_on_timeout_or_cancel_when_server_hangs(member: 
                 waiting.cancel()
             with pytest.raises(TimeoutError if how == "timeout" else asyncio.CancelledError):
                 await waiting
-            assert time.monotonic() - started_s < 4.5  # the cleanup must not wait for the 5 s call timeout
+            # Giving up on the lock must not wait for the cleanup calls to the hung server, which time out after 5 s.
+            assert time.monotonic() - started_s < 4.5
             proxy.hold_responses(False)
             await wait_for_queue(client, "silent", 1)
         await proxy.close()
@@ -298,7 +305,7 @@ def test_lock_and_barrier_waiters_survive_compaction_and_disconnects(member: Mem
 
 
 def test_lock_is_acquired_when_lease_grant_response_is_lost(member: Member) -> None:
-    """The client grants a second lease for the lock, and revokes the first."""
+    """The client requests a second lease for the lock, and revokes the lease whose grant response was lost."""
 
     async def body(client: Client) -> None:
         proxy = await Proxy(member.client_port).start()
@@ -320,7 +327,7 @@ def test_lock_is_acquired_when_lease_grant_response_is_lost(member: Member) -> N
     run(member, body)
 
 
-def test_cancelled_grant_with_explicit_id_leaves_no_lease(member: Member) -> None:
+def test_cancelled_lease_grant_with_explicit_id_leaves_no_lease(member: Member) -> None:
     async def body(client: Client) -> None:
         granting = asyncio.create_task(client.lease(60, lease_id=7))
         await asyncio.sleep(0)

@@ -1,4 +1,6 @@
-"""A mirror equals the store at the revision it reports, despite disconnects, compactions and paused members.
+"""Tests the mirror, which is a client's local copy of a key range that a watch keeps up to date.
+
+The mirror must equal the store at the revision that it reports, despite disconnects, compactions and paused members.
 
 QUORATE_MIRROR sets the number of rounds with random faults. QUORATE_SEED reproduces a round.
 """
@@ -108,7 +110,8 @@ async def write(rng: random.Random, writer: Client, expected: dict[int, dict[byt
         known = {key: value for key, value in (known | new).items() if value is not None}
     expected[revision] = known
     if rng.random() < 0.05:
-        # Compact at a new revision, because the write above may have changed nothing.
+        # Write an unrelated key to get a new revision to compact at. The random write above may not have created a
+        # revision, and compacting twice at the same revision is an error.
         revision = (await writer.put("elsewhere", "x")).header.revision
         expected[revision] = known
         await writer.compact(revision)
@@ -140,7 +143,7 @@ def test_a_mirror_equals_the_store_at_each_revision(member: Member) -> None:
     print(f"{ROUNDS} rounds from seed {SEED}: correct at {seen} revisions")
 
 
-def test_closing_mirror_fails_pending_wait_for(member: Member) -> None:
+def test_pending_wait_for_call_fails_when_mirror_is_closed(member: Member) -> None:
     async def body(writer: Client, client: Client, _: Proxy) -> None:
         async with client.mirror("m/") as live:
             waiting = asyncio.create_task(live.wait_for(live.revision + 1))

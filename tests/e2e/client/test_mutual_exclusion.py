@@ -1,4 +1,4 @@
-"""Two lock holders never overlap for longer than docs/client.md allows, under any fault.
+"""Under any fault, two clients never hold the same lock at once for longer than docs/client.md allows.
 
 Competing processes are paused, partitioned and cancelled at random, and their leases are revoked. Each records when
 it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED reproduces a run.
@@ -28,7 +28,8 @@ SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
 WORKERS = 3
 TTL_S = 2
 FAULTS = ["stop", "partition", "disconnect"]
-BOUNDS_S = {  # the overlap that docs/client.md allows, plus a margin for a busy machine
+# How long two clients may hold a lock at once: the limits in docs/client.md, plus a margin for a busy machine.
+BOUNDS_S = {
     "pauses-and-partitions": 0.05,
     "revoked-leases": TTL_S + 0.5,
 }
@@ -129,9 +130,15 @@ def check_overlap(kind: str, path: Path) -> None:
 
 
 def overlap_s(times: dict[int, list[float]]) -> float:
-    """Return the longest overlap of two lock holders. `times` maps each holder's revision to its timestamps."""
+    """Return the longest time for which two clients held the same lock at once.
+
+    `times` maps the revision of each lock acquisition to the timestamps that the client recorded while holding the
+    lock.
+    """
     worst_s = last_s = 0.0
     for revision in sorted(times):
         worst_s = max(worst_s, last_s - min(times[revision]))
-        last_s = max([last_s, *times[revision][:-1]])  # a paused holder may still finish its last step
+        # Ignore each holder's last timestamp. A process that resumes after a pause can record one more timestamp before
+        # it notices that it has lost the lock.
+        last_s = max([last_s, *times[revision][:-1]])
     return worst_s

@@ -83,7 +83,8 @@ def test_stalled_and_aborted_downloads_release_member_resources(
         proxy.hold_responses(True)
         tasks = [asyncio.create_task(work(client, tmp_path / str(at))) for at, client in enumerate(clients)]
         await asyncio.sleep(1)
-        if large_member.kind == "quorate":  # upstream etcd's memory use depends on its garbage collector
+        # Check memory only for Quorate, because upstream etcd's memory use depends on when Go collects garbage.
+        if large_member.kind == "quorate":
             assert large_member.rss_bytes() - before < READERS * VALUES * len(VALUE) / 2
         if how == "cut":
             proxy.refusing = True
@@ -127,7 +128,7 @@ def test_snapshot_fsync_does_not_block_event_loop(
 
 
 def test_concurrent_snapshot_to_same_path_is_refused(large_member: Member, tmp_path: Path) -> None:
-    """This happens if a nightly backup starts while the previous one is still running."""
+    """Two downloads can target the same file if a nightly backup starts while the previous one is still running."""
 
     async def run() -> None:
         async with Client(large_member.endpoint) as client:

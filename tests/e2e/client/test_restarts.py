@@ -1,4 +1,4 @@
-"""Watches, leases and calls during rolling restarts of three members, first with SIGTERM and then with SIGKILL.
+"""Watches, leases and calls keep working during rolling restarts of three members, by SIGTERM and by SIGKILL.
 
 Each watcher must receive exactly the events that a new watch of the whole history returns afterwards.
 """

@@ -1,7 +1,8 @@
 """The client retries calls that the server has certainly not executed.
 
-Two cases: the auth revision changes during the call of a client that has no token (as with certificate auth), and a
-server without a leader returns DeadlineExceeded before the caller's own deadline.
+The tests cover two such cases. In the first, the server rejects a call because the auth revision has changed, and the
+client has no token to refresh (as with certificate authentication). In the second, a server without a leader returns
+DeadlineExceeded before the caller's own deadline has passed.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ NO_LEADER = (grpc.StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
 
 
 class Puts(grpc.GenericRpcHandler):
-    """A server that refuses the first puts."""
+    """A fake gRPC server that rejects the first REFUSALS put requests, and accepts later ones."""
 
     def __init__(self, refusal: tuple[grpc.StatusCode, str]) -> None:
         self.calls = 0

@@ -89,7 +89,8 @@ def test_asyncio_client_works_over_tls_and_fails_without_certificates(member: Tl
 @pytest.mark.parametrize(("file", "reason"), [("", "certificate required"), ("expired.pem", "expired certificate")])
 def test_error_states_why_client_certificate_was_rejected(member: TlsMember, file: str, reason: str) -> None:
     pair = str(member.folder / file) if file else ""
-    # In TLS 1.3, the client finishes its handshake before the server checks the client certificate.
+    # In TLS 1.3, the client finishes its handshake before the server checks the client certificate. The client
+    # therefore sees the rejection only when it tries to read the server's HTTP/2 preface.
     text = f"error reading server preface: remote error: tls: {reason}"
     with (
         BlockingClient(member.endpoint, tls=TlsOptions(member.ca, pair, pair), timeout_s=1) as client,
@@ -97,7 +98,8 @@ def test_error_states_why_client_certificate_was_rejected(member: TlsMember, fil
     ):
         client.get("k")
     flags = [f"--cacert={member.ca}", *([f"--cert={pair}", f"--key={pair}"] if pair else [])]
-    for limit in ("1s", "5s", "30s"):  # on a busy machine, a short timeout can expire during the handshake
+    # Retry with longer timeouts, because on a busy machine etcdctl can time out before the TLS handshake ends.
+    for limit in ("1s", "5s", "30s"):
         endpoint = f"--endpoints=https://{member.endpoint}"
         done = run(*QUORATE_ETCDCTL, endpoint, *flags, f"--command-timeout={limit}", "get", "k")
         if "timed out" not in done.stderr:
@@ -108,7 +110,8 @@ def test_error_states_why_client_certificate_was_rejected(member: TlsMember, fil
 
 def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
     files = [f"--cacert={member.ca}", f"--cert={member.cert}", f"--key={member.key}"]
-    succeeding = (0, 1, 3)  # indexes into `forms`
+    # The indexes of the flag combinations in `forms` with which etcdctl should succeed.
+    succeeding = (0, 1, 3)
     forms = (
         [*files, f"--endpoints={member.endpoint}"],
         [*files, f"--endpoints=https://{member.endpoint}"],
@@ -121,7 +124,8 @@ def test_etcdctl_tls_flags_behave_like_upstream(member: TlsMember) -> None:
     tools = ([upstream_binary("etcdctl")], QUORATE_ETCDCTL)
     started = []
     with ThreadPoolExecutor(2 * len(forms)) as pool:
-        # The last three cases time out regardless of the server, so they run only against upstream etcd.
+        # With the last three flag combinations, etcdctl just times out whatever the server is. To save time, they are
+        # skipped when the server is Quorate.
         for number, flags in enumerate(forms if member.kind == "upstream" else forms[:4]):
             limits = LONG_TIMEOUT_FLAGS if number in succeeding else ["--command-timeout=3s"]
             started.append((flags, [pool.submit(run, *tool, "put", "tls", "v", *limits, *flags) for tool in tools]))
@@ -151,7 +155,8 @@ def test_certificate_common_name_authenticates_user_unless_password_is_given(
         client.role_grant("some", "readwrite", "some/", prefix=True)
         client.user_grant_role("someone", "some")
         client.auth_enable()
-        # The password overrides the certificate, even on a connection from before auth was enabled.
+        # This client connected before authentication was enabled. It must now act as root, whose password it has, and
+        # not as the user named in its certificate.
         early.put("other", "x")
     try:
         with BlockingClient(member.endpoint, tls=member.options()) as someone:
@@ -174,7 +179,9 @@ def test_watch_and_lease_survive_ca_and_certificate_rotation(member: TlsMember) 
             await client.put("leased", "x", lease=lease.id)
             async with client.watch("hot/", prefix=True) as watcher:
                 for number in range(2):
-                    await asyncio.to_thread(member.kill)  # on SIGTERM, upstream etcd waits seconds for the watch
+                    # Use SIGKILL, because after SIGTERM upstream etcd would wait several seconds for the open watch to
+                    # end.
+                    await asyncio.to_thread(member.kill)
                     member.issue()
                     await asyncio.to_thread(member.start, False)
                     await asyncio.to_thread(member.ready)

@@ -1,4 +1,7 @@
-"""OpenTelemetry spans of client calls. The test uses a subprocess because a tracer provider cannot be unset."""
+"""The client creates OpenTelemetry spans for its calls.
+
+The test runs the client in a subprocess, because OpenTelemetry's global tracer provider cannot be unset afterwards.
+"""
 
 from __future__ import annotations
 

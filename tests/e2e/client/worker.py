@@ -20,7 +20,7 @@ LOCKS = 5
 
 
 async def work(client: Client, name: str, rng: random.Random, file: int, ttl_s: int) -> None:
-    """Acquire a lock and hold it for a random time. A random timeout can cancel either phase."""
+    """Acquire a lock and hold it for a random time. A random timeout can cancel the task while it waits or holds."""
     async with asyncio.timeout(rng.choice([0.5, 2 * ttl_s, 4 * ttl_s])), client.lock(name, ttl_s=ttl_s) as lock:
         until_s = time.monotonic() + rng.choice([0.05, ttl_s, 3 * ttl_s])
         while time.monotonic() < until_s:

@@ -62,7 +62,7 @@ class HangingHandler:
 
 
 class Call:
-    """A fake client stream, as the proxy sees it. It sends no requests while it is paused."""
+    """A fake gRPC stream from a client to the proxy. The client sends no requests while the proxy pauses the stream."""
 
     def __init__(self) -> None:
         self.ended = False

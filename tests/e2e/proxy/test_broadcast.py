@@ -1,4 +1,4 @@
-"""How the gRPC proxy coalesces client watches into shared watches on a fake cluster."""
+"""Tests how the gRPC proxy serves several client watches from one shared watch on the cluster. The cluster is fake."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def response(present: int, *revisions: int, created: bool = False, value: bytes 
     return WatchResponse(header=header, created=created, events=events).SerializeToString()
 
 
-def test_live_watch_is_not_delayed_by_watch_that_is_catching_up() -> None:
+def test_up_to_date_watch_is_not_delayed_by_watch_that_is_catching_up() -> None:
     hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     present, seen = watching(hub)
     deliver(present, 50, created=True)
@@ -85,7 +85,7 @@ def test_live_watch_is_not_delayed_by_watch_that_is_catching_up() -> None:
     assert all_seen == [2, 3, 4, 5, 50, 51, 52]
 
 
-def test_watch_from_future_revision_is_not_shared_with_earlier_start() -> None:
+def test_watch_does_not_join_shared_watch_that_starts_at_later_revision() -> None:
     hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     future, _ = watching(hub, 100)
     deliver(future, 50, created=True)
@@ -113,7 +113,7 @@ def test_stalled_client_delays_no_other_client_and_misses_no_events() -> None:
     assert slow.seen == quick.seen == [2, 3, 4, 9]
 
 
-def test_cluster_watch_is_closed_while_its_only_client_is_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_closes_its_watch_on_cluster_while_its_only_client_is_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(broadcast, "STALLED_S", 0)
     hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     client = Client(hub, 2)
@@ -131,7 +131,7 @@ def test_cluster_watch_is_closed_while_its_only_client_is_stalled(monkeypatch: p
 
 
 def test_proxy_watch_does_not_request_fragmentation() -> None:
-    """Upstream etcd's fragmentation takes time that is quadratic in the number of events."""
+    """The proxy avoids the `fragment` option, because upstream etcd needs quadratic time to split up a response."""
     stream = Mock()
     watching(WatchHub(cast(Upstream, FakeUpstream()), Namespace(b"")))[0]._begin(stream)
     request = WatchRequest.FromString(stream.send.call_args.args[0])
@@ -151,7 +151,7 @@ def test_events_are_encoded_once_for_clients_with_same_options() -> None:
 
 
 def test_large_watch_response_does_not_block_event_loop() -> None:
-    """Decoding and encoding both yield after each chunk. A delete of all keys causes such a response."""
+    """The proxy decodes and encodes a large watch response in chunks, and yields to the event loop after each chunk."""
     hub = WatchHub(cast(Upstream, FakeUpstream()), Namespace(b""))
     client = Client(hub, 2)
     deliver(served_by(client), 9, created=True)

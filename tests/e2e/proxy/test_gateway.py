@@ -1,4 +1,4 @@
-"""`etcd gateway` has upstream's output and exit codes, and forwards connections to reachable endpoints."""
+"""Quorate's `etcd gateway` forwards connections to reachable endpoints, and has upstream's output and exit codes."""
 
 from __future__ import annotations
 
@@ -222,7 +222,7 @@ def test_gateway_enables_tcp_keepalive_on_both_sides(monkeypatch: pytest.MonkeyP
         asyncio.run(run(echo.port))
 
 
-def test_emfile_does_not_mark_endpoint_down(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_running_out_of_file_descriptors_does_not_mark_endpoint_down(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client is disconnected while the gateway is out of file descriptors, but the next client is served."""
 
     async def run(port: int) -> None:

@@ -121,7 +121,11 @@ def test_keepalive_timeout_grows_for_slow_cluster(monkeypatch: pytest.MonkeyPatc
 
 
 def test_keepalive_is_not_answered_with_response_to_earlier_request() -> None:
-    """A client counts the TTL from the time of its request. The fake member returns a sequence number as the TTL."""
+    """A keepalive that arrives while another is in flight must wait for a new renewal of the lease.
+
+    A client counts the TTL from the time of its own request, so an earlier response would overstate the time left. The
+    fake member numbers its responses in the TTL field, so that the test can tell them apart.
+    """
     arrived, answered = Event(), Event()
 
     def slowly(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]:
@@ -143,7 +147,7 @@ def test_keepalive_is_not_answered_with_response_to_earlier_request() -> None:
         asyncio.run(work(endpoint))
 
 
-def test_client_is_paused_with_too_many_pending_or_unread_keepalives() -> None:
+def test_proxy_pauses_client_with_too_many_pending_keepalives_or_unread_responses() -> None:
     resume = Event()
 
     def late(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:

@@ -77,7 +77,8 @@ def test_watches_of_same_range_are_coalesced(member: Member, proxy: Proxy, clien
         assert values(watch, 50) == [*expected, "", "end"]
     assert values(late, 52) == ["0", "1", *expected, "", "end"]
     assert values(puts_only, 49) == [*expected, "end"]
-    # Merging stops at five clients per shared watch, so eight clients need up to three watches on the member.
+    # The proxy stops merging into a shared watch once it serves five client watches. The eight client watches can
+    # therefore need up to three watches on the member.
     until(lambda: upstream() - before <= 3)
     assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") >= 5
     assert metric(proxy.port, "etcd_grpc_proxy_events_coalescing_total") > 0
@@ -88,7 +89,10 @@ def test_watches_of_same_range_are_coalesced(member: Member, proxy: Proxy, clien
 
 
 def test_watch_with_long_backlog_misses_no_events(member: Member, client: BlockingClient) -> None:
-    """The member sends the backlog in batches of 1,000 revisions, while another watch of the key is up to date."""
+    """A watch that starts 2,500 revisions in the past gets every event, even if the key has an up-to-date watch too.
+
+    The member sends the past events in batches of 1,000 revisions.
+    """
     count = 2500
 
     async def write() -> None:
@@ -123,7 +127,7 @@ def test_calls_succeed_with_more_watches_than_max_concurrent_streams() -> None:
                         assert values(watch, 1) == [f"{number}"]
 
 
-def test_a_compacted_revision_ends_a_watch(client: BlockingClient) -> None:
+def test_watch_from_compacted_revision_is_cancelled(client: BlockingClient) -> None:
     for number in range(5):
         revision = client.put("compacted", str(number)).header.revision
     client.compact(revision)
@@ -132,7 +136,7 @@ def test_a_compacted_revision_ends_a_watch(client: BlockingClient) -> None:
 
 
 def test_proxy_supports_client_watch_ids_and_progress_requests(client: BlockingClient, proxy: Proxy) -> None:
-    """Members support both features, but upstream's proxy does not."""
+    """Like a member, Quorate's proxy supports client-chosen watch IDs and progress requests. Upstream's does not."""
     with grpc.insecure_channel(proxy.endpoint) as channel:
         requests: list[pb.WatchRequest] = [
             pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"id", watch_id=7)),

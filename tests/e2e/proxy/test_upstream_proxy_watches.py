@@ -1,7 +1,7 @@
-"""Watchers lose no events behind upstream's `etcd grpc-proxy`, in front of Quorate and of upstream etcd.
+"""Clients lose no watch events when upstream's `etcd grpc-proxy` runs in front of a Quorate or upstream member.
 
-The proxy merges watches of the same range. It assumes that a watch has received everything up to the revision in its
-last header, so a header that is ahead of the events makes the proxy skip them.
+The proxy merges watches of the same range. It assumes that a watch has received all events up to the revision in the
+last response header. If a member reports a revision before sending all events up to it, the proxy skips those events.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
-# Upstream etcd's header revisions are exact only if a watch is at most 1,000 revisions with events behind.
+# Keep the number of events small. If a watch has to catch up on more than 1,000 revisions with events, upstream etcd
+# itself reports header revisions that are ahead of the events it has sent.
 PAST_EVENTS, LIVE_EVENTS = 24, 24
 
 
@@ -35,7 +36,7 @@ def proxy(member: Member) -> Iterator[Proxy]:
 @pytest.mark.parametrize(
     ("value_size", "unrelated_revisions"), [(10, 4), (300_000, 0)], ids=["sparse-history", "large-values"]
 )
-def test_live_and_historical_watchers_lose_no_events(
+def test_watches_from_current_and_past_revisions_lose_no_events(
     member: Member, proxy: Proxy, value_size: int, unrelated_revisions: int
 ) -> None:
     prefix, rng = b"size-%d/" % value_size, random.Random(value_size)
@@ -58,7 +59,8 @@ def test_live_and_historical_watchers_lose_no_events(
             write()
         last_revision = revisions[-1] + LIVE_EVENTS
 
-        # The live watches come first, so that the proxy has a watch to merge the others into.
+        # First create two watches from the current revision (start_revision 0), so that the proxy can merge the watches
+        # from past revisions into them.
         for start_revision in (0, 0, revisions[PAST_EVENTS // 2], revisions[0], revisions[-1]):
             watch(start_revision)
         for number in range(LIVE_EVENTS):

@@ -1,4 +1,4 @@
-"""Runs `quorate.wire` client connections over the member's `Socket` class."""
+"""Test helper that opens HTTP/2 client connections (`quorate.wire`) with the same `Socket` class that a member uses."""
 
 from __future__ import annotations
 

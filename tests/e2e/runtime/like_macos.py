@@ -1,4 +1,7 @@
-"""Installed as sitecustomize.py: removes the features that Python lacks on macOS from a process on Linux."""
+"""Simulates macOS on Linux by removing the Python features that macOS lacks.
+
+Tests install this file as sitecustomize.py, so that Python runs it at startup.
+"""
 
 import _signal
 import _socket
@@ -39,7 +42,8 @@ for modules, prefixes in LINUX_ONLY.items():
         if hasattr(module, "__all__"):
             module.__all__ = [name for name in module.__all__ if hasattr(module, name)]
 
-fcntl.F_FULLFSYNC = 51  # this fcntl command fails on Linux, as it does on some macOS file systems
+# Define the macOS-only constant. Linux rejects this fcntl command, just as some macOS file systems do.
+fcntl.F_FULLFSYNC = 51
 
 
 def hide_proc(event: str, args: tuple[object, ...]) -> None:

@@ -1,4 +1,4 @@
-"""Dual-stack listeners, IPv4-mapped addresses, and the check of a peer's address against its names."""
+"""Tests listening on both IPv4 and IPv6, and the check of a peer's IP address against its DNS names."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def test_peer_check_considers_all_reverse_dns_names_of_address(monkeypatch: pyte
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.8 first.test\n\n::ffff:127.0.0.8 a.line.test # a.comment.test\n127.0.0.7 a.else.test\n")
     monkeypatch.setattr(dns, "HOSTS_FILE", str(hosts))
-    # Like libc, return only the first name.
+    # The fake reverse lookup returns only the first of the address's names, as libc's gethostbyaddr does.
     monkeypatch.setattr(socket, "gethostbyaddr", lambda host: ("first.test", [], [host]))
     with dns_server({("9.0.0.127.in-addr.arpa", "PTR"): ["first.test.", "etcd-0.headless.test."]}) as server:
         monkeypatch.setenv(dns.NAMESERVER_VARIABLE, server.address)

@@ -1,4 +1,4 @@
-"""Callbacks that block the event loop are measured and named."""
+"""When a callback blocks the event loop, the member logs which callback it was and how long it ran."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Lines(Log):
         self.lines.append(fields)
 
 
-def test_slowest_callbacks_are_recorded_and_logged_above_threshold() -> None:
+def test_slowest_callbacks_are_recorded_and_those_above_threshold_are_logged() -> None:
     steps, log = Steps(), Lines()
     steps.took("at the start", 10 * LONG_NS)
     steps.log = log

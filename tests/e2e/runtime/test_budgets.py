@@ -1,4 +1,4 @@
-"""Memory budgets of a running member: the flag, the metrics, the log, and isolation between clients."""
+"""A member limits the memory that each client can use, and reports rejected requests in its metrics and its log."""
 
 import json
 import re
@@ -24,7 +24,7 @@ def by_budget(member, name):
 
 
 def watch_long_keys(channel, count):
-    """Create watches of keys of 1 MB; return the call and each one's cancel_reason."""
+    """Create `count` watches on a 1 MB key. Return the gRPC stream, and the cancel_reason of each create response."""
     watch = channel.stream_stream(
         "/etcdserverpb.Watch/Watch", pb.WatchRequest.SerializeToString, pb.WatchResponse.FromString
     )

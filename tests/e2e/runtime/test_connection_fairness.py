@@ -1,4 +1,7 @@
-"""How a listener's connections share a loop iteration. There are no sockets, and only handlers advance the clock."""
+"""The connections of a listener share the time of each event-loop iteration fairly.
+
+The tests use fake sockets, and a fake clock that advances only when a request is handled.
+"""
 
 from types import SimpleNamespace
 
@@ -44,7 +47,7 @@ class Transport:
 
 
 class FakeListener:
-    """A socket group with a number of connections. Each request takes WORK_NS."""
+    """A listener with fake connections, on which handling a request advances the fake clock by WORK_NS."""
 
     def __init__(self, kind, count):
         self.clock = Clock()

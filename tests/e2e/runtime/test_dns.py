@@ -92,7 +92,7 @@ def test_initial_cluster_is_discovered_from_srv_records() -> None:
             return initial_members(names, scheme, service, "me", "a.test", urls)
 
         assert found("http://127.0.0.2:1") == ["0=http://m1.a.test:1", "me=http://m2.a.test:1", "1=http://m1.a.test:2"]
-        # A record with this member's own address but a different scheme is skipped.
+        # The SRV record for m1.a.test:1 is left out, because this member advertises that address with http, not https.
         assert found("http://m1.a.test:1", scheme="https") == ["0=https://m2.a.test:1", "1=https://m1.a.test:2"]
         with pytest.raises(LookupFailedError) as lost:
             found("http://m1.a.test:1", service="lost")

@@ -1,4 +1,4 @@
-"""Errors of the member's own disk stop it. Other errors of the operating system do not."""
+"""A member exits after an I/O error on its own storage, but keeps running after other operating system errors."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SCHEDULERS: dict[str, Callable[[UvLoop, Call], object]] = {
 
 
 class Run(NullLog):
-    """A loop that records its error lines and exit codes."""
+    """An event loop for tests that records logged errors and exit codes."""
 
     def __init__(self) -> None:
         self.errors: list[object] = []
@@ -73,7 +73,8 @@ def test_storage_errors_stop_the_member(run: Run, kind: str, tmp_path: Path) -> 
 def test_every_error_of_the_disk_is_fatal(tmp_path: Path) -> None:
     disk, path = OsDisk(), str(tmp_path / "file")
     disk.open(path, create=True).close()
-    file = disk.open(str(tmp_path), read_only=True)  # a directory can be neither read nor written
+    # Open a directory as if it were a file, so that reads and writes fail with real I/O errors.
+    file = disk.open(str(tmp_path), read_only=True)
     null = disk.open(os.devnull)
     bad = f"{path}/below"
     by_path = (

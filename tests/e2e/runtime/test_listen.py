@@ -1,4 +1,7 @@
-"""The listener against grpcio, curl, h2load and plain sockets, and the client connection against a grpcio server."""
+"""Tests Quorate's HTTP and gRPC listener with grpcio, curl, h2load and plain sockets as clients.
+
+Quorate's own gRPC client connection is tested against a grpcio server.
+"""
 
 import asyncio
 import contextlib
@@ -223,7 +226,8 @@ def test_distant_deadline_causes_no_early_timer_wakeups(echo, channel):
     group = echo.listener.group
     assert echo.do(lambda: group._fine.when() - echo.loop.aio.time()) > 3000
     with pytest.raises(grpc.RpcError):
-        method(channel, "unary_unary", "Hang")(b"", timeout=0.2)  # an earlier deadline must reschedule the timer
+        # This call's deadline is earlier than the previous ones, so the server must reschedule its deadline timer.
+        method(channel, "unary_unary", "Hang")(b"", timeout=0.2)
     echo.until(lambda: len(echo.service.ended) == 1)
     echo.until(lambda: group._fine is None or group._fine.when() - echo.loop.aio.time() > 3000)
 
@@ -376,11 +380,12 @@ def test_client_that_does_not_read_is_paused_with_bounded_buffers():
                     plain.sendall(headers(stream, b"/test.Echo/Big") + data(stream, b"100000"))
             echo.until(lambda: echo.listener.group.sockets)
             sock = next(iter(echo.listener.group.sockets))
-            # The requests wait as streams, or unread if a time slice ended before they were parsed.
+            # Wait until the server has stopped writing and the requests have piled up. The server has either parsed
+            # them into open HTTP/2 streams, or has paused reading from the socket before parsing them.
             echo.until(lambda: sock.write_paused and (sock.read_paused or len(sock.endpoint.streams) > 1_000), 30)
             assert echo.do(sock.endpoint.backlog) < 8 << 20
             assert echo.router.methods[b"/test.Echo/Big"].sent < 500
-            # When the client starts reading, the server resumes its requests.
+            # When the client starts reading responses, the server continues to process the queued requests.
             total = 0
             plain.settimeout(5)
             while total < 30_000_000:
@@ -574,7 +579,9 @@ def test_quorate_client_connection_works_with_grpcio_server(grpcio_server):
         outcomes = await asyncio.wait_for(asyncio.gather(*[result.done for result in results]), 20)
         assert outcomes[:-2] == [(0, "")] * 104
         assert outcomes[-2] == (11, "spät")
-        assert outcomes[-1][0] == 4  # DEADLINE_EXCEEDED; the text depends on which side times out first
+        # Check only the status code (4 is DEADLINE_EXCEEDED). The error message depends on whether the client or the
+        # server notices the timeout first.
+        assert outcomes[-1][0] == 4
         assert [result.messages for result in unary] == [[b"%d" % number] for number in range(100)]
         assert big.messages == [b"b" * 5_000_000]
         assert len(stream.messages) == 300

@@ -1,4 +1,4 @@
-"""Log lines: key order, timestamps, levels, outputs, rotation and uncaught errors."""
+"""Tests the server log: its line format, log levels, outputs, file rotation, and the logging of uncaught errors."""
 
 from __future__ import annotations
 
@@ -122,7 +122,8 @@ def test_rotation_respects_max_size_and_max_backups(tmp_path: Path) -> None:
     for number in range(120):
         log.info("c", f"line {number}", filler="x" * 100)
         if number % 10 == 0:
-            time.sleep(0.002)  # rotated file names have millisecond resolution and must differ
+            # Rotated files are named after the time in milliseconds, so wait to give each file a different name.
+            time.sleep(0.002)
     output.tidy(time.time())
     names = sorted(each.name for each in tmp_path.iterdir())
     assert len(names) == 3
@@ -151,7 +152,9 @@ def test_logging_continues_in_same_file_when_rotation_fails(tmp_path: Path, monk
         output.write(b"the second line\n")
     other = tmp_path / "wal"
     other.write_bytes(b"")
-    with other.open("r+b"):  # this file would reuse the log's descriptor if that had been closed
+    # If the failed rotation had closed the log's file descriptor, this unrelated file would get the same descriptor
+    # number and would receive the next log line.
+    with other.open("r+b"):
         output.write(b"3\n")
     assert other.read_bytes() == b""
     assert path.read_bytes() == b"the first line\nthe second line\n3\n"

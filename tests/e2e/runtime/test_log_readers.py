@@ -1,4 +1,4 @@
-"""If a log output's reader stalls, exits or restarts, the member keeps running and counts the dropped lines."""
+"""If the process that reads a member's log stalls or exits, the member keeps running and counts dropped log lines."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_lines_dropped_on_full_disk_are_reported_after_recovery(tmp_path: Path) 
         assert (log.dropped(), notice["dropped-lines"], line["msg"]) == (2, 2, "written")
 
 
-def test_a_slow_reader_gets_the_last_line_before_exit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_log_reader_receives_fatal_line_before_member_exits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(logwriter, "FLUSH_ALL_S", 0.0)
     monkeypatch.setattr(logwriter, "FLUSH_LAST_S", 30.0)
     written: list[bytes] = []
@@ -121,7 +121,9 @@ def test_a_slow_reader_gets_the_last_line_before_exit(monkeypatch: pytest.Monkey
             return True
 
         def write(self, line: bytes) -> bool:
-            until(log.dropped)  # the queue is far from full, so only a flush drops lines
+            # Simulate a slow reader by blocking until the log has dropped lines. The log queue never fills up here, so
+            # that happens only when log.fatal() flushes the queue.
+            until(log.dropped)
             written.append(line)
             return True
 
@@ -146,5 +148,6 @@ def test_member_serves_and_shuts_down_while_log_pipe_is_full(fifo: Path) -> None
         member.log_path = os.devnull
         member.wait_healthy()
         assert member.etcdctl("put", "k", "v").returncode == 0
-        assert member.metric("quorate_log_dropped_lines_total") == 0  # the unwritten lines still fit in the log queue
+        # Although the pipe is full, no log lines are dropped, because they still fit in the member's in-memory queue.
+        assert member.metric("quorate_log_dropped_lines_total") == 0
         assert member.stop() == -signal.SIGTERM

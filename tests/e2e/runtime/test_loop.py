@@ -1,4 +1,4 @@
-"""The event loop: callback order, timers, the storage thread and fatal errors."""
+"""Tests how the event loop orders callbacks, fires timers, runs jobs in the storage thread and handles fatal errors."""
 
 import threading
 
@@ -32,7 +32,7 @@ def test_callbacks_run_in_order_after_iteration_end_hooks(loop):
 
     loop.soon(main)
     loop.run()
-    # The end hook runs in the current iteration. Callbacks scheduled with `soon` run in the next one.
+    # The end-of-iteration hook ("end") runs first, because callbacks scheduled with `soon` wait for the next iteration.
     assert seen == ["end", "first", "second", "next iteration"]
 
 
@@ -91,7 +91,8 @@ def test_uncaught_exception_in_callback_stops_member(loop, where):
 
     loop.soon(main)
     loop.run()
-    assert loop.codes == [2]  # the exit code of a Go panic
+    # The member exits with code 2, as etcd does after a Go panic.
+    assert loop.codes == [2]
 
 
 def test_fatal_error_exits_even_if_logging_fails():

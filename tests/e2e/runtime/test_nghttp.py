@@ -1,4 +1,4 @@
-"""HTTP/2 against nghttp2: `nghttp` as a client of Quorate's server, and `nghttpd` as a server for its client."""
+"""Tests Quorate's HTTP/2 server with the `nghttp` client, and Quorate's HTTP/2 client with the `nghttpd` server."""
 
 from __future__ import annotations
 
@@ -55,10 +55,11 @@ def nghttp(*args: str) -> str:
 )
 def test_grpc_calls_succeed_with_unusual_nghttp_options(echo, tmp_path, options):
     body = tmp_path / "body"
-    repeats = 100 if "--window-bits=1" in options else 5000  # a one-byte window costs a round trip for each byte
+    # Use a smaller message if the flow-control window is one byte, because each byte then costs a round trip.
+    repeats = 100 if "--window-bits=1" in options else 5000
     body.write_bytes(grpc_message(b"hello" * repeats))
     before = echo.router.methods[b"/test.Echo/Unary"].handled[0]
-    # The header field with which nghttp fills a CONTINUATION frame is as large as a frame.
+    # With --continuation, nghttp adds very large headers to force a CONTINUATION frame. The server must accept them.
     log = nghttp("-d", str(body), *GRPC, *options, f"http://{echo.target}/test.Echo/Unary")
     count = 100 if "--multiply=100" in options else 1
     assert log.count(":status: 200") == count

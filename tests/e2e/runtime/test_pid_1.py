@@ -1,4 +1,4 @@
-"""As PID 1 of a container, where signals have no default action, every command still ends on SIGTERM and SIGINT."""
+"""Every command exits on SIGTERM and SIGINT even as PID 1 of a container, where unhandled signals are ignored."""
 
 from __future__ import annotations
 
@@ -54,7 +54,8 @@ def test_command_running_as_pid_1_exits_on_signal(
 ) -> None:
     other = f"127.0.0.1:{silent.getsockname()[1]}"
     proxy = [phase, "start", f"--endpoints={other}", f"--listen-addr=127.0.0.1:{free_port()}"]
-    # Without a log line to wait for, the command has reached its phase when it connects to the silent server.
+    # Each case has the command's arguments, and the log text to wait for before sending the signal. If that text is
+    # empty, the test instead waits until the command connects to the `silent` server.
     words, line = {
         "quorum": (member_flags(f"--initial-cluster=a=PEER,b=http://127.0.0.1:{free_port()}"), "now serving peer"),
         "discovery": (member_flags("--discovery-token=t", f"--discovery-endpoints=http://{other}"), ""),

@@ -123,7 +123,7 @@ def test_f_fullfsync_io_error_does_not_fall_back_to_fsync(tmp_path: Path, monkey
         file.sync()
 
 
-def test_the_descriptor_limit_is_raised_where_unlimited_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_descriptor_limit_is_raised_even_if_os_rejects_unlimited(monkeypatch: pytest.MonkeyPatch) -> None:
     limits = [(256, resource.RLIM_INFINITY)]
 
     def set_limit(_which: int, wanted: tuple[int, int]) -> None:

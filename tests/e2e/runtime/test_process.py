@@ -1,4 +1,4 @@
-"""A member's process: readiness, signals, ports, log lines and fatal errors."""
+"""Tests how a member process starts, binds its ports, reports readiness, and exits on signals or fatal errors."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ def test_systemd_notification_supports_abstract_sockets() -> None:
         notify_ready("@" + name)
 
 
-def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: Path) -> None:
+def test_under_a_terminal_with_a_bare_environment_member_logs_only_json(tmp_path: Path) -> None:
     ports = [free_port(), free_port()]
     urls = [f"http://127.0.0.1:{port}" for port in ports]
     args = [
@@ -165,7 +165,7 @@ def test_under_a_terminal_with_a_bare_environment_every_line_is_json(tmp_path: P
         assert json.loads(line)["msg"]
 
 
-def test_a_port_in_use_stops_the_start_before_anything_is_written(member: Member) -> None:
+def test_a_port_in_use_stops_the_startup_before_member_writes_any_data(member: Member) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()

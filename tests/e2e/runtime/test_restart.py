@@ -1,4 +1,7 @@
-"""The data directory across restarts and crashes. tests/compat/interchange covers exchanging it with etcd."""
+"""A member recovers its state from its data directory after restarts and crashes.
+
+Moving a data directory between Quorate and upstream etcd is tested in tests/compat/interchange.
+"""
 
 from __future__ import annotations
 
@@ -111,7 +114,8 @@ def test_torn_wal_tail_is_repaired(member: Member, tmp_path: Path) -> None:
     content = segment.read_bytes().rstrip(b"\0")
     with open(segment, "r+b") as file:
         file.seek(len(content) + (-len(content) % 8))
-        file.write(b"\0\x10\0\0\0\0\0\0\x08\x02")  # a 4096-byte record, of which only two bytes were written
+        # Simulate a torn write: the length field announces a 4096-byte WAL record, but only two bytes follow.
+        file.write(b"\0\x10\0\0\0\0\0\0\x08\x02")
     member.start()
     assert durable_state(member) == before
 
@@ -215,10 +219,12 @@ def test_member_restarts_with_separate_wal_directory(member: Member, tmp_path: P
     assert ctl(member, "get", "a") == "a\nb\n"
 
 
-def test_a_write_that_fails_stops_the_member_and_loses_nothing_acknowledged(member: Member) -> None:
+def test_a_write_that_fails_stops_the_member_without_losing_acknowledged_writes(member: Member) -> None:
     member.start()
     fill(member, "k", 30)
-    time.sleep(0.5)  # wait for the database commit, so that the next write to fail is the WAL's
+    # Let the member commit its database first, so that the file size limit below makes a WAL write fail and not a
+    # database write.
+    time.sleep(0.5)
     assert member.process is not None
     resource.prlimit(member.process.pid, resource.RLIMIT_FSIZE, (4096, 4096))
     assert member.etcdctl("--command-timeout=2s", "put", "refused", "x" * 10_000).returncode != 0
@@ -226,10 +232,11 @@ def test_a_write_that_fails_stops_the_member_and_loses_nothing_acknowledged(memb
     member.start()
     assert len(ctl(member, "get", "k", "--prefix", "--keys-only").split()) == 30
     assert ctl(member, "get", "refused") == ""
-    assert "repaired" in member.log_tail(20000)  # the failed write left a partial WAL record
+    # The failed write left a partial record in the WAL, which the member repaired when it restarted.
+    assert "repaired" in member.log_tail(20000)
 
 
-def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member) -> None:
+def test_a_file_with_much_free_space_is_defragmented_when_member_starts(member: Member) -> None:
     member.start()
     put_keys(member, "big", 40, "x" * 100_000)
     ctl(member, "del", "big", "--prefix")
@@ -237,7 +244,8 @@ def test_a_file_with_much_free_space_is_defragmented_at_the_start(member: Member
     deadline = time.monotonic() + 20
     while status_of(member)["dbSizeInUse"] > 1_000_000:  # type: ignore[operator]
         assert time.monotonic() < deadline
-        ctl(member, "put", "a", "b")  # freed pages count as free only after two more commits
+        # Cause a database commit, because dbSizeInUse drops only two commits after the compaction has freed pages.
+        ctl(member, "put", "a", "b")
         time.sleep(0.05)
     before = durable_state(member)
     assert member.stop() == -signal.SIGTERM

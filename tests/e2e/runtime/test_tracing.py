@@ -1,4 +1,4 @@
-"""RPC spans at a test collector, compared with upstream etcd's."""
+"""Quorate exports the same OpenTelemetry spans for RPCs as upstream etcd does."""
 
 from __future__ import annotations
 

@@ -160,12 +160,14 @@ def put_megabytes(client: BlockingClient, count: int) -> None:
 
 
 @pytest.mark.long
-def test_clear_recovers_from_exceeded_quota() -> None:
+def test_clear_makes_member_writable_again_after_quota_is_exceeded() -> None:
     makers: list[type[EmbeddedMember] | type[EmbeddedCluster]] = [EmbeddedMember, EmbeddedCluster]
     for maker in makers:
         with maker(quota_backend_bytes=5 << 20) as etcd, etcd.client(timeout_s=20) as client:
             with pytest.raises(EtcdError, match="database space exceeded"):
-                put_megabytes(client, 1000)  # far above the quota, because the database size is updated only on commit
+                # Try to write far more than the 5 MB quota, because the quota check sees the new database size only
+                # after a commit.
+                put_megabytes(client, 1000)
             etcd.clear()
             put_megabytes(client, 2)
             assert client.alarms() == []

@@ -1,4 +1,4 @@
-"""The settings of an embedded member: etcd's flags as keywords."""
+"""An embedded member accepts etcd's command-line flags as Python keyword arguments."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pytest plugin, loaded by its entry point, by a line in conftest.py, or by both."""
+"""Quorate's pytest plugin works whether pytest loads it through its entry point, through conftest.py, or both."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ USES = {"server": ExtendedKeyUsageOID.SERVER_AUTH, "client": ExtendedKeyUsageOID
 
 
 def new_key(kind: str = "ec"):
-    """Return a private key: ec, ec384, rsa or ed25519."""
+    """Generate a private key of the given type: "ec", "ec384", "rsa" or "ed25519"."""
     if kind == "rsa":
         return rsa.generate_private_key(65537, 2048)
     if kind == "ed25519":
@@ -102,7 +102,10 @@ class Authority:
         chain: bool = False,
         organization: str = "",
     ) -> Pair:
-        """Issue a certificate and write it and its key (form: "", pkcs8, encrypted)."""
+        """Issue a certificate, and write the certificate and its private key to PEM files.
+
+        `form` selects the key's format: "" for traditional OpenSSL, "pkcs8", or "encrypted" for encrypted PKCS #8.
+        """
         private = new_key(key)
         builder = self._builder(
             name_of(common_name, organization), self.name, private.public_key(), valid, serial

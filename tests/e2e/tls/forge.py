@@ -13,7 +13,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, paddin
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 CURVES = {"p224": ec.SECP224R1, "p256": ec.SECP256R1, "p384": ec.SECP384R1, "p521": ec.SECP521R1, "k256": ec.SECP256K1}
-HASHES = {  # the hash class, and the OID suffixes for RSA signatures, ECDSA signatures and the hash itself
+# Each value holds the hash class and the endings of three OIDs: the OID of an RSA signature with this hash, of an ECDSA
+# signature with this hash, and of the hash itself.
+HASHES = {
     "sha1": (hashes.SHA1, "5", "1", ""),
     "sha224": (hashes.SHA224, "14", "3.1", "4"),
     "sha256": (hashes.SHA256, "11", "3.2", "1"),
@@ -53,7 +55,10 @@ def name(common_name: str, string_tag: int = 0x0C) -> bytes:
 
 
 def general_name(text: str) -> bytes:
-    """Encode "DNS:a", "IP:127.0.0.1", "IP:127.0.0.0/8", "URI:…", "email:…" or "dir:common name"."""
+    """Encode a name as an X.509 GeneralName.
+
+    The accepted forms are "DNS:a", "IP:127.0.0.1", "IP:127.0.0.0/8", "URI:…", "email:…" and "dir:common name".
+    """
     kind, _, value = text.partition(":")
     if kind == "IP" and "/" in value:
         return tlv(0x87, ip_network(value).network_address.packed, ip_network(value).netmask.packed)
@@ -74,7 +79,7 @@ def pem(der: bytes) -> bytes:
 
 @functools.cache
 def key(kind: str, label: str):
-    """Return a private key, the same one for the same arguments."""
+    """Return a private key. Calls with the same arguments return the same key."""
     if kind.startswith("rsa"):
         return rsa.generate_private_key(65537, int(kind[3:]))
     if kind.startswith("ed"):
@@ -84,7 +89,10 @@ def key(kind: str, label: str):
 
 @dataclass
 class Template:
-    """A certificate to be signed. `extensions` holds encoded extensions by any label; None leaves one out."""
+    """The contents of a certificate that is not signed yet.
+
+    `extensions` maps arbitrary labels to encoded X.509 extensions. An extension whose value is None is omitted.
+    """
 
     subject: bytes
     key_label: str

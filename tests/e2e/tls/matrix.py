@@ -1,4 +1,7 @@
-"""Valid and invalid certificate chains: variations of the root, intermediate and leaf, singly and in random pairs."""
+"""Generates valid and invalid certificate chains as test cases.
+
+Each case starts from a valid chain of root, intermediate and leaf, and applies one variation or a random pair of them.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,10 @@ def mapping(source: str, target: str) -> bytes:
 
 
 class Pki:
-    """The certificates of one case. Their names are unique, so that one CA file can hold the roots of all cases."""
+    """The certificates of one test case.
+
+    Each case uses different subject names, so that a single CA file can hold the root certificates of all cases.
+    """
 
     def __init__(self, number: int, role: str) -> None:
         self.number, self.role = number, role
@@ -67,10 +73,11 @@ class Pki:
         self.revoked: list[int] = []
         self.trusted = "root"
         self.sent = "leaf middle"
-        self.direct = False  # the root signs the leaf
+        # If true, the root CA signs the leaf certificate directly, instead of the intermediate CA.
+        self.direct = False
 
     def sign(self) -> dict[str, bytes]:
-        """Sign the certificates that `trusted` and `sent` name, and return them by label."""
+        """Sign the certificates listed in `self.trusted` and `self.sent`. Return a dict from label to certificate."""
         root, middle = self.root, self.middle
         no_identifier = {**root.extensions, "ski": None}
         foreign = replace(root, subject=name(f"foreign {self.number}"), key_label="foreign", serial=root.serial + 3)
@@ -97,7 +104,10 @@ Change = Callable[[Pki], object]
 
 
 def on(position: str, **fields: object) -> Change:
-    """Set fields or extensions of "root", "middle" or "leaf", or with "pki" fields of the whole case."""
+    """Return a function that modifies a test case by setting certificate fields or extensions.
+
+    `position` selects the certificate: "root", "middle" or "leaf". With "pki", the fields are set on the `Pki` itself.
+    """
 
     def change(pki: Pki) -> None:
         target = pki if position == "pki" else getattr(pki, position)
@@ -119,7 +129,8 @@ Variation = tuple[str, bool, list[Change]]
 
 
 def _of_any_certificate(at: str) -> Iterator[Variation]:
-    root = at == "root"  # a root certificate's own signature is not checked
+    # A bad signature is acceptable only on the root certificate, because verifiers do not check the root's signature.
+    root = at == "root"
     signer = {"leaf": "middle"}.get(at, "root")
     for label, good, fields in [
         ("expired", False, {"days": (-9, -1)}),
@@ -159,7 +170,8 @@ def _of_any_certificate(at: str) -> Iterator[Variation]:
     yield f"{at}: SHA-1 with RSA", root, [rsa, on(at, digest="sha1")]
     yield f"{at}: forged with RSA", root, [rsa, on(at, forged=True)]
     yield f"{at}: forged with Ed25519", root, [on(signer, key_kind="ed25519"), on(at, forged=True)]
-    if not root:  # upstream etcd does not start if its CA file has such a malformed certificate
+    # Do not generate malformed root certificates, because upstream etcd does not start with one in its CA file.
+    if not root:
         for label, fields in [
             ("negative serial", {"serial": -5}),
             ("duplicate extension", {"one": extension("1.2.3.4", NULL), "two": extension("1.2.3.4", NULL)}),
@@ -263,7 +275,8 @@ def _of_paths() -> Iterator[Variation]:
     yield "the leaf has its intermediate's subject", True, [on("leaf", subject=lambda pki: pki.middle.subject)]
     yield "renewed CA", True, [direct, on("root", ski=identifier), on("leaf", aki=extension("2.5.29.35", old_serial))]
     yield "issuer in another encoding", False, [on("leaf", issuer=lambda pki: name(f"middle {pki.number}", 0x13))]
-    # A known difference: OpenSSL cannot decode times without seconds in a handshake, so only a CA file may have them.
+    # Validity times without seconds are tested only on the root certificate, which is read from the CA file. Unlike
+    # upstream etcd, OpenSSL cannot decode such times in a certificate that is sent during the handshake.
     yield "root: times without seconds", True, [on("root", time_form=(0x17, "%y%m%d%H%MZ"))]
     yield "root: version 1", True, [on("root", version=1)]
     yield "middle: version 1", False, [on("middle", version=1)]
@@ -287,7 +300,8 @@ def _of_paths() -> Iterator[Variation]:
 def _of_clients() -> Iterator[Variation]:
     yield "leaf: version 1", True, [on("leaf", version=1)]
     yield "leaf: no names", True, [on("leaf", san=None)]
-    for at in ("leaf", "middle", "root"):  # only certificates that the client sends are checked against the CRL
+    # A revoked root is still accepted, because only the certificates that the client sends are checked against the CRL.
+    for at in ("leaf", "middle", "root"):
         yield f"{at}: revoked", at == "root", [lambda pki, at=at: pki.revoked.append(getattr(pki, at).serial)]
 
 
@@ -324,18 +338,20 @@ def _of_servers() -> Iterator[Variation]:
 @dataclass
 class Case:
     label: str
-    good: bool | None  # None for a random pair of variations, where upstream etcd's result is the expectation
+    # Whether the chain should be accepted. None for randomly combined cases, where upstream etcd's result decides.
+    good: bool | None
     pki: Pki
     sent: list[bytes]
     trusted: list[bytes]
 
 
 def cases(role: str) -> list[Case]:
-    """Return the cases for the certificate of a "client" or a "server"."""
+    """Return the test cases for client certificates or for server certificates, depending on `role`."""
     single = [each for at in ("leaf", "middle", "root") for each in _of_any_certificate(at)]
     single += [*_of_constraints("middle"), *_of_constraints("root"), *_of_policies(), *_of_paths()]
     single += _of_clients() if role == "client" else _of_servers()
-    # Random pairs exclude malformed certificates, because the other variation could put them into the CA file.
+    # Choose the variations to combine into random pairs. Malformed certificates are left out, because the pair's other
+    # variation could move them into the CA file, and upstream etcd would then not start.
     sound = [each for each in single if each[1] and "without seconds" not in each[0]]
     faulty = [each for each in single if not each[1] and (each[0].startswith("root") or " [" in each[0])]
     rng = random.Random(role)

@@ -1,4 +1,4 @@
-"""Members with TLS: Quorate and upstream etcd as processes, and Quorate in this process."""
+"""Helpers that start TLS-enabled members, either as subprocesses (Quorate or upstream etcd) or in the test process."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def served(port: int, context: ssl.SSLContext) -> bool:
 
 
 class TlsMember(Member):
-    """A member process with TLS on its client port, and with `peers` also on its peer port."""
+    """A member process with TLS on its client port. If `peers` is set, its peer port uses TLS too."""
 
     def __init__(
         self,

@@ -1,6 +1,7 @@
-"""An operator's script over TLS with client certificates: upstream's etcdctl prints the same with both servers.
+"""Runs etcdctl's auth commands over mutual TLS, and checks that Quorate and upstream etcd give the same output.
 
-It covers one and three members, users named by certificates, and typed passwords. No log may contain a secret.
+The tests cover clusters of one and three members, users that are identified by their client certificate, and passwords
+that are typed at a prompt. The server logs must not contain any secret.
 """
 
 from __future__ import annotations
@@ -168,7 +169,7 @@ SECRETS = (PASSWORD, "wrong-password", "dev-password", "new-password", "differen
 
 
 def run_script(cluster: Cluster) -> list[tuple[list[str], int, str]]:
-    """Run the script's commands, rotating through the members."""
+    """Run the script's etcdctl commands, sending each command to the next member in turn."""
     lines = []
     for number, (args, answers) in enumerate(SCRIPT):
         member = cluster.members[number % len(cluster.members)]

@@ -1,4 +1,7 @@
-"""TLS with third-party clients, Quorate's client and etcdctl, and the file layouts of cfssl, openssl and kubeadm."""
+"""Third-party clients, Quorate's client and etcdctl can connect to a member over TLS.
+
+The member also accepts certificate files in the formats that cfssl, openssl and kubeadm produce.
+"""
 
 from __future__ import annotations
 
@@ -123,7 +126,8 @@ def test_openssl_s_client_verifies_server_certificate(both: list[TlsMember], pki
             timeout=20,
             check=False,
         )
-        # s_client exits at the end of its input, possibly before the response arrives.
+        # The certificate must pass verification. The HTTP response may be missing, because `openssl s_client` exits as
+        # soon as its input ends.
         assert "verify error" not in done.stderr
         assert done.stdout.startswith("HTTP/1.1 200 OK") or done.stdout == "", done.stdout
 

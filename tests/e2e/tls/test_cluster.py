@@ -35,7 +35,8 @@ def client(authority: Authority) -> Pair:
 def test_mixed_cluster_replicates_and_adds_member_over_mutual_tls(
     kinds: list[str], authority: Authority, server: Pair, client: Pair
 ) -> None:
-    # With the strict check, `member add` is refused until all members have been connected for 5 s.
+    # Disable the strict reconfiguration check, which refuses `member add` until all members have been connected for 5
+    # s.
     flags = ["--snapshot-count=50", "--strict-reconfig-check=false"]
     with tls_cluster(kinds, authority, server, client, flags) as cluster:
         cluster.leader()
@@ -81,7 +82,8 @@ def test_peer_cert_allowed_cn_rejects_other_names(authority: Authority, client: 
 
 
 def test_outgoing_peer_connections_use_peer_client_certificate(authority: Authority, client: Pair) -> None:
-    # The server-only certificate would be rejected if a member presented it as a client certificate.
+    # Issue one certificate that is valid only for servers and one that is valid only for clients. A member that used
+    # the server certificate for an outgoing connection would be rejected by its peer.
     serving, dialing = authority.issue("serving", uses=("server",)), authority.issue("dialing", uses=("client",))
     own = [f"--peer-client-cert-file={dialing.cert}", f"--peer-client-key-file={dialing.key}"]
     with tls_cluster(["quorate", "quorate"], authority, serving, client, own) as cluster:

@@ -1,4 +1,4 @@
-"""Formatting variants of certificate files, and files that change while a member runs."""
+"""Certificate files load despite differences in formatting, and are reloaded if they change while a member runs."""
 
 from __future__ import annotations
 

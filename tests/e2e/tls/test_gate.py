@@ -1,4 +1,4 @@
-"""Which TLS clients an in-process member accepts, and what it logs about rejected ones."""
+"""Tests which TLS clients a member accepts, and what the member logs when it rejects a client."""
 
 from __future__ import annotations
 
@@ -372,7 +372,7 @@ class ResumingClient:
 
 
 def test_session_is_not_resumed_after_server_certificate_changes(authority: Authority, tmp_path: Path) -> None:
-    """Resumption uses session tickets, so the server needs no session cache."""
+    """A client can resume its TLS session with a session ticket, but only until the server certificate is replaced."""
     server = authority.issue("server")
     with embedded(tmp_path, info(server, authority)) as member:
         client = ResumingClient(member.client_port, client_context(authority, authority.issue("client")))

@@ -33,7 +33,7 @@ NO_CERTIFICATE = ("remote error: tls: certificate required", "remote error: tls:
 
 
 def context_of(case: Case, folder: Path, protocol: int) -> ssl.SSLContext:
-    """Return a context that presents the case's certificates, whatever they are, and verifies nothing."""
+    """Return an SSL context that presents the test case's certificates, even invalid ones, and accepts any peer."""
     path = folder / f"{case.pki.number}.pem"
     path.write_bytes(b"".join(map(pem, case.sent)) + case.pki.leaf.key_pem())
     context = ssl.SSLContext(protocol)
@@ -66,17 +66,19 @@ def check_upstream(made: list[Case], upstream: list[str]) -> None:
 
 def check_same(made: list[Case], upstream: list[str], quorate: list[str]) -> None:
     both = zip(made, upstream, quorate, strict=True)
-    # A client withholds a certificate whose algorithms upstream does not offer, so only the outcome is comparable.
+    # If upstream etcd does not support a certificate's algorithm, the client sends no certificate at all. Quorate must
+    # also reject such a client, but may send a different TLS alert, so those rejections are not compared.
     both = [(case, a, b) for case, a, b in both if a not in NO_CERTIFICATE or b == ACCEPTED]
     differences = [f"{case.label}: upstream {a}, Quorate {b}" for case, a, b in both if a != b]
     assert not differences, "\n".join(differences)
 
 
 def request(port: int, context: ssl.SSLContext) -> str:
-    """Return ACCEPTED, the server's alert, or "closed"."""
+    """Send a request over TLS. Return ACCEPTED, the text of the server's TLS alert, or "closed" if it sent no alert."""
     try:
         with context.wrap_socket(raw(port)) as sock:
-            with suppress(OSError):  # an alert may have arrived, followed by a reset
+            # Sending fails if the server has already rejected the client. The recv() below then reports the reason.
+            with suppress(OSError):
                 sock.sendall(b"GET /version HTTP/1.0\r\n\r\n")
             return ACCEPTED if sock.recv(100).startswith(b"HTTP/") else "closed"
     except (ssl.SSLError, ConnectionError) as error:
@@ -105,7 +107,11 @@ def test_client_certificates_are_verified_like_upstream(tmp_path: Path) -> None:
 
 
 class Servers:
-    """A TLS server for each case. Those with a host name are reached through one CONNECT proxy, by a made-up port."""
+    """Runs a TLS server for each test case, and records whether the client accepted the server's certificate.
+
+    Unless a case's host is 127.0.0.1, the client connects through a shared HTTP CONNECT proxy. The port number in the
+    CONNECT request is not a real port; it only tells the proxy which case to serve.
+    """
 
     def __init__(self, pairs: list[tuple[Case, ssl.SSLContext]], stack: ExitStack) -> None:
         self.contexts: dict[int, ssl.SSLContext] = {}
@@ -141,7 +147,8 @@ class Servers:
                         while secured.recv(4096):  # hold the connection, so that the client does not dial again
                             pass
             except ssl.SSLError as error:
-                if not isinstance(error, ssl.SSLEOFError):  # the client may have timed out, and will dial again
+                # An EOF does not count as a rejection, because the client may just have timed out and will reconnect.
+                if not isinstance(error, ssl.SSLEOFError):
                     self.results.setdefault(port, "rejected")
 
 
@@ -161,7 +168,7 @@ def ask_upstream_etcdctl(pairs: list[tuple[Case, ssl.SSLContext]], trusted: Path
 
 
 class Peer:
-    """The server's side of a handshake in memory."""
+    """The server side of a TLS handshake that runs in memory, without sockets."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()

@@ -66,7 +66,10 @@ class Application(asyncio.Protocol):
 
 
 class TlsConnection:
-    """Quorate's TLS connection to an in-memory server that sends `tickets` session tickets (records without data)."""
+    """A Quorate TLS connection to an in-memory server.
+
+    The server sends `tickets` session tickets, which are TLS records that carry no application data.
+    """
 
     def __init__(self, aio: asyncio.AbstractEventLoop, folder: Path, tickets: int) -> None:
         authority = Authority(folder)

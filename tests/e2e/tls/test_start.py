@@ -1,4 +1,7 @@
-"""TLS messages at startup, compared with upstream etcd's; auto TLS; permissions of directories and keys."""
+"""Tests how a member handles its TLS settings at startup, mostly by comparison with upstream etcd.
+
+This covers error messages, the certificates that auto TLS generates, and the permissions of directories and keys.
+"""
 
 from __future__ import annotations
 

@@ -119,7 +119,8 @@ def test_a_changed_file_is_read_again(tmp_path: Path) -> None:
     path.write_bytes(b"one")
     file = WatchedFile(str(path))
     assert file.refresh() == file.refresh() == 1
-    path.write_bytes(b"two")  # same size as before, and possibly the same mtime
+    # The change must be detected although the file keeps its size, and possibly its mtime.
+    path.write_bytes(b"two")
     assert file.refresh() == 2
     assert file.content == b"two"
     for name in (path,):  # change the mtime but not the content

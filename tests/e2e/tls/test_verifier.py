@@ -1,4 +1,7 @@
-"""The verifier cannot be bypassed, and its work is bounded. `test_matrix` compares its decisions with upstream's."""
+"""Certificate verification cannot be bypassed, and a peer cannot make it do unlimited work.
+
+test_matrix.py checks that Quorate accepts the same certificates as upstream etcd.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,9 @@ def test_chain_building_limits_signature_checks() -> None:
 
 
 @pytest.mark.parametrize("use", [lambda s: s.sendall(b"x"), lambda s: s.write(b"x"), lambda s: s.recv(1)])
-def test_a_socket_without_an_explicit_handshake_still_verifies(use, authority: Authority, tmp_path: Path) -> None:
+def test_a_socket_without_an_explicit_handshake_still_verifies_certificate(
+    use, authority: Authority, tmp_path: Path
+) -> None:
     context = TlsOptions(str(Authority(tmp_path / "other", "other").cert)).context()
     with embedded(tmp_path, info(authority.issue("server"))) as member:
         with context.wrap_socket(raw(member.client_port), False, False, server_hostname="localhost") as sock:
@@ -93,7 +98,7 @@ def test_client_uses_system_roots_without_ca_file(
 def test_cached_verification_does_not_accept_missing_or_expired_intermediate(
     authority: Authority, tmp_path: Path, monkeypatch
 ) -> None:
-    """A client that was accepted once must still send its intermediate CA, and is rejected when that expires."""
+    """A previously accepted client is rejected if it omits its intermediate CA certificate, or if that CA expires."""
     middle = Authority(tmp_path / "middle", "middle", parent=authority, valid=timedelta(days=2))
     pair = middle.issue("client", chain=True)
     complete, resuming_context = client_context(authority, pair), client_context(authority, pair)
