@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, settings
 from quorate.client import BlockingClient
 from tests.support.oracle import Member, running
 
-# Suites that are too slow for `make test`. Every test that starts upstream etcd is long too.
+# These suites are too slow for `make test` and get the `long` marker, as does every test that starts upstream etcd.
 LONG = (
     "e2e/attacks/", "e2e/audit/", "e2e/backup/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/",
     "e2e/deploy/", "e2e/operators/", "e2e/packaging/", "e2e/proxy/", "e2e/repair/", "e2e/tls/",
@@ -27,11 +27,13 @@ LONG = (
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
 
-# No test uses grpcio in a forked child, and its fork handler can abort a child that is started with `preexec_fn`.
+# Disable grpcio's fork handler, because it can abort a child process that is started with `preexec_fn`. No test needs
+# the handler, since none uses grpcio in a forked child.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # A shell starts background jobs with SIGINT ignored, and the commands that tests interrupt would inherit that.
+    # Restore the default SIGINT handler. A shell starts background jobs with SIGINT ignored. Subprocesses would inherit
+    # that setting, and tests could not interrupt them.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 settings.register_profile("no-deadline", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -44,14 +46,14 @@ settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1
     params=[pytest.param("quorate", marks=pytest.mark.process), pytest.param("upstream", marks=pytest.mark.oracle)],
 )
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    """A member for one module, whose tests run once with Quorate and once with upstream etcd."""
+    """Start a member that a module's tests share. The tests run once with Quorate and once with upstream etcd."""
     with running(request.param) as member:
         yield member
 
 
 @pytest.fixture
 def client(member: Member) -> Iterator[BlockingClient]:
-    """A client of that member, with all keys deleted."""
+    """Provide a gRPC client for the `member` fixture, after deleting all of the member's keys."""
     with BlockingClient(member.endpoint) as client:
         client.delete("", prefix=True)
         yield client
@@ -62,13 +64,13 @@ def _below_tests(path: Path) -> str:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Do not import the long suites if they are deselected anyway."""
+    """Skip importing the suites in LONG when the run excludes tests that are marked `long`."""
     return (config.option.markexpr == "not long" and f"{_below_tests(collection_path)}/" in LONG) or None
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector):
-    """Let one worker at a time import a module, so that the others find its bytecode in the cache."""
+    """Let only one xdist worker at a time import a test module, so that the other workers reuse its bytecode."""
     if not isinstance(collector, pytest.Module):
         return (yield)
     with collector.path.open() as source:
@@ -77,12 +79,12 @@ def pytest_make_collect_report(collector: pytest.Collector):
 
 
 def pytest_collection_finish() -> None:
-    """Spare every later garbage collection the thousands of collected tests and modules."""
+    """Exclude the thousands of collected tests and modules from garbage collection, to keep collections fast."""
     gc.freeze()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the long tests, and skip the slow ones unless QUORATE_SLOW=1."""
+    """Add the `long` marker to long-running tests, and skip tests marked `slow` unless QUORATE_SLOW=1."""
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
         path = _below_tests(item.path)

@@ -14,7 +14,7 @@ MODULES = ("wire_targets", "peer_targets", "disk_targets")
 
 
 def load() -> dict[str, Target]:
-    """Return all targets by name."""
+    """Return all fuzz targets, keyed by name."""
     for name in MODULES:
         importlib.import_module(f"tests.fuzz.{name}")
     return dict(importlib.import_module("tests.fuzz.target").REGISTRY)

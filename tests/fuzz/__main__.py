@@ -29,7 +29,10 @@ SOURCE = ROOT / "src"
 
 
 def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
-    """Mutate at random. Return the number of executions and the path of a failing input, or "" if none failed."""
+    """Fuzz a target with random mutations, without coverage guidance.
+
+    Return the number of executions and the path of a failing input, or "" if no input failed.
+    """
     rng = random.Random(seed)
     corpus = corpus_of(target)
     end = time.process_time() + seconds
@@ -49,7 +52,10 @@ def run_plain(target: Target, seconds: float, seed: int) -> tuple[int, str]:
 
 
 def run_atheris(target: Target, seconds: float, seed: int) -> tuple[int, str]:
-    """Run libFuzzer in a process of its own, on the source, because atheris cannot instrument compiled modules."""
+    """Fuzz a target with atheris (libFuzzer) in a subprocess.
+
+    The subprocess runs Quorate's Python source, because atheris cannot instrument compiled modules.
+    """
     folder = WORK / target.name
     folder.mkdir(parents=True, exist_ok=True)
     for data in corpus_of(target):

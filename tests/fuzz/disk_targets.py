@@ -78,9 +78,10 @@ def _open_wal(image: bytes, snapshots: Sequence[WalSnapshot] = ()) -> WalContent
         wal, contents = Wal.open(disk, DIRECTORY, START, LOG, options)
     except CorruptError:
         return None
-    # The opened WAL must accept a new entry, and return it when it is opened again.
+    # The WAL must accept a new entry, and must still contain that entry after the WAL is reopened.
     term = max([1, contents.hard_state.term, *[entry.term for entry in contents.entries]])
-    # A snapshot is committed, so a leader overwrites an entry that contradicts one and never appends after it.
+    # An entry conflicts with a snapshot if it has the same index but another term. Snapshots hold committed state, so a
+    # real leader would overwrite such an entry. The new entry is therefore written at the first conflict.
     contradicted = [e.index for e in contents.entries for s in snapshots if s.index == e.index and s.term != e.term]
     index = min(contradicted, default=len(contents.entries) + 1)
     if term < 2**63:
@@ -150,7 +151,7 @@ def wal_records(data: bytes) -> None:
         _check_contents(contents)
 
 
-# The database
+# Fuzz targets for the database file
 
 
 PAGE = 1024
@@ -255,7 +256,7 @@ def database_file(data: bytes) -> None:
     assert list(db.check()) == []
 
 
-# Snapshots and membership
+# Fuzz targets for snapshots and the cluster membership
 
 
 def _snapshots() -> list[Snapshot]:
@@ -273,7 +274,10 @@ def _snapshots() -> list[Snapshot]:
     )
 )
 def snap_file(data: bytes) -> None:
-    """A .snap file raises ValueError or survives a round trip. The input is also tried with a valid checksum added."""
+    """Decoding a .snap file raises ValueError, or returns a snapshot that can be encoded and decoded unchanged.
+
+    The input is also tried with a valid checksum added.
+    """
     for content in (data, _with_checksum(data)):
         try:
             snapshot = decode_snap(content)
@@ -310,7 +314,7 @@ def _v2_seeds() -> list[bytes]:
 
 @target(_v2_seeds)
 def v2store(data: bytes) -> None:
-    """The membership in a snapshot is refused with ValueError, or survives being written and read again."""
+    """Parsing a snapshot's member list raises ValueError, or the result can be written and read back unchanged."""
     try:
         membership = decode_v2store(data)
     except ValueError:
@@ -319,7 +323,7 @@ def v2store(data: bytes) -> None:
     assert encode_v2store(again) == encode_v2store(membership)
 
 
-# Stored records
+# Fuzz targets for stored key-value records
 
 
 def _records() -> list[bytes]:
@@ -366,7 +370,7 @@ def stored_record(data: bytes) -> None:
     assert (bare.key, bare.value, bare.mod_revision) == (message.key, b"", message.mod_revision)
 
 
-# Settings
+# Fuzz targets for the configuration
 
 
 def _settings() -> list[bytes]:

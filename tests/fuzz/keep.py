@@ -23,7 +23,7 @@ Arc = tuple[str, int, int]
 
 
 class Arcs:
-    """Records every line-to-line transition in Quorate's modules."""
+    """Measures coverage by recording each pair of consecutively executed lines in Quorate's modules."""
 
     def __init__(self) -> None:
         self.seen: set[Arc] = set()

@@ -129,7 +129,8 @@ def app_stream(data: bytes) -> None:
             for part in pieces:
                 found += [codec.encode_message(message) for message in decoder.feed(part)]
         results.append(found)
-    # A decoder that raises returns no messages from that chunk, so only a prefix is compared.
+    # If the decoder raises an error, it drops the other messages of the same chunk. The run with larger chunks may
+    # therefore return only a prefix of the messages.
     assert results[0][: len(results[1])] == results[1]
 
 
@@ -174,7 +175,7 @@ def _responses() -> list[bytes]:
 
 @target(_responses)
 def http1_response(data: bytes) -> None:
-    """A peer's HTTP response completes exactly once, and is parsed the same for any chunk size."""
+    """Parsing a peer's HTTP response reports completion exactly once, and gives the same result for any chunk size."""
     step = max(1, data[0] if data else 1)
     results = []
     for pieces in (split_chunks(data[1:], step), [data[1:]] if data[1:] else []):
@@ -189,7 +190,8 @@ def http1_response(data: bytes) -> None:
         assert len(reply.heads) <= 1
         results.append((reply.heads, reply.body, reply.ends))
     assert results[0][0] == results[1][0]
-    # With small chunks, more of the body may have been delivered before a parse error.
+    # Without a parse error, both runs must have the same result. After a parse error, the run with small chunks may
+    # have delivered more of the body.
     if not results[1][2][0]:
         assert results[0] == results[1]
     else:
@@ -306,7 +308,7 @@ def _length(value: int) -> bytes:
 
 @target(_bodies)
 def request_entry(data: bytes) -> None:
-    """A malformed request gets an error text. A valid request is unchanged by a round trip through a Raft entry."""
+    """A malformed request produces an error message. A valid request can be stored in a Raft entry and read back."""
     if not data:
         return
     message_type, kind = _REQUESTS[data[0] % len(_REQUESTS)]

@@ -18,7 +18,7 @@ class Target:
 
 
 def target(seeds: Callable[[], list[bytes]]) -> Callable[[Callable[[bytes], None]], Callable[[bytes], None]]:
-    """Register a function as a target under its own name; its docstring is the invariant."""
+    """Register the decorated function as a fuzz target. The function's docstring must state the invariant it checks."""
 
     def register(check: Callable[[bytes], None]) -> Callable[[bytes], None]:
         assert check.__doc__, check.__name__

@@ -95,7 +95,7 @@ def _server_programs() -> list[bytes]:
 
 @target(_server_programs)
 def server_frames(data: bytes) -> None:
-    """Arbitrary frames cause no exception or handler error in a server. It counts each call once and leaks nothing."""
+    """Arbitrary HTTP/2 frames cause no exception, handler error or leak in the server, and no call is counted twice."""
     reader = InputReader(data)
     step = reader.byte() + 1
     server = Server()
@@ -212,7 +212,7 @@ def header_cache(data: bytes) -> None:
         assert cached.conn.closed == uncached.conn.closed
 
 
-# gRPC messages
+# Fuzz targets for gRPC messages
 
 
 def _bodies() -> list[bytes]:
@@ -297,14 +297,16 @@ def scanned_fields(data: bytes) -> None:
     try:
         message.ParseFromString(data)
     except DecodeError:
-        return  # only the library rejects tags and lengths of more than five bytes, and lengths above 2**31
+        # The protobuf library is stricter than FieldScanner, so this is not a failure. The library also rejects tags
+        # and lengths that take more than five bytes, and lengths above 2**31.
+        return
     assert message.key == seen.get((1, BYTES), b"")
     assert message.value == seen.get((5, BYTES), b"")
     assert message.lease == signed(seen.get((6, VARINT), 0))  # type: ignore[arg-type]
     assert message.mod_revision == signed(seen.get((3, VARINT), 0))  # type: ignore[arg-type]
 
 
-# HTTP/1
+# Fuzz targets for HTTP/1
 
 
 def _requests() -> list[bytes]:

@@ -32,7 +32,8 @@ def run_mutation(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outco
         copy = Path(folder) / "src"
         fault.inject(source, copy)
         environment = {**os.environ, "PYTHONPATH": f"{copy}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
-        environment.pop("QUORATE_ETCD", None)  # members that the tests start must not use the installed build
+        # Servers that the tests start must run the mutated source, not the installed build that QUORATE_ETCD names.
+        environment.pop("QUORATE_ETCD", None)
         command = [sys.executable, *fault.finder.arguments()]
         try:
             run = subprocess.run(

@@ -16,14 +16,14 @@ MAX_SEEDS: Final = 100
 
 @dataclass(frozen=True)
 class Edit:
-    """A replacement in one file, in which `before` must occur exactly once."""
+    """A text replacement in one source file. The text `before` must occur exactly once in that file."""
 
     path: str  # relative to src/quorate
     before: str
     after: str
 
     def apply(self, text: str) -> str:
-        """Return the file's text with the change. Raises ValueError."""
+        """Return `text` with this edit applied. Raises ValueError unless `before` occurs exactly once."""
         count = text.count(self.before)
         if count != 1:
             raise ValueError(f"{self.path}: found {count} times: {self.before!r}")
@@ -32,9 +32,9 @@ class Edit:
 
 @dataclass(frozen=True)
 class Seeds:
-    """Detection by the simulator, within the seeds 1..MAX_SEEDS.
+    """Specifies that the simulator must detect a mutation with one of the seeds 1..MAX_SEEDS.
 
-    `found` is the first seed that failed when measured.
+    `found` is the first seed that detected the mutation when it was last measured.
     """
 
     found: int
@@ -48,7 +48,7 @@ class Seeds:
 
 @dataclass(frozen=True)
 class Suite:
-    """Detection by tests. `path` holds the pytest arguments that select them."""
+    """Specifies the tests that must detect a mutation. `path` holds the pytest arguments that select those tests."""
 
     path: str
 
@@ -67,7 +67,7 @@ class Fault:
     edits: tuple[Edit, ...]
 
     def edited(self) -> dict[str, str]:
-        """Return the text of each file that the fault changes. Raises ValueError."""
+        """Return the mutated text of each affected file. Raises ValueError if an edit no longer matches the source."""
         texts: dict[str, str] = {}
         for edit in self.edits:
             text = texts.get(edit.path) or (SOURCE / "quorate" / edit.path).read_text()

@@ -1,4 +1,7 @@
-"""Every mutation still applies to the source, and the simulator detects a sample. `make mutation` runs them all."""
+"""Checks that every mutation still applies to the source, and that the simulator detects a few selected ones.
+
+`make mutation` runs all mutations.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import MAX_SEEDS, Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
-# One mutation for each kind of simulator check. The first few seeds detect them all.
+# One mutation for each kind of check in the simulator. The simulator detects each of them within its first few seeds.
 QUICK = ("answer-before-sync", "index-left-out", "two-votes-a-term", "compares-ignored", "renewals-forgotten")
 
 

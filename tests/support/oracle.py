@@ -29,17 +29,18 @@ import pytest
 from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
-KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # how reports print a member's kind
+KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # display name of each kind of server in reports
 _ports = random.Random(os.getpid() ^ time.time_ns())
 _taken: set[int] = set()
-_claims: list[int] = []  # the descriptor of a lock file: a lock on byte N reserves port N
+# Holds the descriptor of a lock file that concurrent test runs share. Locking byte N of the file reserves port N.
+_claims: list[int] = []
 
 
 REFERENCE = "3.7"  # the version of etcd that Quorate implements
 
 
 def _folder(version: str) -> Path:
-    """Return the directory for the upstream commands of a version."""
+    """Return the directory that holds the binaries of the given upstream etcd version."""
     if version == "3.4":
         return ROOT / ".venv/real-3.4/bin"
     if version == "3.5":
@@ -50,7 +51,7 @@ def _folder(version: str) -> Path:
 
 
 def has_upstream() -> bool:
-    """Return whether the reference version is installed."""
+    """Return whether the reference version of upstream etcd is installed."""
     return (_folder(REFERENCE) / "etcd").exists()
 
 
@@ -60,7 +61,7 @@ def upstream_binary(name: str) -> str:
 
 
 def upstream_release(version: str, name: str) -> str:
-    """Return the path of a command of etcd 3.4, 3.5, 3.6 or 3.7. Skips the test if it is not installed."""
+    """Return the path of a binary of etcd 3.4, 3.5, 3.6 or 3.7. Skips the test if that version is not installed."""
     path = _folder(version) / name
     if not path.exists():
         how = "make check" if version in ("3.4", "3.5") else "make upstream, which needs Go 1.26"
@@ -69,18 +70,27 @@ def upstream_release(version: str, name: str) -> str:
 
 
 def quorate_command() -> list[str]:
-    """Return the command that starts a Quorate member: $QUORATE_ETCD, or this source tree, interpreted."""
+    """Return the command that starts a Quorate member.
+
+    The command is $QUORATE_ETCD if that variable is set. Otherwise it runs this source tree with the interpreter.
+    """
     chosen = os.environ.get("QUORATE_ETCD")
     return [chosen] if chosen else [sys.executable, "-m", "quorate.cli.etcd"]
 
 
 def quorate_path() -> str:
-    """Return the PYTHONPATH for that command: $QUORATE_PATH, nothing if it is installed, or this source tree."""
+    """Return the PYTHONPATH for a Quorate member process.
+
+    $QUORATE_PATH takes precedence. The default is this source tree, or "" if $QUORATE_ETCD selects an installed build.
+    """
     return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else str(ROOT / "src"))
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the environment without etcd's settings, with the source tree on PYTHONPATH, and with `more`."""
+    """Return the environment for a subprocess, including the extra variables in `more`.
+
+    Inherited variables that configure etcd are removed, and PYTHONPATH points to this source tree.
+    """
     foreign = ("ETCD", "NOTIFY_SOCKET", "QUORATE_NAMESERVER")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
     return {**kept, "PYTHONPATH": str(ROOT / "src"), **(more or {})}
@@ -95,7 +105,8 @@ def run(*words: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
     return subprocess.run(words, capture_output=True, text=True, timeout=timeout, check=False, env=environment())
 
 
-LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")  # for etcdctl on a busy machine
+# These flags keep etcdctl from timing out on a busy machine.
+LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")
 
 
 def free_port() -> int:
@@ -144,23 +155,24 @@ class Member:
         self.health_path = "/health"
         self.client_port = free_port()
         self.peer_port = free_port()
-        self.peer_listen_port = 0  # set if a proxy listens on peer_port
+        # If a proxy listens on `peer_port`, set this to the port on which the member itself listens for peers.
+        self.peer_listen_port = 0
         self.log_path = f"{self.owned}/log"
         self.process: subprocess.Popen[bytes] | None = None
 
     @property
     def endpoint(self) -> str:
-        """host:port for clients."""
+        """The member's client address, as host:port."""
         return f"127.0.0.1:{self.client_port}"
 
     @property
     def url(self) -> str:
-        """http://host:port for clients."""
+        """The URL at which clients reach this member."""
         return f"http://{self.endpoint}"
 
     @property
     def peer_url(self) -> str:
-        """http://host:port for other members."""
+        """The URL at which other members reach this member."""
         return f"http://127.0.0.1:{self.peer_port}"
 
     def start(self, wait: bool = True) -> Member:
@@ -203,12 +215,12 @@ class Member:
         until(healthy, timeout, lambda: f"{self.kind} etcd is not healthy: {self.log_tail()}")
 
     def get(self, path: str, timeout: float = 20) -> bytes:
-        """Return the body of an HTTP GET on the client port. Raises OSError."""
+        """Send an HTTP GET to the client port and return the response body. Raises OSError if the request fails."""
         with urllib.request.urlopen(f"{self.url}{path}", timeout=timeout) as answer:
             return bytes(answer.read())
 
     def metric(self, name: str) -> float:
-        """Return a metric without labels."""
+        """Return the current value of the unlabeled Prometheus metric `name`."""
         found = re.search(rf"^{name} (\S+)$", self.get("/metrics").decode(), re.MULTILINE)
         assert found, name
         return float(found[1])

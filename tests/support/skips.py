@@ -12,18 +12,19 @@ from typing import Any
 
 import pytest
 
-# The start of the test's node ID, and a part of the skip's reason.
+# The skips that are allowed. Each entry holds a prefix of the test's node ID and a substring of the skip reason.
 ALLOWED = [
     ("tests/", "QUORATE_SLOW=1 (make slow) runs it"),
-    # `make test` runs these interpreted, so they must not be marked `long`.
+    # Some tests cannot run against the compiled build. `make test` runs them against the Python source instead, so they
+    # must not be marked `long`.
     ("tests/", "which compiled classes do not permit"),
-    # Upstream cannot do this over HTTP/1.1; the test still runs against Quorate.
+    # Upstream etcd cannot stream in both directions over HTTP/1.1, so this test runs only against Quorate.
     ("tests/compat/gateway/test_streams.py", "upstream streams in both directions only over HTTP/2"),
-    # The test machines have their own /tmp, so they cannot see a checkout that is there.
+    # The deployment tests run in environments with a private /tmp, which hides a checkout in the host's /tmp.
     ("tests/e2e/deploy/", "the environment that would be installed is in /tmp"),
-    # It tests a machine without journald, and cannot stop a running one.
+    # This test needs a machine without journald, so it is skipped where journald is running.
     ("tests/compat/etcd/test_log_lines.py", "journald is running"),
-    # Completion is always tested with bash; zsh, fish and PowerShell are optional.
+    # Shell completion is always tested with bash. zsh, fish and PowerShell are tested only if they are installed.
     ("tests/e2e/cli/test_completion.py", "is not installed"),
 ]
 

@@ -14,7 +14,7 @@ Found = TypeVar("Found")
 def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "timed out") -> Found:
     """Poll a condition until its result is truthy, and return that result.
 
-    On a timeout, the assertion message is `why`, or its result if `why` is a function.
+    On a timeout, fail with the message `why`. If `why` is a function, it is called to get the message.
     """
     deadline_s = time.monotonic() + limit_s
     while not (found := condition()):

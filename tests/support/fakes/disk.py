@@ -1,4 +1,4 @@
-"""Re-exports the simulator's disk."""
+"""Makes the simulator's fake disk available to other tests."""
 
 from quorate.sim.disk import OpenFile, PowerCut, SimDisk
 from quorate.sim.durable_image import SECTOR

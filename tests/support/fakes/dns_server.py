@@ -19,7 +19,10 @@ Records = dict[tuple[str, str], list[str]]
 
 
 class DnsServer:
-    """Serves queries until it is closed. If `broken` is set, it returns SERVFAIL. `records` may change at any time."""
+    """A fake DNS server that answers queries from `records`, which a test may change at any time.
+
+    While `broken` is set, the server responds with SERVFAIL.
+    """
 
     def __init__(self, records: Records, address: tuple[str, int] = ("127.0.0.1", 0)) -> None:
         self.records = records

@@ -21,7 +21,10 @@ class Seen:
 
 
 class ProxyServer:
-    """`ports` maps each permitted port to the loopback port that serves it. Other ports get 403."""
+    """A fake proxy server. `ports` maps each port that clients may request to the loopback port that serves it.
+
+    A request for any other port gets status 403.
+    """
 
     def __init__(self, ports: dict[int, int]) -> None:
         self.ports = ports
@@ -73,7 +76,10 @@ class ProxyServer:
 
 
 async def _request(reader: asyncio.StreamReader, first: bytes) -> tuple[Seen, bytes]:
-    """Return a request, and its head for the origin server, which must close the connection after one response."""
+    """Read an HTTP proxy request. Return a record of it, and the request line and headers to forward.
+
+    The forwarded headers ask the origin server to close the connection after one response.
+    """
     line, *headers = (first + await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")
     method, target, version = line.split()
     encoded = "".join(each.split()[-1] for each in headers if each.startswith("Proxy-Authorization: Basic "))

@@ -1,4 +1,4 @@
-"""A disk in memory, quick to fill and to copy."""
+"""An in-memory fake disk that is fast to write and to copy."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ class MemoryFile(File):
         pass
 
     def allocate(self, length: int) -> None:
-        pass  # like a file system without fallocate: the file grows when it is written
+        # Preallocate nothing, like a file system without fallocate. The file grows when it is written.
+        pass
 
     def truncate(self, length: int) -> None:
         if length < self.length:
@@ -58,7 +59,7 @@ class MemoryFile(File):
 
 
 class MemoryDisk(Disk):
-    """In-memory files by path. A directory exists if it contains a file or was created explicitly."""
+    """A fake disk that keeps files in memory. A directory exists if it contains a file or was created explicitly."""
 
     file = MemoryFile
 

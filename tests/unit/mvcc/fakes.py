@@ -1,4 +1,4 @@
-"""Fakes for the MVCC tests: an in-memory backend, a manually driven loop, leases, and a recording sink."""
+"""Fakes for the MVCC tests: the storage backend, the event loop, the leases, and a receiver of watch responses."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ class FakeLoop(Loop):
     def __init__(self) -> None:
         super().__init__()
         self.now_ns = 1_000
-        self.tick_ns = 0  # how far the clock moves whenever it is read
+        self.tick_ns = 0  # each read of the clock advances it by this many nanoseconds
         self.calls: list[Callable[[], None]] = []
         self.timers: list[FakeTimer] = []
 
@@ -232,12 +232,15 @@ class Member:
         self.store.restore_from(backend, loading)
 
     def restart(self) -> Member:
-        """Return the member as restarted after a crash that lost no writes."""
+        """Simulate a crash that loses no writes, and return the restarted member."""
         return Member(self.options, self.backend.copy())
 
 
 class Sink(WatchSink):
-    """Records watch responses. `capacity` is how many more it accepts before it blocks; -1 means unlimited."""
+    """Records the responses of a watch stream.
+
+    `capacity` is the number of further responses that the sink accepts before it blocks; -1 means unlimited.
+    """
 
     def __init__(self) -> None:
         self.calls: list[tuple[int, int, list[bytes]]] = []
@@ -252,7 +255,10 @@ class Sink(WatchSink):
         return self.capacity != 0
 
     def _check_capacity(self) -> None:
-        """Check that a full sink gets at most one more response: the batch that was already being built."""
+        """Check that at most one more response arrives after the sink is full.
+
+        One response is allowed, because the sender may already have been building it.
+        """
         assert self.capacity != 0 or not self._over_capacity
         self._over_capacity = self.capacity == 0
 

@@ -15,7 +15,7 @@ class Event(NamedTuple):
 
 
 class RefusedError(Exception):
-    """A request that etcd rejects. The message is "future" or "compacted"."""
+    """Raised for a request that etcd would reject. The message says whether the revision is "future" or "compacted"."""
 
 
 def in_range(key: bytes, start: bytes, end: bytes) -> bool:
@@ -33,7 +33,7 @@ class Model:
         self.compact_rev = -1
         self.sub = 0  # next sub-revision of the current transaction
         self.leases: dict[bytes, int] = {}
-        self._watch_events: list[ParsedEvent] = []  # `log` as watch events, converted on demand
+        self._watch_events: list[ParsedEvent] = []  # caches the entries of `self.log`, converted to watch events
 
     def get(self, key: bytes, rev: int) -> Fields | None:
         return next((event.fields for event in reversed(self.log) if event.key == key and event.main <= rev), None)

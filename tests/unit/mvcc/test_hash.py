@@ -1,4 +1,4 @@
-"""HashKV, compared with a naive computation and with upstream etcd's hash of the same history."""
+"""Tests that HashKV matches a naive computation, and the hash that upstream etcd returns for the same history."""
 
 from __future__ import annotations
 
@@ -102,7 +102,8 @@ def test_hash_matches_reference_before_during_and_after_compaction(
 
 
 def test_hash_is_independent_of_compaction_progress_when_all_keys_are_deleted() -> None:
-    # Otherwise the corruption check would report a false mismatch between members.
+    # Members compact at different speeds. If the hash depended on the progress of a compaction, the corruption check
+    # would report a false mismatch between members.
     member = Member(StoreOptions(compaction_batch_limit=2))
     for n in range(9):
         member.store.put(b"a", b"%d" % n, 0, False)
@@ -146,7 +147,7 @@ def test_compaction_caches_its_hash_with_the_previous_compact_revision() -> None
     assert [known.rev for known in member.store.hashes] == list(range(15, 25))
 
 
-def test_hash_of_current_revision_ignores_cached_hash_of_compaction_at_zero() -> None:
+def test_compacting_at_revision_zero_does_not_make_the_current_hash_stale() -> None:
     member = Member()
     member.store.compact(0, None)
     member.loop.run()
@@ -201,13 +202,14 @@ def test_continuous_hash_requests_do_not_starve_compaction() -> None:
     model.compact(15)
     for _ in range(500):
         member.loop.turn()
-        due, member.loop.timers = member.loop.timers, []  # fire the timers, although the loop is never idle
+        # Fire the timers by hand. The fake loop fires them only when it is idle, and the hash requests keep it busy.
+        due, member.loop.timers = member.loop.timers, []
         member.loop.calls += [timer.call for timer in due if timer.call is not None]
     assert finished
     assert set(results) == {before, (reference_hash(model, 21), 21, 15)}
 
 
-def test_member_that_missed_compaction_at_last_keys_deletion_is_not_reported_corrupt() -> None:
+def test_member_is_not_reported_corrupt_after_missing_a_compaction_that_left_no_keys() -> None:
     lagging, compacted = Member(), Member()
     for member in (lagging, compacted):
         member.store.put(b"a", b"1", 0, False)
@@ -219,10 +221,11 @@ def test_member_that_missed_compaction_at_last_keys_deletion_is_not_reported_cor
     compacted.store.compact(3, None)
     compacted.loop.run()
     local, remote = hash_of(lagging, 0), hash_of(compacted, 3)
-    assert local == remote or local[2] != remote[2]  # hashes with different compact revisions are not compared
+    # The hashes may differ if the compact revisions (item 2) differ, because the corruption check then ignores them.
+    assert local == remote or local[2] != remote[2]
 
 
-def test_hash_is_unchanged_by_compaction_at_deletion_of_the_only_key() -> None:
+def test_hash_is_unchanged_by_compacting_at_the_revision_that_deleted_the_only_key() -> None:
     member = Member()
     for deleted in (3, 5, 7):
         member.store.put(b"a", b"1", 0, False)

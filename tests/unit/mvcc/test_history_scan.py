@@ -1,4 +1,4 @@
-"""The scans that autopilot uses: how far to compact, and which prefix is written most."""
+"""Tests for the history scans that tell autopilot which revision to compact to and which prefix gets most writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The key index, its sorted key list and the value cache: correctness against simple models, and cost."""
+"""Tests that the key index, its sorted key list and the value cache match simple models and stay efficient."""
 
 from __future__ import annotations
 
@@ -93,7 +93,10 @@ def test_sorted_keys_stay_correct_when_chunks_are_split_and_emptied(order: str) 
 
 
 def test_index_matches_example_in_etcds_key_index_go() -> None:
-    """put(1.0); put(2.0); tombstone(3.0); put(4.0); tombstone(5.0), from the head of etcd's key_index.go."""
+    """Replay the example from the comment at the top of etcd's key_index.go.
+
+    The example is put(1.0), put(2.0), tombstone(3.0), put(4.0), tombstone(5.0), where 1.0 is a main.sub revision.
+    """
     index = KeyIndex()
     assert index.put(b"foo", 1, 0) == (1, 1)
     assert index.put(b"foo", 2, 0) == (1, 2)
@@ -121,7 +124,7 @@ def test_key_compacted_to_its_create_revision_is_stored_as_plain_integer() -> No
 
 
 def test_compacting_a_key_again_does_not_copy_its_history() -> None:
-    # A compaction calls `index.compact` once for each of the key's old revisions.
+    # A compaction calls `index.compact` once for each old revision of a key, so repeated calls must be cheap.
     index = KeyIndex()
     for main in range(2, 100):
         index.put(b"counter", main, 0)

@@ -1,4 +1,4 @@
-"""Containers that grow with the number of keys avoid large dictionaries and long garbage collections."""
+"""Tests for the containers that hold many keys without one huge dictionary or long garbage collection pauses."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_key_map_agrees_with_a_dict() -> None:
     assert not actual
 
 
-def test_key_set_agrees_with_a_set_before_and_after_it_splits() -> None:
+def test_key_set_matches_a_builtin_set_before_and_after_it_splits_into_shards() -> None:
     rng = random.Random(1)
     actual, reference = KeySet(), set[bytes]()
     assert not actual

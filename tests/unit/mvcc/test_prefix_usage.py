@@ -1,4 +1,4 @@
-"""Space usage by prefix level equals a full scan after any operation on the store."""
+"""Tests that the tracked space usage of each key prefix matches a full scan after any operation on the store."""
 
 from __future__ import annotations
 
@@ -168,12 +168,13 @@ def test_background_refresh_keeps_up_with_light_writes_and_recovers_after_heavy_
     run_until(loop.now_ns + 1)
     store.compact(store.current_rev, None)
     loop.turn()
-    assert len(store.pins) == 0  # under heavy writes and without recent queries, no history is retained
+    # When writes are heavy and nobody has queried prefix usage recently, the tracker must not hold back compaction.
+    assert len(store.pins) == 0
     run_until(loop.now_ns + 3 * POLL_INTERVAL_NS)
     assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
 
 
-def test_short_write_burst_before_compaction_is_counted_without_a_rebuild() -> None:
+def test_prefix_usage_needs_no_rebuild_after_short_write_burst_and_compaction() -> None:
     member = Member()
     store, loop = member.store, member.loop
     for number in range(10 * BUSY):

@@ -74,7 +74,7 @@ def test_unfiltered_range_in_key_order_fetches_only_limit_plus_one_keys() -> Non
     assert Selection(0, 0, 0, False, 0, 0, 0, 0).fetch_limit() == 0
 
 
-def test_keys_only_keeps_the_lease() -> None:
-    """etcd issue 22209: a keys-only range that is served from the index alone loses the lease ID."""
+def test_keys_only_range_returns_the_lease_id() -> None:
+    """Regression test for etcd issue 22209: a keys-only range that was served from the index lost the lease ID."""
     record = encode_key_value(b"a", 2, 3, 4, b"value", 5)
     assert Selection(0, 0, 4, True, 0, 0, 0, 0).select([record]) == ([encode_key_value(b"a", 2, 3, 4, b"", 5)], False)

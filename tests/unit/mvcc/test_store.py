@@ -1,4 +1,4 @@
-"""The store, compared with the reference model at every revision, across compactions and restarts."""
+"""Tests that the MVCC store matches the reference model at every revision, across compactions and restarts."""
 
 from __future__ import annotations
 
@@ -176,7 +176,7 @@ def test_crash_at_any_compaction_step_leaves_readable_revisions_unchanged() -> N
         pair.compare_disk()
 
 
-def test_first_write_is_revision_2_and_nothing_is_compacted() -> None:
+def test_new_store_is_uncompacted_and_its_first_write_gets_revision_2() -> None:
     member = Member()
     assert (member.store.current_rev, member.store.compact_rev) == (1, -1)
     member.store.put(b"a", b"1", 0, False)
@@ -186,7 +186,7 @@ def test_first_write_is_revision_2_and_nothing_is_compacted() -> None:
     ]
 
 
-def test_compact_0_is_accepted_once_when_never_compacted() -> None:
+def test_compaction_at_revision_zero_is_accepted_only_as_the_first_compaction() -> None:
     member = Member()
     member.store.compact(0, None)
     assert member.store.compact_rev == 0
@@ -207,7 +207,10 @@ def test_raising_an_error_often_does_not_grow_its_traceback() -> None:
 
 
 def test_revision_does_not_go_backwards_after_a_crash_before_finished_compact() -> None:
-    """etcd issue 17780: the last revision was a tombstone, compacted away before finishedCompactRev was written."""
+    """Regression test for etcd issue 17780: the store's revision decreased after a crash during compaction.
+
+    The compaction had removed the latest revision, a tombstone, but had not yet written finishedCompactRev.
+    """
     member = Member()
     member.store.put(b"a", b"1", 0, False)
     txn = member.store.begin()
@@ -219,7 +222,9 @@ def test_revision_does_not_go_backwards_after_a_crash_before_finished_compact() 
     txn.end()
     content = Buckets()
     content.put(b"meta", b"scheduledCompactRev", revision_key(5, 0))
-    reopened = Member(content=content)  # etcd before 3.5.16 also removes the tombstone at revision 5
+    # The database has no key records, because compaction in etcd before 3.5.16 removed even the tombstone at revision
+    # 5.
+    reopened = Member(content=content)
     assert reopened.store.current_rev == 5
     reopened.loop.run()
     assert reopened.store.compact_rev == 5
@@ -227,7 +232,10 @@ def test_revision_does_not_go_backwards_after_a_crash_before_finished_compact() 
 
 
 def test_store_starts_at_bumped_revision_of_restored_snapshot() -> None:
-    """etcdutl snapshot restore --bump-revision --mark-compacted writes an empty record and schedules its compaction."""
+    """Open a database like the one that `etcdutl snapshot restore --bump-revision --mark-compacted` produces.
+
+    That command writes an empty record at the bumped revision, and schedules a compaction at that revision.
+    """
     member = Member()
     fill(member, 10)
     content = member.backend.copy()
@@ -402,7 +410,8 @@ def test_record_inconsistent_with_key_history_raises_corrupt_error_at_startup() 
         (2, encode_key_value(b"a", 2, 3, 1, b"1", 0)),  # wrong mod_revision
         (3, encode_key_value(b"a", 2, 3, 3, b"2", 0)),  # wrong version
         (3, encode_key_value(b"x", 2, 3, 2, b"2", 0)),  # wrong key
-        (6, encode_key_value(b"a", 2, 6, 3, b"3", 0)),  # ignores the key's deletion at revision 5
+        # Wrong create_revision and version, because the key was deleted at revision 5.
+        (6, encode_key_value(b"a", 2, 6, 3, b"3", 0)),
     ):
         content = history()
         content.put(b"key", revision_key(main, 0), record)

@@ -1,4 +1,4 @@
-"""The store on the real backend with simulated power failures: every restart recovers the history exactly."""
+"""Tests that the MVCC store, on the real backend, recovers its exact history after simulated power failures."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.storage.loop import FakeLoop
 
 KEYS = [b"a", b"b", b"c", b"d", b"e"]
 
-# A Raft entry, as two functions that apply it to the store and to the model.
+# A Raft entry is represented by two functions: one applies the entry to the store, and the other to the model.
 Entry = tuple[Callable[[Store], None], Callable[[Model], None]]
 
 
@@ -40,7 +40,7 @@ class Machine:
         self.rev = 1
 
     def start(self) -> None:
-        """Open the database and apply the entries after its consistent index."""
+        """Open the database, and replay the entries that come after the database's consistent index."""
         self.loop = FakeLoop(self.rng.getrandbits(30))
         self.backend = Backend(self.loop, self.disk, "d/db", NullLog(), BackendOptions(batch_limit=30))
         for name in BUCKETS:

@@ -1,4 +1,4 @@
-"""The bitmap of superseded revisions agrees with a list of them."""
+"""Tests that the bitmap of superseded (overwritten or deleted) revisions matches a simple reference model."""
 
 from __future__ import annotations
 

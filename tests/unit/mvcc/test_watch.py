@@ -1,7 +1,8 @@
-"""The watch hub against a replay of the history: the rules of etcd's robustness suite (tests/robustness/validate).
+"""Tests that watchers receive the events that a model of the store's history predicts.
 
-Ordered, Unique, Atomic, Reliable, Resumable and PrevKV are checked on random histories with slow readers and
-compactions; past etcd bugs have regression tests.
+The watch guarantees of etcd's robustness suite (tests/robustness/validate) are checked on random histories with slow
+readers and compactions. Those guarantees are Ordered, Unique, Atomic, Reliable, Resumable and PrevKV. The module also
+has regression tests for past etcd bugs.
 """
 
 from __future__ import annotations
@@ -70,9 +71,10 @@ class WatchSpec:
 
 
 def compact(member: Member, model: Model, rev: int) -> None:
-    """Compact the store and the model, unless a key changed more than once in revision `rev`.
+    """Compact the store and the model at `rev`, unless a key changed more than once in that revision.
 
-    As in etcd, only the last of those changes would survive, and the model's watch events do not reflect that.
+    In that case the store, like etcd, would keep only the key's last change, but the model would still expect a watch
+    event for every change.
     """
     changed = [event.key for event in model.log if event.main == rev]
     if rev > member.store.compact_rev and len(set(changed)) == len(changed):
@@ -205,7 +207,7 @@ def test_watch_ids_are_assigned_in_order_and_duplicate_ids_or_empty_ranges_are_r
             watch(stream, key, end)
 
 
-def test_header_has_event_revision_when_synced_and_current_revision_when_catching_up() -> None:
+def test_watch_header_has_event_revision_if_watcher_is_synced_and_current_revision_otherwise() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a", prev_kv=True)
@@ -326,7 +328,7 @@ def test_watch_from_compacted_revision_is_canceled_and_keeps_its_id() -> None:
 
 
 def test_a_watch_from_the_compact_revision_sees_the_deletion_there() -> None:
-    """etcd issues 18089, 19179: the tombstone at the compact revision was purged."""
+    """Regression test for etcd issues 18089 and 19179: compaction removed the delete event at the compact revision."""
     member = Member()
     sink, stream = start(member)
     member.store.put(b"a", b"1", 0, False)
@@ -342,7 +344,7 @@ def test_a_watch_from_the_compact_revision_sees_the_deletion_there() -> None:
 
 
 def test_blocked_watcher_loses_no_events_when_only_delivered_revisions_are_compacted() -> None:
-    """etcd issues 17529, 17612: blocked watchers ("victims") lost events during a compaction."""
+    """Regression test for etcd issues 17529 and 17612: blocked watchers lost events during a compaction."""
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
@@ -361,7 +363,7 @@ def test_blocked_watcher_loses_no_events_when_only_delivered_revisions_are_compa
     assert sink.ended == []
 
 
-def test_blocked_watcher_overtaken_by_compaction_is_canceled_when_unblocked() -> None:
+def test_blocked_watcher_is_canceled_on_resume_if_its_events_were_compacted() -> None:
     member = Member()
     sink, stream = start(member)
     watch(stream, b"a")
@@ -402,7 +404,7 @@ def test_compaction_waits_for_lagging_watcher() -> None:
     assert not len(member.store.pins)
 
 
-def test_active_stream_does_not_extend_compactions_wait_for_stalled_stream() -> None:
+def test_compaction_stops_waiting_for_stalled_watch_stream_even_if_another_is_active() -> None:
     member = Member()
     stalled, active = Sink(), Sink()
     streams = [WatchStream(member.hub, stalled, "client"), WatchStream(member.hub, active, "client")]
@@ -481,7 +483,7 @@ def test_watches_created_in_quick_succession_share_history_scans() -> None:
 
 @pytest.mark.parametrize("step", [-1, 0, 1])
 def test_many_unsynced_watchers_catch_up_quickly_with_few_scans(step: int) -> None:
-    """`step` makes the watchers' start revisions descending, equal or ascending."""
+    """The watchers' start revisions are descending, equal or ascending, depending on the sign of `step`."""
     member = Member()
     for n in range(600):
         member.store.put(b"%d" % (n % 300), b"", 0, False)
@@ -648,7 +650,7 @@ def test_large_txn_is_read_over_several_loop_iterations() -> None:
     assert stream.in_sync(0)
 
 
-def test_a_large_transaction_that_is_compacted_while_it_is_read_is_not_sent_in_part() -> None:
+def test_watcher_gets_no_partial_txn_when_compaction_interrupts_reading_it() -> None:
     member = Member()
     member.loop.one_step_per_turn()
     txn = member.store.begin()
@@ -753,7 +755,7 @@ def test_write_is_sent_to_many_watchers_over_several_loop_iterations(size: int, 
 
 
 class CountingSink(Sink):
-    """Counts the calls of `ready`."""
+    """A watch response sink that counts how often its `ready` method is called."""
 
     ready_calls = 0
 
@@ -838,7 +840,7 @@ def test_catch_up_response_with_several_revisions_respects_size_limit(sizes: lis
     assert all(len(events) == 1 or sum(map(len, events)) <= WATCH_BATCH_BYTES for _, _, events in sink.calls)
 
 
-def test_response_has_at_most_1000_revisions_and_header_has_last_revision_covered() -> None:
+def test_watch_response_covers_at_most_1000_revisions_and_reports_the_last_in_its_header() -> None:
     member = Member()
     for _ in range(1500):
         member.store.put(b"a", b"", 0, False)
@@ -891,7 +893,7 @@ def test_watcher_of_rarely_written_key_is_not_delayed_by_many_lagging_watchers()
     assert member.hub.slow_watchers() > 2000
 
 
-def test_long_scans_do_not_starve_an_older_watcher() -> None:
+def test_watcher_of_old_revision_is_not_starved_by_long_scans_of_other_watchers() -> None:
     member = Member(hub=WatchHub(Budgets(), 100))
     member.loop.one_step_per_turn()
     member.store.put(b"old", b"", 0, False)
@@ -1003,7 +1005,7 @@ def test_closing_a_stream_removes_synced_unsynced_and_future_watchers() -> None:
 
 
 class ClosingSink(Sink):
-    """Closes its stream at the first event, as happens when the connection breaks."""
+    """A sink that closes its watch stream when the first event arrives, to simulate a broken connection."""
 
     stream: WatchStream
 

@@ -1,4 +1,4 @@
-"""Finding the watchers of a key gives the same result as a linear search, without scanning all watchers."""
+"""Tests that a watcher group finds the same watchers for a key as a linear search, without checking every watcher."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_group_matches_the_same_watchers_as_a_linear_search(seed: int) -> None:
 
 @pytest.mark.parametrize("order", ["ascending", "descending", "random"])
 @pytest.mark.parametrize("open_end", [False, True])
-def test_add_match_and_remove_need_few_comparisons_with_many_range_watchers(order: str, open_end: bool) -> None:
+def test_watcher_group_operations_need_few_key_comparisons_with_many_range_watchers(order: str, open_end: bool) -> None:
     group = WatcherGroup()
     numbers = list(range(WATCHER_COUNT))
     if order == "descending":
@@ -97,7 +97,7 @@ def test_add_match_and_remove_need_few_comparisons_with_many_range_watchers(orde
     assert CountingKey.times < MAX_OPERATIONS
 
 
-def test_matching_a_long_key_is_cheap_with_many_prefix_lengths() -> None:
+def test_finding_watchers_of_a_long_key_is_fast_despite_many_watched_prefix_lengths() -> None:
     group = WatcherGroup()
     for length in range(1, WATCHER_COUNT):
         group.add(watcher(length, CountingKey(b"b" * length), CountingKey(b"b" * (length - 1) + b"c")))

@@ -1,6 +1,7 @@
-"""Random watchers that stall for seconds or minutes during compactions, paused transactions and snapshot installs.
+"""Randomized tests in which watch clients stop reading for seconds or minutes.
 
-Each watcher receives every event once and in order, or is canceled as compacted.
+Meanwhile the store runs compactions, paused transactions and snapshot installs. Each watcher must receive every event
+once and in order, or be canceled because its revision was compacted.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ class History:
         self.model = Model()
         self.clients = [Client(self.member, number) for number in range(3)]
         self.next_id = 1
-        self.parse_event = cache(parse_event)  # all events are checked again after every step
+        # Cache the parsed events, because the test checks all received events again after every step.
+        self.parse_event = cache(parse_event)
 
     def run(self) -> None:
         steps = [
@@ -88,7 +90,7 @@ class History:
         self.model.end()
 
     def write_batch(self) -> None:
-        """Apply several entries as the Raft loop does. A transaction that pauses ends the batch."""
+        """Apply a batch of writes, as the Raft loop does. The batch ends early if one of its transactions pauses."""
         hub = self.member.hub
         hub.hold()
         for _ in range(self.rng.randrange(1, 7)):
@@ -147,7 +149,8 @@ class History:
         coarse_from_ns = loop.now_ns + 3 * SECOND
         while loop.now_ns < until_ns and loop.turn():
             if loop.now_ns > coarse_from_ns and not loop.calls:
-                loop.now_ns += SECOND // 2  # in a long wait, skip most of the idle polls of blocked streams
+                # Advance the clock in large steps, so that a long sleep does not run every poll of the blocked streams.
+                loop.now_ns += SECOND // 2
         loop.now_ns = max(loop.now_ns, until_ns)
 
     def compact(self) -> None:

@@ -1,4 +1,4 @@
-"""Stream codecs: etcd's test vectors, round trips, arbitrary chunking and malformed input."""
+"""Tests that peer stream codecs match etcd's bytes, accept input in chunks of any size and reject malformed input."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorate.peer.codec import (
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_VOTE, Entry, Message
 
-# A link heartbeat as etcd 3.5.1 sends it between members.
+# The bytes of a link heartbeat (the keepalive message of a peer stream), as etcd 3.5.1 sends them.
 UPSTREAM_HEARTBEAT = bytes.fromhex("000000000000001e08081000180020002800300040004a0a12080a0228001000180050005800")
 
 
@@ -103,7 +103,7 @@ def pieces(data: bytes, sizes: list[int]) -> list[bytes]:
 @pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(appends(), st.lists(st.integers(1, 30), max_size=60))
-def test_appends_round_trip_with_any_chunking(messages: list[Message], sizes: list[int]) -> None:
+def test_append_messages_are_decoded_correctly_for_any_chunk_size(messages: list[Message], sizes: list[int]) -> None:
     encoder, decoder = AppEncoder(EntryRun()), AppDecoder(7, 9)
     data = LINK_HEARTBEAT.join(encoder.encode(message) for message in messages)
     arrived = [message for piece in pieces(data, sizes) for message in decoder.feed(piece)]
@@ -115,7 +115,7 @@ def test_appends_round_trip_with_any_chunking(messages: list[Message], sizes: li
     st.lists(st.builds(Message, st.just(MSG_VOTE), ids, ids, small, small, small, commit=small), max_size=6),
     st.lists(st.integers(1, 30), max_size=30),
 )
-def test_messages_round_trip_with_any_chunking(messages: list[Message], sizes: list[int]) -> None:
+def test_raft_messages_are_decoded_correctly_for_any_chunk_size(messages: list[Message], sizes: list[int]) -> None:
     decoder = MessageDecoder()
     data = MESSAGE_HEARTBEAT.join(frame(encode_message(message)) for message in messages)
     arrived = [message for piece in pieces(data, sizes) for message in decoder.feed(piece)]

@@ -1,4 +1,4 @@
-"""The HTTP client: body framing, chunked input, streamed requests, timeouts and malformed responses."""
+"""Tests for how the peer HTTP client sends requests, parses responses, and handles timeouts and malformed input."""
 
 from __future__ import annotations
 

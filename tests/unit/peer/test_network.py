@@ -1,4 +1,4 @@
-"""Three servers in virtual time that exchange real bytes through the peer clients and handlers."""
+"""Tests of the peer network, with three members that exchange real HTTP bytes over simulated connections and time."""
 
 from __future__ import annotations
 
@@ -120,7 +120,7 @@ class VirtualDialer(Dialer):
 
 class PeerCluster:
     def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None) -> None:
-        """`log`: receives the log lines of the first member's network."""
+        """Create the cluster. If `log` is given, the first member's peer network writes its log lines to it."""
         self.max_pending_bytes = max_pending_bytes
         self.log = log or NullLog()
         self.loop = FakeLoop(3)
@@ -241,7 +241,7 @@ def test_each_pair_of_members_uses_four_streams(cluster: PeerCluster) -> None:
 
 
 class Warnings(NullLog):
-    """Records warnings, with the seconds since the first tick."""
+    """A logger that records each warning of the peer prober, with the simulated time in seconds since the start."""
 
     def __init__(self) -> None:
         self.cluster: PeerCluster | None = None
@@ -254,7 +254,7 @@ class Warnings(NullLog):
 
 
 def prober_warnings(prepare: Callable[[PeerCluster], None], seconds: int) -> list[tuple[float, str, dict[str, object]]]:
-    """Run a new cluster for `seconds`, and return the warnings of m1's prober about m3."""
+    """Run a new cluster for `seconds`, and return the warnings that member m1 logs when it probes member m3."""
     log = Warnings()
     log.cluster = cluster = PeerCluster(log=log)
     prepare(cluster)
@@ -454,7 +454,8 @@ def test_member_catches_up_when_second_snapshot_arrives_while_first_is_being_sav
     cluster.wait(cluster.put(leader.config.name, b"more"))
     first = lagging.node.raft.log.committed
     again = Message(MSG_SNAP, lagging.member_id, leader.member_id, leader.raft.term)
-    cluster.networks[leader.config.name].send([again])  # as if the first snapshot's response was lost
+    # Send a second snapshot, as the leader would if the response to the first snapshot had been lost.
+    cluster.networks[leader.config.name].send([again])
     cluster.loop.run_until(lambda: lagging.node.raft.log.committed > first)
     held[0]()
     cluster.loop.run_until(cluster.converged)
@@ -471,7 +472,8 @@ def test_member_becomes_ready_when_its_published_attributes_arrive_in_a_snapshot
         cluster.wait(cluster.put(leader.config.name, b"k%d" % number))
     cluster.loop.advance(SECOND)
     before = leader.applier.applied_index
-    leader.backend.hold()  # delay the snapshot, which must wait for a backend commit
+    # Block the leader's backend commits. This delays sending the snapshot, which needs a commit first.
+    leader.backend.hold()
     cluster.boot(isolated)
     cluster.loop.run_until(lambda: leader.applier.applied_index > before)
     leader.backend.release()
@@ -531,7 +533,8 @@ def test_send_queue_to_stalled_follower_does_not_overflow(cluster: PeerCluster) 
     slow = next(name for name in NAMES if name != leader)
     peer = cluster.networks[leader].peers[cluster.servers[slow].member_id]
     for disk in cluster.disks.values():
-        disk.lose_writes = 1 << 60  # for speed, do not record writes for a simulated power failure
+        # To speed up the test, keep the simulated disk from recording the writes that it needs for power failures.
+        disk.lose_writes = 1 << 60
     cluster.stalled = {slow}
     value = bytes(1_500_000)
     for number in range(MAX_QUEUED_BYTES // len(value) + 5):
@@ -556,7 +559,7 @@ def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster:
 
 
 def burst(cluster: PeerCluster, requester: Server) -> list[Answer]:
-    """Send puts through a follower in two batches, which together exceed its send queue to the leader."""
+    """Send two batches of puts to a follower. Together they exceed the follower's send queue to the leader."""
     value = bytes(1 << 20)
     first = [
         cluster.put(requester.config.name, b"k%d" % number, value)
@@ -574,7 +577,8 @@ def test_writes_through_a_follower_wait_for_queue_capacity(cluster: PeerCluster)
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     peer = cluster.networks[requester.config.name].peers[cluster.servers[leader].member_id]
     for disk in cluster.disks.values():
-        disk.lose_writes = 1 << 60  # for speed, do not record writes for a simulated power failure
+        # To speed up the test, keep the simulated disk from recording the writes that it needs for power failures.
+        disk.lose_writes = 1 << 60
     cluster.stalled = {leader}
     answers = burst(cluster, requester)
     assert PROPOSAL_QUEUE_BYTES < peer.apps._queued <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES
@@ -709,7 +713,8 @@ def test_only_removed_member_exits_when_its_replacement_reuses_its_url(cluster: 
     cluster.loop.run_until(lambda: len(outcomes) == 2)
     assert outcomes == [None, None]
     newcomer = next(one for one in cluster.networks[leader].peers.values() if not one.version)
-    cluster.loop.run_until(lambda: newcomer.stats.sent_failures > 10)  # the removed member still serves that URL
+    # Messages to the new member fail, because the removed member is still listening at the same URL.
+    cluster.loop.run_until(lambda: newcomer.stats.sent_failures > 10)
     assert reported == [replaced]
 
 
@@ -741,7 +746,7 @@ def test_a_member_exits_only_on_an_explicit_removal_response(
     assert network.removal_reporters() == ({77} if exits else set())
 
 
-def test_a_failed_snapshot_keeps_a_connected_member_active(cluster: PeerCluster) -> None:
+def test_connected_peer_stays_active_when_sending_it_a_snapshot_fails(cluster: PeerCluster) -> None:
     leader = cluster.leader()
     network = cluster.networks[leader]
     peer = next(iter(network.peers.values()))
@@ -785,7 +790,7 @@ def test_stalled_snapshot_transfer_times_out_and_closes_its_read_transaction(clu
     assert (stats.inflights, stats.failures) == (0, 1)
 
 
-def test_http_410_means_removal_only_with_matching_cluster_id(cluster: PeerCluster) -> None:
+def test_http_410_means_member_was_removed_only_if_cluster_id_matches(cluster: PeerCluster) -> None:
     network = cluster.networks["m1"]
     headers: list[Field] = []
     paths: list[bytes] = []
@@ -825,7 +830,7 @@ def test_peer_requests_are_validated_in_the_same_order_as_in_etcd(cluster: PeerC
 
 
 def snapshot_message(cluster: PeerCluster) -> Message:
-    """Return a snapshot message to m1 in which m2 is the leader of a later term."""
+    """Return a snapshot message from m2 to m1, in which m2 claims to be the leader of a later term."""
     members = ConfState([server.member_id for server in cluster.servers.values()])
     own, other = cluster.servers["m1"].member_id, cluster.servers["m2"].member_id
     return Message(MSG_SNAP, own, other, 99, snapshot=Snapshot(b"", 10_000, 99, members))
@@ -1129,7 +1134,7 @@ def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: PeerClu
     cluster.servers[follower].leasing.renew(77, lambda ttl, error: got.append((ttl, error)))
     cluster.loop.run_until(lambda: bool(got))
     assert got == [(60, None)]
-    # While there is no leader, a lease renewal waits for the next one.
+    # Partition the leader. A lease renewal that arrives while there is no leader must wait until one is elected.
     cluster.partitioned.add(leader)
     requester = cluster.servers[follower]
     cluster.loop.run_until(lambda: requester.raft.leader == 0)

@@ -1,4 +1,4 @@
-"""A peer that misbehaves: it hangs, sends malformed data, or loses messages."""
+"""Tests for how a member handles a peer that hangs, sends malformed data or loses messages."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LOCAL_ID, REMOTE_ID = 1, 2
 
 
 class FakeDialer(Dialer):
-    """Records each dial. Every connection is established at once."""
+    """A fake dialer that records each connection attempt and lets it succeed immediately."""
 
     def __init__(self) -> None:
         self.dialled: list[tuple[str, Dialled]] = []
@@ -35,7 +35,7 @@ class FakeDialer(Dialer):
 
 
 class Network(PeerOwner):
-    """Records a peer's callbacks."""
+    """A fake network that records the callbacks that it receives from a Peer."""
 
     def __init__(self) -> None:
         self.fake_loop = FakeLoop(1)
@@ -75,7 +75,7 @@ def peer_in(network: Network) -> Peer:
 
 
 def started_peer(network: Network) -> tuple[Peer, list[tuple[str, Dialled]]]:
-    """Return a peer that has dialled its two streams, the msgapp one first."""
+    """Start a Peer. Return it and the two streams that it dialed: the msgapp stream, then the message stream."""
     peer = peer_in(network)
     peer.start()
     assert len(network.sockets.dialled) == 2
@@ -165,7 +165,7 @@ def append(index: int) -> Message:
 
 
 def sent_on(stream: Stream) -> list[int]:
-    """Return the kinds of the messages on a message stream."""
+    """Return the types of the Raft messages that were sent on a message stream."""
     return [message.type for message in MessageDecoder().feed(stream.written)]
 
 

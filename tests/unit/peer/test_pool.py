@@ -168,7 +168,7 @@ def test_a_connection_that_cannot_be_used_again_is_closed(harness: Harness, resp
     assert harness.server.open() == []
 
 
-def test_stop_fails_requests_in_flight(harness: Harness) -> None:
+def test_stopping_the_pool_fails_requests_in_flight(harness: Harness) -> None:
     harness.server.response = lambda _: None
     for _ in range(DIALLING_MAX + 3):
         harness.request()
@@ -193,7 +193,7 @@ def test_request_timeout_closes_only_its_own_connection(harness: Harness) -> Non
     assert len(harness.server.open()) == len(connections) - 1
 
 
-def test_stop_does_not_retry_a_request_on_a_reused_connection(harness: Harness) -> None:
+def test_stopping_the_pool_does_not_retry_a_request_on_a_reused_connection(harness: Harness) -> None:
     harness.request()
     harness.loop.advance(10 * MS)
     harness.server.response = lambda _: None

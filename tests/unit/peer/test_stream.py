@@ -1,4 +1,4 @@
-"""Link heartbeats and stream timeouts, with the configured timeout values."""
+"""Tests that peer streams send heartbeats and time out according to the configured timeouts."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_heartbeat_interval_and_write_timeout_follow_configured_timeouts() -> No
         loop.advance(100 * MS)
         writer.tick(loop.now_ns)
         beats.append(reply.written.count(MESSAGE_HEARTBEAT))
-    # The first heartbeat is sent immediately, and then three per read timeout.
+    # The first heartbeat is sent immediately. After that, the heartbeat interval is one third of the read timeout.
     assert (beats[0], beats[38], beats[40], beats[80]) == (1, 1, 2, 3)
     reply.stuck = True
     writer.tick(loop.now_ns)

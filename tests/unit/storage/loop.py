@@ -20,7 +20,7 @@ class FakeTimer(Timer):
 
 
 class FakeLoop(Loop):
-    """An event loop driven by the test: `step` runs one item, `run` all ready items, and `advance` moves the clock."""
+    """An event loop that the test drives by calling methods such as `step`, `run` and `advance`."""
 
     def __init__(self, seed: int = 0) -> None:
         super().__init__()
@@ -58,7 +58,7 @@ class FakeLoop(Loop):
         self.fatal_error = error
 
     def turn(self) -> bool:
-        """Run the pending callbacks, but no storage job. Return False if there were none."""
+        """Run the pending callbacks without running storage jobs. Return False if no callback was pending."""
         calls, self._soon = self._soon, deque()
         for call in calls:
             call()

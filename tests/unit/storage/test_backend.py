@@ -1,4 +1,4 @@
-"""The backend: batches over a file, commits, views, crashes."""
+"""Tests for the storage backend's write batching, commits, read views and crash recovery."""
 
 import random
 
@@ -49,7 +49,7 @@ def dump(view: ReadView) -> dict[bytes, dict[bytes, bytes]]:
     return {name: dict(view.range(name, b"", b"")) for name in view.buckets()}
 
 
-def test_reads_merge_open_batch_committing_batch_and_file() -> None:
+def test_reads_see_pending_writes_as_well_as_committed_data() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for main in range(2, 8):
@@ -84,7 +84,8 @@ def test_reads_merge_open_batch_committing_batch_and_file() -> None:
 def test_paginated_range_matches_single_range_read(seed: int) -> None:
     rng, disk, loop = random.Random(seed), SimDisk(), FakeLoop()
     backend = start(disk, loop)
-    for _ in range(3):  # spread the changes over the file, the committing batch and the open batch
+    # Write in three rounds, so that the changes are spread over several write batches.
+    for _ in range(3):
         for _ in range(rng.randrange(60)):
             main = rng.randrange(2, 100)
             if rng.random() < 0.4:
@@ -261,7 +262,7 @@ def test_consistent_index_is_committed_atomically_with_applied_entries() -> None
         assert [key for key, _ in keys.range(b"", None)] == [rev(i, s) for i in range(1, stored + 1) for s in range(3)]
 
 
-def test_range_with_limit_or_end_key_skips_uncommitted_deletes() -> None:
+def test_bounded_range_omits_deleted_keys_before_the_deletion_is_committed() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     for i in range(10):
@@ -305,7 +306,10 @@ def test_a_put_into_a_bucket_that_does_not_exist_is_fatal() -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_opening_the_database_makes_an_unsynced_commit_durable(seed: int) -> None:
-    """Otherwise the next commit would overwrite pages of the last durable state."""
+    """Opening the database must fsync a commit that the previous process wrote but did not fsync.
+
+    Otherwise the next commit could overwrite pages that are still needed to recover from a power failure.
+    """
     disk, loop = SimDisk(seed), FakeLoop()
     backend = start(disk, loop)
     disk.sync_dir("")
@@ -377,7 +381,7 @@ def test_unsafe_no_fsync_disables_fsync() -> None:
     assert not [path for kind, path in disk.history if kind == "sync"]
 
 
-# ------------------------------------------------------------------------------------------------ views
+# Tests of read views
 
 
 def view_of(backend: Backend, loop: FakeLoop) -> ReadView:
@@ -463,7 +467,7 @@ def test_corruption_found_while_hashing_is_fatal() -> None:
     assert loop.fatal_error.path == "d/db"
 
 
-# ------------------------------------------------------------------------------------------------ model
+# Tests that compare the backend with a dict model
 
 keys = st.integers(0, 30).map(lambda i: b"k%02d" % i)
 operations = st.lists(
@@ -575,7 +579,7 @@ def test_backend_matches_dict_model_after_random_operations(run: list[tuple]) ->
     model.compare()
 
 
-# ------------------------------------------------------------------------------------------------ crashes
+# Tests of crash recovery
 
 
 @pytest.mark.long

@@ -115,7 +115,8 @@ def test_defrag_releases_disk_space_of_deleted_files(end: str, tmp_path: Path) -
     committed(backend, loop)
     shutil.copy(f"{tmp_path}/db", f"{tmp_path}/received")
     outcome: list[object] = []
-    gc.disable()  # space must be released without the garbage collector, which rarely runs
+    # Disk space must be released without help from the garbage collector, because it rarely runs in a server.
+    gc.disable()
     try:
         backend.defragment(outcome.append)
         if end == "replaced":

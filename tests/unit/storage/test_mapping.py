@@ -1,4 +1,4 @@
-"""A file is mapped once, and unmapped when its last view is dropped."""
+"""Tests that a file is memory-mapped only once, and is unmapped when the last view of the mapping is released."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def mappings(path: Path) -> list[tuple[int, int]]:
     return [(each.size, each.rss) for each in psutil.Process().memory_maps(grouped=False) if each.path == str(path)]
 
 
-def test_a_growing_file_keeps_its_mapping_and_can_be_evicted(tmp_path: Path) -> None:
+def test_a_growing_file_keeps_its_mapping_and_its_pages_can_be_evicted_from_memory(tmp_path: Path) -> None:
     path = tmp_path / "f"
     file = OsDisk().open(str(path), create=True)
     file.write_at(b"a" * 4096, 0)
@@ -73,7 +73,7 @@ def test_only_file_size_is_mapped_if_reserving_address_space_fails(
     file.close()
 
 
-def test_nothing_is_reserved_under_an_address_space_limit(tmp_path: Path) -> None:
+def test_nothing_is_reserved_under_an_address_space_limit_when_a_file_is_mapped(tmp_path: Path) -> None:
     script = """
 import resource, sys, psutil
 from quorate.runtime.disk import OsDisk

@@ -1,4 +1,4 @@
-"""The operating system's implementation of the disk interface, and that the simulated disk behaves the same."""
+"""Tests for the real disk implementation (OsDisk), which also check that the simulated disk behaves the same way."""
 
 import errno
 import os
@@ -87,7 +87,9 @@ def test_files_and_directories_can_be_listed_renamed_and_removed(disk_and_root: 
         disk.list_dir(f"{root}/z")
 
 
-def test_file_detects_that_it_was_replaced_and_has_no_other_readers(disk_and_root: tuple[Disk, str]) -> None:
+def test_open_file_reports_whether_it_was_replaced_and_whether_it_has_other_readers(
+    disk_and_root: tuple[Disk, str],
+) -> None:
     disk, root = disk_and_root
     file = disk.open(f"{root}/f", create=True)
     file.write_at(b"x" * 5000, 0)
@@ -138,7 +140,7 @@ def test_exclusive_lock_blocks_other_handles_until_close(disk_and_root: tuple[Di
     other = LOCK_OFD if kind == LOCK_FLOCK else LOCK_FLOCK
     assert second.lock(other, wait=False), "flock and OFD locks must be independent"
     second.close()
-    # A memory mapping keeps the file open after `close`, but must not keep it locked.
+    # The memory mapping keeps the file open after `close`, but `close` must still release the file lock.
     first.close()
     third = disk.open(f"{root}/f")
     assert third.lock(kind, wait=True)

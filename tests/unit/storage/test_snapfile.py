@@ -1,4 +1,4 @@
-"""Snapshot files: the envelope format, choosing the file to load, and cleanup."""
+"""Tests for the format of snapshot files, the choice of which file to load, and the removal of obsolete files."""
 
 import errno
 import random
@@ -87,7 +87,7 @@ def test_corrupt_snapshot_is_renamed_and_older_one_is_loaded(corruption: str) ->
 
 
 @pytest.mark.parametrize("bit", range(8))
-def test_every_flipped_bit_is_detected(bit: int) -> None:
+def test_every_flipped_bit_in_a_snapshot_file_is_detected(bit: int) -> None:
     disk = new_disk()
     path = snapfile.save(disk, "snap", snapshot(20), LOG)
     content = disk.content(path)
@@ -98,7 +98,7 @@ def test_every_flipped_bit_is_detected(bit: int) -> None:
             snapfile.decode_snap(bytes(corrupt))
 
 
-def test_failed_save_leaves_no_file() -> None:
+def test_failed_snapshot_save_leaves_no_file() -> None:
     disk = new_disk()
     disk.fail("sync", errno.EIO)
     with pytest.raises(OSError):

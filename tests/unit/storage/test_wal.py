@@ -1,4 +1,4 @@
-"""The WAL: etcd's byte format, and recovery after crashes, truncation and flipped bits."""
+"""Tests that the WAL uses etcd's file format, and handles crashes, truncation and flipped bits correctly."""
 
 import errno
 import random
@@ -92,7 +92,7 @@ def tail_path(disk: SimDisk) -> str:
     return "d/wal/" + segments(disk)[-1]
 
 
-# The file format
+# Tests of the WAL file format
 
 
 def test_new_wal_starts_with_the_same_bytes_as_in_etcd() -> None:
@@ -166,7 +166,7 @@ def test_snapshot_record_round_trip() -> None:
         encode_wal_snapshot(WalSnapshot(7, 3))
 
 
-# Writing, reopening, segment rotation and snapshots
+# Tests of writing and reopening the WAL, segment rotation and snapshot records
 
 
 def test_reopened_wal_returns_saved_entries_and_accepts_more() -> None:
@@ -204,7 +204,7 @@ def test_hard_state_that_changes_only_commit_index_is_not_written_immediately() 
     assert reopen(disk)[1].hard_state.same(HardState(2, 5, 1))
 
 
-def test_full_segments_are_rotated_and_purged_only_after_release() -> None:
+def test_wal_rotates_full_segments_and_purge_removes_only_unlocked_ones() -> None:
     disk = SimDisk()
     wal = new_wal(disk)
     wal.save(HardState(1, 1, 0), [])
@@ -240,7 +240,7 @@ def test_full_segments_are_rotated_and_purged_only_after_release() -> None:
         reopen(disk)
 
 
-def test_releasing_locks_keeps_last_segment_before_the_index_locked() -> None:
+def test_releasing_wal_locks_up_to_an_index_keeps_the_preceding_segment_locked() -> None:
     disk = SimDisk()
     wal = new_wal(disk)
     index = 0
@@ -317,7 +317,7 @@ def test_snapshots_beyond_the_commit_index_are_ignored() -> None:
         reopen(disk, WalSnapshot(4, 1))
 
 
-def test_snapshot_is_found_after_uncommitted_snapshot_of_another_term() -> None:
+def test_wal_opens_at_snapshot_despite_earlier_uncommitted_snapshot_with_same_index() -> None:
     disk = SimDisk()
     wal = new_wal(disk)
     wal.save_snapshot(WalSnapshot(3, 1, ConfState([1])))
@@ -330,8 +330,9 @@ def test_snapshot_is_found_after_uncommitted_snapshot_of_another_term() -> None:
 
 
 @pytest.mark.parametrize("committed", [False, True])
-def test_snapshot_record_is_found_if_segment_rotated_before_entries_reached_its_index(committed: bool) -> None:
-    # The member is killed after it records a leader's snapshot. If that was not committed, a new leader sends entries.
+def test_wal_finds_snapshot_record_in_an_earlier_segment_than_its_index_suggests(committed: bool) -> None:
+    # The member is killed after it records a snapshot from the leader in its WAL. If the member had not yet marked the
+    # snapshot as committed, it restarts without the snapshot and receives the entries from a new leader.
     disk = SimDisk()
     wal = new_wal(disk)
     wal.save(HardState(1, 0, 5), [entry(index) for index in range(1, 6)])
@@ -430,7 +431,8 @@ def test_wal_that_lost_its_hard_state_can_be_reopened_repeatedly() -> None:
     wal = new_wal(disk)
     wal.save(HardState(1, 1, 1), [entry(1)])
     wal.sync()
-    save_and_sync(wal, entry(2, 2))  # simulate that the hard state of term 2 did not reach the disk
+    # Save an entry of term 2 without a hard state, as if a crash had lost the hard state of that term.
+    save_and_sync(wal, entry(2, 2))
     for _ in range(3):
         disk.kill()
         wal, contents = reopen(disk)
@@ -538,7 +540,7 @@ def test_torn_wal_is_repaired_even_if_backup_copy_cannot_be_created() -> None:
     assert keys(contents.entries) == [key(entry(1, size=900))]
 
 
-# Torn writes and corruption
+# Tests of torn writes and corruption
 
 
 def build(disk: SimDisk, count: int = 6, size: int = 60) -> tuple[bytes, list[Entry]]:
@@ -699,7 +701,7 @@ def test_flipped_bit_never_silently_changes_or_loses_entries(part: int) -> None:
     assert keys(reopen(disk)[1].entries) == keys(entries)
 
 
-# Crashes and power failures
+# Tests of crashes and power failures
 
 
 def run_until_power_cut(disk: SimDisk, rng: random.Random, model: list[Entry]) -> list[Entry]:
@@ -786,7 +788,7 @@ def test_acknowledged_entries_survive_power_cuts(seed: int) -> None:
 
 
 def test_power_failure_during_segment_rotation_loses_no_synced_entries() -> None:
-    """The name of a new segment is durable before anything in it is acknowledged (etcd issue 6368)."""
+    """A new segment's directory entry must be fsynced before its entries are acknowledged (etcd issue 6368)."""
     for stop in range(1, 12):
         disk = SimDisk(stop)
         wal = new_wal(disk)
@@ -811,8 +813,11 @@ def test_power_failure_during_segment_rotation_loses_no_synced_entries() -> None
 
 
 @pytest.mark.parametrize("batches", [1, 2, 5])
-def test_lost_sector_is_corruption_if_several_batches_follow(batches: int) -> None:
-    """If at most one batch follows the affected one, the lost sector is treated as a torn write."""
+def test_zeroed_wal_sector_counts_as_corruption_if_several_write_batches_follow_it(batches: int) -> None:
+    """A zeroed sector counts as corruption if at least two more batches of entries were written after it.
+
+    With fewer later batches, the sector is treated as a torn write and the WAL is repaired.
+    """
     disk = MemoryDisk({})
     wal = Wal.create(disk, "d/wal", META, LOG)
     for index in range(1, 11):
@@ -828,7 +833,8 @@ def test_lost_sector_is_corruption_if_several_batches_follow(batches: int) -> No
     lost = (ends[0] // 512 + 1) * 512  # a sector inside the batch with entry 11
     disk.files[f"d/wal/{name}"].write_at(bytes(512), lost)
     if batches <= 2:
-        # One later batch does not prove that the affected batch had been fsynced.
+        # With at most one later batch, the damaged batch may never have been fsynced. The WAL therefore treats it as a
+        # torn write, and keeps the 10 entries before it.
         assert len(Wal.open(disk, "d/wal", WalSnapshot(), LOG)[1].entries) == 10
         return
     with pytest.raises(CorruptError, match="valid records of later batches follow") as caught:

@@ -1,6 +1,6 @@
-"""A follower's WAL across leader changes, both kinds of snapshot, and a crash at any write.
+"""Tests a follower's WAL with leader changes, local and received snapshots, and a crash at any write.
 
-After each restart, the WAL holds exactly what Raft had written or was about to write.
+After each restart, the WAL must hold exactly what Raft had written or was about to write.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ VOTERS = ConfState([1])
 
 
 class Leaders:
-    """The Raft log of successive leaders, as the term of each entry. The first `committed` entries never change."""
+    """Models the current leader's Raft log across leader changes.
+
+    The log is a list with the term of each entry. The first `committed` entries never change.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -31,7 +34,10 @@ class Leaders:
         self.committed = 0
 
     def advance(self, other: list[int]) -> None:
-        """Randomly append entries, commit, or elect a new leader, whose log may be `other`."""
+        """Randomly elect a new leader, append entries and advance the commit index.
+
+        A new leader may start from the log `other`, if that log contains all committed entries.
+        """
         rng = self.rng
         if rng.random() < 0.3:
             if other[: self.committed] == self.terms[: self.committed]:

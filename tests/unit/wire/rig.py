@@ -70,7 +70,7 @@ class EchoService:
         call.on_half_close = call.finish
 
     def client_stream(self, call: ServerCall) -> None:
-        """Answer with the number of messages and their total length."""
+        """Respond with the number of messages that the client sent, and their total length."""
         seen: list[int] = []
         call.on_message = lambda message: seen.append(len(message))
         call.on_half_close = lambda: call.complete(b"%d %d" % (len(seen), sum(seen)))
@@ -119,7 +119,7 @@ def split_frames(data: bytes) -> list[tuple[int, int, int, bytes]]:
 
 
 def goaway_of(data: bytes) -> tuple[int, bytes] | None:
-    """Return the code and debug data of the last GOAWAY in some output."""
+    """Return the error code and the debug data of the last GOAWAY frame in a connection's output."""
     found = [payload for kind, _, _, payload in split_frames(data) if kind == frames.GOAWAY]
     return (int.from_bytes(found[-1][4:8], "big"), found[-1][8:]) if found else None
 

@@ -197,7 +197,7 @@ def test_unknown_frames_settings_and_priorities_are_ignored():
     assert not server.conn.closed
 
 
-def test_exceeding_a_window_is_a_flow_control_error():
+def test_sending_more_data_than_the_window_allows_is_a_flow_control_error():
     limits = Limits(max_receive_bytes=1000)
     limits.stream_window = 65535
     limits.connection_window = 200_000
@@ -408,7 +408,7 @@ def test_header_block_cache_is_bounded():
     assert server.method("Unary").handled[0] == 2000
 
 
-def test_tracking_of_reset_and_skipped_stream_ids_is_bounded():
+def test_server_remembers_a_limited_number_of_reset_and_skipped_stream_ids():
     limits = Limits()
     limits.control_burst = 10**9
     server = connected_server(limits)

@@ -381,7 +381,8 @@ def test_last_message_and_end_stream_flag_share_a_frame() -> None:
 def test_final_request_message_of_any_size_is_delivered(size: int) -> None:
     pair = Pair()
     waiting = []
-    for _ in range(3):  # sent before the server's SETTINGS, so large messages exceed the initial window
+    # The calls start before the server's SETTINGS frame arrives, so large messages exceed the flow-control window.
+    for _ in range(3):
         waiting.append(Call(pair.conn, "Unary"))
         waiting[-1].call.send_last(b"x" * size)
         waiting[-1].call.send(b"more")
@@ -392,7 +393,10 @@ def test_final_request_message_of_any_size_is_delivered(size: int) -> None:
 
 
 def test_identical_header_blocks_are_decoded_with_the_current_hpack_table() -> None:
-    """The server encodes grpc-status as a reference to the newest HPACK table entry, which changes between calls."""
+    """The same header bytes can mean a different grpc-status in each response.
+
+    The server encodes the status as a reference to the newest HPACK table entry, which changes between calls.
+    """
     conn = ClientConnection(Limits(2**31 - 1), Clock(), TransportStats(), b"localhost")
     conn.receive(frames.settings_frame([]))
     newest = bytes([0x80 | 62])

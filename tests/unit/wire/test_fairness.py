@@ -1,4 +1,4 @@
-"""Limits on each client's share of event-loop time, and of the memory for unread responses."""
+"""Tests that no client can take more than its share of event-loop time, or of the memory for unread responses."""
 
 import gzip
 
@@ -148,7 +148,7 @@ def test_response_is_sent_while_it_is_still_being_built():
     assert server.stats.unsent.used == 0
 
 
-def test_deferred_calls_are_served_whether_their_message_has_one_frame_or_two():
+def test_queued_calls_are_served_whether_the_request_arrives_in_one_frame_or_two():
     limits = Limits()
     limits.slice_ns = -1
     server = Server(limits)
@@ -333,7 +333,8 @@ def test_very_slow_reader_is_disconnected_when_response_memory_is_exhausted():
     trickling.stats.unsent.limit = 1_000_000
     for server in (trickling, reading):
         server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, 0)]))
-        for _ in range(20):  # 20 idle seconds, which must not count as slow reading
+        # Leave the connection idle for 20 s. The server must not count idle time as time spent reading slowly.
+        for _ in range(20):
             server.clock.now_ns += SECOND
             server.conn.tick(server.clock.now_ns)
     for server in (trickling, reading):
@@ -350,7 +351,8 @@ def test_very_slow_reader_is_disconnected_when_response_memory_is_exhausted():
 
 
 def test_payload_shared_by_connections_is_counted_once_until_all_have_sent_it():
-    servers = [Server() for _ in range(3)]  # each has its own memory budget, like separate listeners
+    # Each server has its own memory budget, as if the connections belonged to separate listeners.
+    servers = [Server() for _ in range(3)]
     calls = []
     for server in servers:
         server.conn.receive(frames.PREFACE + frames.settings_frame([]))
@@ -372,7 +374,7 @@ def test_payload_shared_by_connections_is_counted_once_until_all_have_sent_it():
 
 
 def open_streams(server, count, window=0):
-    """Open streaming calls whose client grants each `window` bytes; return them."""
+    """Open and return `count` streaming calls, each with a flow-control window of `window` bytes for responses."""
     server.conn.receive(frames.PREFACE + frames.settings_frame([(frames.SET_INITIAL_WINDOW_SIZE, window)]))
     server.conn.receive(frames.window_update(0, 1 << 30))
     for stream in range(1, 2 * count, 2):
@@ -455,7 +457,7 @@ def test_a_backpressured_stream_still_delivers_its_requests():
 
 
 def test_the_window_updates_and_pings_of_a_go_client_are_not_a_flood():
-    """grpc-go answers each message of 10 kB with two window updates and a ping."""
+    """A grpc-go client sends two window updates and a ping for each 10 kB message, which the server must tolerate."""
     server = Server()
     (call,) = open_streams(server, 1, 65535)
     for _ in range(10_000):

@@ -1,4 +1,4 @@
-"""gRPC encodings: message framing, timeouts, status texts and gzip."""
+"""Tests for the encoding of gRPC message frames, timeout headers and status messages, and for gzip decompression."""
 
 import gzip
 import zlib

@@ -1,4 +1,4 @@
-"""Responses to gzip calls, and calls whose deadline has passed before they are served."""
+"""Tests for gzip-compressed responses, and for calls whose deadline expires before the server handles them."""
 
 import gzip
 import random
@@ -38,7 +38,7 @@ def test_response_is_compressed_unless_empty_or_too_long(size, flag):
     assert peer.status(stream) == (0, "")
 
 
-def test_compression_per_iteration_is_bounded():
+def test_gzip_compression_work_is_limited_per_event_loop_iteration():
     peer = Peer()
     size = COMPRESSED_BYTES // 2
     for _ in range(2):
@@ -46,7 +46,7 @@ def test_compression_per_iteration_is_bounded():
         assert messages(peer.data[stream]) == [(flag, b"m" * size) for flag in (1, 1, 0)]
 
 
-def test_response_in_parts_is_one_gzip_message():
+def test_response_written_in_parts_is_sent_as_one_gzip_message():
     peer = Peer()
     stream, call = hanging(peer)
     parts = [b"a" * 100_000, b"", random.Random(1).randbytes(COMPRESSED_BYTES + 99), b"end"]
@@ -111,10 +111,12 @@ def test_queued_call_is_not_executed_after_its_deadline():
     late, timely = peer.open(grpc_timeout="1S"), peer.open(grpc_timeout="2S")
     peer.send(late, b"late", end=True)
     peer.send(timely, b"timely", end=True)
-    peer.server.conn._late = True  # the connection has used its time slice
+    # Pretend that the connection has used up its time slice, so that the server queues the two calls.
+    peer.server.conn._late = True
     peer.feed(peer.h2.data_to_send())
     peer.server.clock.now_ns += SECOND
-    assert peer.server.conn.take_output() == b""  # starts the next loop iteration, which serves the queued calls
+    # There is no output yet, but `take_output` starts the next event-loop iteration, which serves the queued calls.
+    assert peer.server.conn.take_output() == b""
     peer.turn()
     assert (peer.status(late), peer.status(timely)) == (EXPIRED, (0, ""))
     assert len(peer.server.service.calls) == 1

@@ -79,7 +79,7 @@ class Wire:
                 self.h2.increment_flow_control_window(event.flow_controlled_length, event.stream_id)
 
     def do(self, step) -> None:
-        """Perform a step that is the same whether h2 is the client or the server."""
+        """Perform one of the test steps that the client test and the server test have in common."""
         if step[0] == "settings":
             self.h2.update_settings(chosen(step[1]))
         elif step[0] == "ping":
@@ -133,7 +133,8 @@ def test_server_handles_random_traffic_from_h2_client(steps):
             try:
                 send(wire, stream, grpc_message(b"m" * size), padding % 7 or None)
             except h2.exceptions.StreamClosedError:
-                assert kind == "Nope"  # an unknown method is rejected before its message arrives
+                # "Nope" is an unknown method, so the server closes the stream before the request message is sent.
+                assert kind == "Nope"
         elif step[0] == "priority":
             wire.h2.prioritize(2 * step[1] + 1, weight=7)
         elif step[0] == "reset" and calls:
@@ -240,7 +241,7 @@ def test_client_handles_random_traffic_from_h2_server(steps):
     for event in wire.events:
         if isinstance(event, h2.events.DataReceived):
             requests[event.stream_id] = requests.get(event.stream_id, b"") + event.data
-    # Calls are sent in the order in which they were started.
+    # Sorting by stream ID pairs each stream with its result, because calls are sent in the order they were started.
     for number, (stream, (messages, ends)) in enumerate(zip(sorted(answered), results, strict=True)):
         size, code = answered[stream]
         assert requests[stream] == grpc_message(b"q" * sizes[number])

@@ -54,7 +54,8 @@ def test_decoder_agrees_with_hpack_library_on_arbitrary_bytes(blocks):
     reference = hpack.Decoder()
     too_many_resizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*[\x00-\x7f]){%d}" % (MAX_RESIZES + 1))
     for block in blocks:
-        if too_many_resizes.match(block):  # only Quorate limits the number of table size updates
+        # Quorate rejects a header block with too many table size updates, but the hpack library has no such limit.
+        if too_many_resizes.match(block):
             with pytest.raises(Http2Error):
                 decoder.decode(block)
             return
@@ -90,7 +91,7 @@ def test_dynamic_table_stays_correct_and_bounded_after_many_evictions():
     assert decoder._bytes <= 4096
 
 
-def test_an_entry_larger_than_the_table_empties_it():
+def test_entry_larger_than_the_hpack_table_empties_the_table():
     decoder = HeaderDecoder(65536)
     decoder.decode(b"\x40\x01a\x01b")
     big = b"\x40\x01a" + encode_integer(5000, 0x7F, 0) + b"z" * 5000
@@ -111,7 +112,7 @@ def test_an_entry_larger_than_the_table_empties_it():
         ("400161", COMPRESSION_ERROR),  # header name without a value
         ("4001618100", COMPRESSION_ERROR),  # bad Huffman padding
         ("3fe21f", COMPRESSION_ERROR),  # table size 4097 exceeds the maximum
-        ("8320", COMPRESSION_ERROR),  # size update after a field
+        ("8320", COMPRESSION_ERROR),  # a table size update is not allowed after a header field
     ],
 )
 def test_malformed_header_block_is_a_compression_error(block, code):

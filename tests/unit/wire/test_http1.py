@@ -1,4 +1,4 @@
-"""The HTTP/1.1 server, without sockets."""
+"""Tests for the HTTP/1.1 server, which feed it bytes directly instead of using sockets."""
 
 import itertools
 import random
@@ -78,7 +78,7 @@ def post(path, body, more=""):
 
 
 def parse(data, method="GET"):
-    """Return (status, headers, body) of a reply, as h11's client sees it."""
+    """Parse an HTTP response with the h11 library, and return (status, headers, body)."""
     client = h11.Connection(h11.CLIENT)
     client.send(h11.Request(method=method, target="/", headers=[("host", "h")]))
     client.send(h11.EndOfMessage())
@@ -256,7 +256,7 @@ def test_streamed_upload_can_be_paused_resumed_and_interrupted():
 
 
 def test_paused_reading_resumes_when_request_body_is_complete():
-    """Otherwise the server would not notice that the client disconnects during a long response."""
+    """If reading stayed paused, the server would not notice a client that disconnects during a long response."""
     rig = Rig()
     request = post("/stream", b"xyz")
     rig.conn.receive(request[:-1])
@@ -374,7 +374,7 @@ def test_chunked_body_is_parsed_when_split_at_any_byte():
         b"1\r\nx\r\n" * 2000,
     ],
 )
-def test_bad_chunks_are_refused(body):
+def test_malformed_chunked_request_body_is_rejected(body):
     rig = Rig()
     head = b"POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
     assert parse(rig.send(head + body))[0] == 400

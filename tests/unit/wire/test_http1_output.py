@@ -21,7 +21,7 @@ PIECE = bytes(range(256)) * 4096
 
 
 class Clients:
-    """Connections that share a memory budget. Each has a streamed response in progress."""
+    """A group of client connections that share one memory budget. Each connection is receiving a streamed response."""
 
     def __init__(self, count: int) -> None:
         self.clock = Clock()

@@ -30,7 +30,7 @@ def call(stream: int, path: str, message: bytes = b"") -> bytes:
 
 
 def test_window_updates_for_many_pending_calls_are_not_a_flood():
-    """gRPC's C core sends two WINDOW_UPDATE frames for each call before it gets any response."""
+    """Clients based on gRPC's C core send two WINDOW_UPDATE frames per call before they get any response."""
     server = connected_server()
     for stream in range(1, 18_000, 2):
         server.conn.receive(call(stream, "/test.Echo/Hang"))
@@ -64,8 +64,11 @@ def test_any_number_of_streams_can_be_canceled_after_a_response():
     assert not server.conn.closed
 
 
-def test_remaining_data_of_rejected_requests_keeps_the_connection_open():
-    """Data that the client sent before it saw the rejection still arrives, up to one window for each call."""
+def test_connection_stays_open_when_data_arrives_for_rejected_requests():
+    """After rejecting a call, the server must tolerate the request data that the client has already sent.
+
+    That data can be as large as one flow-control window for each call.
+    """
     server = connected_server()
     size = 4 << 20
     for stream in range(1, 200, 2):
@@ -99,7 +102,7 @@ def test_oversized_metadata_fails_only_its_own_call():
 
 
 def test_hpack_table_stays_in_sync_after_oversized_metadata():
-    """Later header blocks can refer to HPACK table entries that a rejected block has added."""
+    """A rejected header block must still update the HPACK table, because later blocks can refer to its entries."""
     server = connected_server()
     fields = encode_fields([(name.encode(), value.encode()) for name, value in request_fields("/test.Echo/Meta")])
     added = b"\x40\x03x-a\x03one"

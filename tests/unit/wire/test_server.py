@@ -153,7 +153,7 @@ def test_metrics_count_calls_messages_and_bytes():
     assert peer.server.stats.sent_bytes == 5 + 30
 
 
-def test_a_failure_before_any_message_is_trailers_only():
+def test_call_that_fails_before_any_message_gets_a_trailers_only_response():
     peer = Peer()
     stream = peer.call("näh 100%".encode(), "/test.Echo/Fail")
     assert peer.headers[stream][b"grpc-message"] == b"n%C3%A4h 100%25"
@@ -162,7 +162,7 @@ def test_a_failure_before_any_message_is_trailers_only():
     assert stream in peer.ended
 
 
-def test_server_client_and_bidirectional_streams_are_served():
+def test_server_streaming_client_streaming_and_bidirectional_calls_are_served():
     peer = Peer()
     stream = peer.call(b"3 4", "/test.Echo/ServerStream")
     assert peer.data[stream] == grpc_message(b"mmmm") * 3
@@ -313,7 +313,7 @@ def test_handler_can_read_request_metadata():
     assert peer.server.conn.streams == {}
 
 
-# Deadlines and cancellation
+# Tests of deadlines and cancellation
 
 
 def test_expired_deadline_fails_the_call_and_notifies_the_service():
@@ -337,7 +337,7 @@ def test_expired_deadline_fails_the_call_and_notifies_the_service():
 
 
 def test_deadline_in_the_middle_of_a_response_resets_the_stream():
-    """Go clients would report an unexpected EOF if trailers followed a partial message."""
+    """The server resets the stream, because trailers after a partial message cause "unexpected EOF" in Go clients."""
     peer = Peer()
     server = peer.server
     stream = peer.call(b"", "/test.Echo/Hang", grpc_timeout="100m")
@@ -357,7 +357,7 @@ def test_deadline_in_the_middle_of_a_response_resets_the_stream():
 
 
 @pytest.mark.parametrize("sent", [3, 4])
-def test_error_resets_stream_mid_message_but_sends_status_after_complete_message(sent):
+def test_failed_call_resets_its_stream_only_if_a_response_message_is_partly_sent(sent):
     peer = Peer()
     stream = peer.open("/test.Echo/Bidi")
     peer.turn()
@@ -413,7 +413,7 @@ def test_a_lost_connection_ends_every_call_once():
     assert peer.server.conn.closed
 
 
-# Flow control
+# Tests of HTTP/2 flow control
 
 
 def test_large_response_waits_for_stream_and_connection_windows():
@@ -534,7 +534,7 @@ def test_server_replenishes_windows_during_large_upload():
     assert peer.server.conn.held_bytes == 0
 
 
-# Input that is split at arbitrary bytes
+# Tests with input that is split at arbitrary byte positions
 
 
 def client_traffic() -> bytes:
@@ -596,7 +596,7 @@ def test_a_big_message_fed_bytewise_costs_linear_time():
     assert server.method("Unary").handled[0] == 1
 
 
-# Drain, keepalive and pings
+# Tests of graceful shutdown (draining), keepalive and pings
 
 
 def test_drain_finishes_open_calls_and_then_closes():
@@ -621,7 +621,7 @@ def test_drain_finishes_open_calls_and_then_closes():
     assert split_frames(conn.take_output())[0][2] == stream
 
 
-def test_draining_connection_refuses_new_streams_and_closes_without_ping_ack():
+def test_draining_connection_refuses_new_streams_and_closes_even_if_client_ignores_the_ping():
     peer = Peer()
     peer.call(b"slow", "/test.Echo/Hang")
     server = peer.server
@@ -640,7 +640,7 @@ def test_draining_connection_refuses_new_streams_and_closes_without_ping_ack():
     assert idle.conn.closed
 
 
-def test_pings_are_answered_and_too_many_end_the_connection():
+def test_server_acknowledges_pings_but_disconnects_a_client_that_sends_too_many():
     peer = Peer()
     server = peer.server
     peer.call(b"", "/test.Echo/Hang")
@@ -724,7 +724,7 @@ def test_frequent_pings_are_allowed_after_responses_but_not_on_idle_connection()
     assert peer.goaway == (frames.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
-def test_server_pings_idle_client_and_disconnects_it_without_an_ack():
+def test_server_disconnects_idle_client_that_does_not_acknowledge_keepalive_ping():
     peer = Peer()
     server = peer.server
     server.conn.tick(server.clock.now_ns)
@@ -740,7 +740,7 @@ def test_server_pings_idle_client_and_disconnects_it_without_an_ack():
     assert server.conn.close_text == "keepalive ping not answered in time"
 
 
-# Requests that are not gRPC
+# Tests of plain HTTP requests that are not gRPC calls
 
 
 def get_fields(path="/version", method="GET"):
@@ -774,7 +774,7 @@ def test_http_requests_go_to_the_handler():
     assert peer.server.conn.streams == {}
 
 
-def test_http_responses_share_their_connections_limit_on_unread_bytes():
+def test_unread_http_responses_count_toward_one_limit_per_connection():
     peer = Peer()
     peer.server.limits.max_queued_bytes = 100_000
     peer.server.limits.free_streams = 0
@@ -908,7 +908,7 @@ def test_wants_write_is_called_once_per_loop_iteration():
         assert goaway_of(server.conn.take_output()) is None
 
 
-def test_header_validation_is_cached_across_timeouts_but_rejects_invalid_ones():
+def test_requests_with_different_timeouts_share_a_header_cache_entry_but_are_still_validated():
     peer = Peer()
     for number in range(300):
         stream = peer.call(b"x", grpc_timeout=f"{number + 1}S")
@@ -978,7 +978,7 @@ def test_status_message_larger_than_a_frame_is_split_over_frames():
     assert len(peer.status(stream)[1]) > 16384
 
 
-def test_stream_handler_that_raises_still_gets_on_end():
+def test_on_end_callback_runs_even_if_the_stream_handler_raises():
     server = Server()
     ended = []
 

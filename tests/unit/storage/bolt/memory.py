@@ -1,4 +1,4 @@
-"""Disks in memory for the tests of this folder, and helpers that compare a whole file with a model."""
+"""In-memory disks for the bolt tests, and helpers that compare the content of a database file with a model."""
 
 from __future__ import annotations
 
@@ -102,7 +102,8 @@ class Model:
 def plain(tree: Tree) -> object:
     """Return a bucket's content as nested lists, in the same format as `Model.plain`."""
     found: list[tuple[bytes, object]] = []
-    children = tree.buckets()  # lazy, so a bucket without nested buckets is scanned only once
+    # This iterator is lazy, so it costs no second scan if the bucket has no nested buckets.
+    children = tree.buckets()
     scan = Scan(tree, b"", None)
     while scan.next_leaf():
         for index, key in enumerate(scan.keys):

@@ -103,7 +103,7 @@ def pages_by_type(content: bytes) -> dict[str, list[int]]:
 
 
 def structure_size(content: bytes, pgid: int) -> int:
-    """Return how many bytes at the start of a page are header and element table."""
+    """Return the combined size in bytes of a page's header and element table."""
     return 16 + 16 * int(struct.unpack_from("<H", content, pgid * PAGE + 10)[0])
 
 
@@ -119,7 +119,7 @@ def test_flipped_bits_in_page_headers_and_element_tables_are_detected(kind: str)
     content = sample()
     want = dump_db(open_bytes(content))
     rng = random.Random(3)
-    # Test every page with buckets or overflow, and a sample of the other pages.
+    # Test every page that contains buckets or has overflow pages, and only a sample of the other pages.
     pages = pages_by_type(content)[kind]
     special = [p for p in pages if content[p * PAGE + 16] == 1 or content[p * PAGE + 12]]
     pages = special + rng.sample(pages, min(8, len(pages)))
@@ -164,7 +164,8 @@ def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_co
     db = open_bytes(content)
     current = plain_db(db)
     current_page = db.meta.txid % 2
-    state_by_meta: dict[bytes, object] = {}  # data pages are unchanged, so the selected meta determines the content
+    # Cache the database content for each meta page. This is safe because the test never changes the data pages.
+    state_by_meta: dict[bytes, object] = {}
     for number in (0, 1):
         states = []
         for place in range(80):
@@ -175,7 +176,8 @@ def test_corrupt_meta_page_falls_back_to_the_other_and_open_fails_if_both_are_co
                     state_by_meta[meta] = plain_db(db)
                 states.append(state_by_meta[meta])
                 assert_clean(db)
-        # The 16-byte page header is ignored. A flip in the current meta's 64 bytes selects the previous state.
+        # A flipped bit in the 64 bytes of the current meta record makes the database fall back to the previous commit.
+        # A flipped bit in the 16-byte page header, or in the other meta page, has no effect.
         older = [state for state in states if state != current]
         assert len(older) == (64 * 8 if number == current_page else 0)
         assert all(state == older[0] for state in older)
@@ -210,7 +212,8 @@ def test_random_corruption_raises_no_unexpected_exception() -> None:
 def test_truncated_file_is_rejected_or_reinitialized_if_it_has_no_meta_page(length: int) -> None:
     content = sample()[:length]
     if length < 80:
-        # A file without a complete meta page is treated as if its creation had been interrupted.
+        # A file without a complete meta page looks as if its creation was interrupted. A read-only open fails, and a
+        # writable open reinitializes the file.
         with pytest.raises(CorruptError):
             open_bytes(content, read_only=True)
         assert plain_db(open_bytes(content)) == (0, [])
@@ -221,7 +224,7 @@ def test_truncated_file_is_rejected_or_reinitialized_if_it_has_no_meta_page(leng
 
 
 def test_swapped_pages_are_detected() -> None:
-    """The page ID in each header reveals writes that went to the wrong offset."""
+    """Each page header stores the page's own ID, so a page that was written at the wrong offset can be detected."""
     content = bytearray(sample())
     leaves = pages_by_type(bytes(content))["leaf"]
     one, two = leaves[0] * PAGE, leaves[-1] * PAGE
@@ -232,7 +235,7 @@ def test_swapped_pages_are_detected() -> None:
 
 
 def test_cycle_in_the_tree_is_detected() -> None:
-    """A branch page that is its own child."""
+    """The test creates the cycle by making a branch page point to itself as a child."""
     content = bytearray(sample())
     pgid = pages_by_type(bytes(content))["branch"][0]
     struct.pack_into("<Q", content, pgid * PAGE + 16 + 8, pgid)

@@ -1,6 +1,6 @@
-"""A crash during a commit leaves the old or the new state, whichever of the unsynced writes reach the disk.
+"""Tests that a crash during a commit leaves either the old or the new database state.
 
-The unit of loss is a 512-byte sector; the meta page is also torn at every byte.
+Any 512-byte sector that was not fsynced may be lost. The write of the meta page is also interrupted at every byte.
 """
 
 from __future__ import annotations
@@ -50,13 +50,14 @@ def scattered(tx: WriteTx) -> None:
 
 
 def no_change(tx: WriteTx) -> None:
-    """An empty transaction writes a meta page only."""
+    """Leave the transaction empty, so that its commit writes only a meta page."""
 
 
 def apply(content: bytearray, operation: Operation) -> None:
     kind, number, data = operation
     if kind == "truncate":
-        # Growing the file only adds zeros. `RecordedCommit.image` tracks the file length separately.
+        # Here, truncate only extends the file with zeros, so it can be skipped. `RecordedCommit.image` tracks the file
+        # length separately.
         return
     if kind == "write":
         if len(content) < number + len(data):
@@ -65,7 +66,7 @@ def apply(content: bytearray, operation: Operation) -> None:
 
 
 def torn(operation: Operation, keep: Callable[[], bool]) -> list[Operation]:
-    """Return the sectors of a write that reach the disk."""
+    """Simulate a torn write: split the write into sectors, and return only the sectors that `keep` selects."""
     kind, number, data = operation
     if kind != "write":
         return [operation]
@@ -73,7 +74,7 @@ def torn(operation: Operation, keep: Callable[[], bool]) -> list[Operation]:
 
 
 class RecordedCommit:
-    """Records a commit: the file before it, its disk operations, and the database content before and after it."""
+    """Records the disk operations of one commit, the original file, and the database content before and after."""
 
     def __init__(self, change: Callable[[WriteTx], None], grow: bool) -> None:
         disk, db = sample_db()
@@ -106,7 +107,10 @@ class RecordedCommit:
         return bytes(content), length
 
     def survivors(self, cut: int, keep: Callable[[], bool]) -> list[Operation]:
-        """Return the operations that survive a crash before operation `cut`: all synced ones and some others."""
+        """Return the disk operations that survive a crash just before operation number `cut`.
+
+        All fsynced operations survive, but only some of the later ones do.
+        """
         synced = max((i + 1 for i in range(cut) if self.operations[i][0] == "sync"), default=0)
         kept = list(self.operations[:synced])
         for operation in self.operations[synced:cut]:

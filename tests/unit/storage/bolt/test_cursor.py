@@ -1,4 +1,7 @@
-"""Reading and changing pages in place agrees with a model, and with decoding whole pages."""
+"""Tests for lookups, cursors and bulk changes that work directly on page bytes.
+
+The results must match a reference model, and the results of decoding whole pages.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,10 @@ def drain(cursor: Cursor) -> Part:
 
 
 def random_key(rng: random.Random) -> bytes:
-    """Return a key that is shorter than, as long as, or longer than the eight bytes that are compared first."""
+    """Return a random key of 3 to 11 bytes.
+
+    Lengths around 8 matter, because a lookup compares the first eight bytes of the keys before the rest.
+    """
     return rng.choice([b"", b"\x00" * 7, b"\xff" * 6, b"\x80common_"]) + bytes(rng.choices(b"\x00ab\x7f\x80\xff", k=3))
 
 
@@ -87,7 +93,7 @@ def test_the_cache_of_branch_pages_is_bounded() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_changes_in_bulk_match_a_model(seed: int) -> None:
-    """Covers ascending and unordered deletes, and appends to one leaf that are too many for a single step."""
+    """Delete keys in ascending and in random order, and append up to thousands of keys to one leaf page at once."""
     rng = random.Random(seed)
     _, db = new_db()
     model: dict[bytes, bytes] = {}

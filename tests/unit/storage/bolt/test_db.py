@@ -1,4 +1,7 @@
-"""Db and transactions: limits, misuse, the order of a commit's writes, sizes, streams, copies."""
+"""Tests for the bolt database and its transactions.
+
+They cover size limits, API misuse, the order of writes in a commit, page allocation, and streaming or copying a file.
+"""
 
 from __future__ import annotations
 
@@ -255,7 +258,7 @@ def test_streaming_a_read_transaction_produces_a_valid_database_file() -> None:
         assert plain_db(clone) == state
         assert_clean(clone)
         assert clone.meta.txid == read.txid
-    # If the first meta page is destroyed, the second one describes the same content.
+    # Zero the first meta page. The database must then use the second meta page, and have the same content.
     clone = open_bytes(bytes(1024) + content[1024:])
     assert plain_db(clone) == state
     assert clone.meta.txid == read.txid - 1
@@ -327,7 +330,7 @@ def test_compacted_copy_of_random_database_matches_model(seed: int) -> None:
     assert_clean(clone)
 
 
-def test_four_page_copy_is_not_mistaken_for_a_new_empty_file() -> None:
+def test_database_copy_with_four_pages_is_not_mistaken_for_a_new_empty_file() -> None:
     _, db = new_db()
     tx = db.begin_write()
     tx.create_bucket(b"key").put(b"a", b"1" * 500)
@@ -370,11 +373,15 @@ def test_copy_of_empty_database_is_valid_and_aborted_copy_is_not() -> None:
 
 
 class ReferenceFreelist:
-    """A simple model of Freelist that tracks the pages that no reader can see. Freelist may release pages later."""
+    """A reference model that tracks which freed pages are safe to reuse, because no reader can see them.
+
+    The real Freelist may release a page later than this model, but never earlier.
+    """
 
     def __init__(self, states: bytearray) -> None:
         self.unseen = {page for page, state in enumerate(states) if state == FREE}
-        self.waiting: dict[int, list[tuple[int, int]]] = {}  # freeing txid -> [(page, allocating txid)]
+        # Maps a transaction ID to the pages that it freed, each as (page ID, ID of the transaction that allocated it).
+        self.waiting: dict[int, list[tuple[int, int]]] = {}
 
     def release(self, readers: list[int]) -> None:
         for txid in list(self.waiting):
@@ -424,7 +431,8 @@ def test_freelist_matches_reference_model(seed: int) -> None:
     states = bytearray(rng.choice([FREE, USED]) for _ in range(60))
     states[0] = states[1] = USED
     actual, reference = Freelist(bytearray(states), rng.choice([4, 7, 4096])), ReferenceFreelist(states)
-    used: dict[int, tuple[int, int]] = {}  # first page -> (page count, allocating txid)
+    # Maps the first page of each allocation to (page count, ID of the transaction that allocated the pages).
+    used: dict[int, tuple[int, int]] = {}
     readers: list[int] = []
     for txid in range(1, 40):
         if rng.random() < 0.3:
@@ -458,7 +466,7 @@ def test_freelist_matches_reference_model(seed: int) -> None:
 
 
 class CountingStates(bytearray):
-    """Counts the pages that are searched."""
+    """An array of page states that counts how many pages `find` scans."""
 
     searched = 0
 
@@ -476,7 +484,7 @@ def test_allocation_does_not_rescan_regions_without_contiguous_free_pages() -> N
     assert state.searched < 10 * len(state)
 
 
-def test_allocating_txid_of_a_page_is_dropped_once_all_readers_see_the_page() -> None:
+def test_freelist_forgets_which_txn_allocated_a_page_once_all_readers_see_the_page() -> None:
     _, db = new_db()
     read = db.begin_read()
     for number in range(20):

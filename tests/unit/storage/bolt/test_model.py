@@ -1,4 +1,7 @@
-"""Random transactions against a dict: contents, consistency, pinned readers, reopening."""
+"""Tests that compare the database with a dict model after random transactions.
+
+They also check the file's consistency, long-running read transactions, and the content after reopening.
+"""
 
 from __future__ import annotations
 
@@ -216,7 +219,7 @@ def test_freed_pages_are_reused_despite_a_long_running_reader() -> None:
 
 
 def shape(db: Db, name: bytes) -> tuple[int, int]:
-    """Return depth of the leftmost path and number of leaf pages of a bucket."""
+    """Return the depth of a bucket's tree, measured along its leftmost path, and the number of its leaf pages."""
     read = db.begin_read()
     tree = read.bucket(name)
     assert tree is not None
@@ -249,7 +252,7 @@ def test_single_entry_leaf_is_merged_unless_the_entry_fills_most_of_its_pages(si
     assert shape(db, b"key")[1] == before - merged
 
 
-def test_appends_fill_pages_and_deletes_merge_them() -> None:
+def test_appending_keys_fills_pages_and_deleting_keys_merges_pages() -> None:
     _, db = new_db(4096)
     number = 0
     for count in [1, 3, 10, 100, 1000, 886]:

@@ -99,7 +99,10 @@ def test_the_first_commit_grows_the_file_as_bbolt_does() -> None:
 
 
 def leaf(entries: list[tuple[int, bytes, bytes]], backwards: bool = False) -> bytes:
-    """Return count and body of a leaf page; `backwards` puts the data of the last entry first."""
+    """Encode a leaf page as its two-byte entry count followed by its body.
+
+    If `backwards` is set, the entries' data is stored in reverse order.
+    """
     order = list(range(len(entries)))
     if backwards:
         order.reverse()
@@ -126,7 +129,10 @@ def branch(entries: list[tuple[bytes, int]]) -> bytes:
 
 
 def build(pages: dict[int, tuple[int, bytes]], high_water: int, root: int = 2, freelist: int = NO_FREELIST) -> bytes:
-    """Return a file of the pages, given as flags and count + body, with overflow where the body needs it."""
+    """Build a database file from `pages`, which maps each page ID to (page flags, encoded entry count and body).
+
+    A body that does not fit into one page continues in overflow pages.
+    """
     content = bytearray(high_water * 1024)
     for number in (0, 1):
         meta = Meta(1024, root, 0, freelist, high_water, 5)
@@ -147,7 +153,10 @@ def pointer(pgid: int) -> bytes:
 
 
 def accepted(content: bytes) -> dict[bytes, bytes]:
-    """Open, check, change and check; return the pairs of bucket "key" before the change."""
+    """Assert that a database file passes the consistency check, both before and after a write.
+
+    Return the key-value pairs that the bucket "key" held before the write.
+    """
     db = open_bytes(content)
     assert_clean(db)
     read = db.begin_read()
@@ -182,7 +191,7 @@ def test_oversized_inline_bucket_with_data_in_reverse_order_is_accepted() -> Non
     assert len(accepted(build({2: root_of(b"key", inline)}, 3))) == 9
 
 
-def test_empty_leaf_and_branch_key_below_childs_first_key_are_accepted() -> None:
+def test_file_may_have_an_empty_leaf_and_a_branch_key_smaller_than_first_key_of_its_child() -> None:
     content = build(
         {
             2: root_of(b"key", pointer(3)),
@@ -201,7 +210,7 @@ def test_file_with_trailing_bytes_and_equal_meta_txids_is_accepted() -> None:
     assert accepted(content) == {b"k": b"v"}
 
 
-def test_unreachable_pages_are_free_without_a_freelist() -> None:
+def test_unreachable_pages_count_as_free_when_the_file_has_no_freelist() -> None:
     content = build({2: root_of(b"key", pointer(4)), 4: (LEAF, leaf([(0, b"k", b"v")]))}, 9)
     db = open_bytes(content)
     assert db.freelist is not None
