@@ -10,6 +10,7 @@ This module must not import pytest or tests.support, because a larger server tak
 from __future__ import annotations
 
 import atexit
+import ctypes
 import functools
 import gc
 import json
@@ -34,6 +35,14 @@ PRELOADED = {
     "etcdutl": ("main", "compressed", "directory", "printer", "snapshot", "verify"),
 }  # fmt: skip
 OFFLINE_MODULES = ("defrag", "hashkv", "migrate", "restore", "status", "verify")
+SYS_PIDFD_OPEN = 434  # the system call's number on x86-64 and on Arm
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a file descriptor that becomes readable when a process exits. conda's Python lacks `os.pidfd_open`."""
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
+    assert descriptor >= 0, os.strerror(ctypes.get_errno())
+    return descriptor
 
 
 class Run:
@@ -120,7 +129,7 @@ def serve(program: str, client: socket.socket) -> None:
                 connection, *finished = handles
                 if (pid := os.fork()) == 0:
                     run_request(program, connection, finished)
-                children[os.pidfd_open(pid)] = pid, connection
+                children[pidfd_open(pid)] = pid, connection
                 reply = pid
             else:
                 pid, connection = children.pop(ready)

@@ -27,7 +27,7 @@ from typing import IO, Self
 
 from quorate.client import BlockingClient
 from tests.compat.etcdctl.output import Normalizer, Outcome, as_printed_by_3_5, normalize_log_line, without_widths
-from tests.compat.forking import Run, start_forked
+from tests.compat.forking import Run, pidfd_open, start_forked
 from tests.compat.members import SingleMember
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, REFERENCE, Member, environment, upstream_release
 from tests.support.waiting import until
@@ -96,7 +96,7 @@ class Command:
         if isinstance(self._process, subprocess.Popen):
             # Wait on a pidfd. Popen.wait with a timeout sleeps between checks, which can double the time that a short
             # command takes.
-            exited, poller = os.pidfd_open(self._process.pid), select.poll()
+            exited, poller = pidfd_open(self._process.pid), select.poll()
             poller.register(exited, select.POLLIN)
             poller.poll(limit_s * 1000)
             os.close(exited)
