@@ -51,7 +51,8 @@ def elsewhere(plan: Plan) -> str:
     flags = [f"--data-dir={best.data_dir}", *([f"--wal-dir={best.wal_dir}"] if best.wal_dir else [])]
     return (
         f"nothing was changed, because the best survivor is {_name(best)} on {clean(best.host)}. Leave the members on "
-        "this machine stopped. Run this there, with a --report for each other survivor:\n"
+        "this machine stopped, and describe them with --write-report. "
+        "Run this there, with a --report for each other survivor:\n"
         f"  {clean(shlex.join(['quorate', 'recover', *flags]))}"
     )
 
@@ -82,8 +83,10 @@ def plan(plan: Plan, options: Options, copy: str) -> str:
 def _losses(plan: Plan) -> list[str]:
     best = plan.best
     if not plan.may_lose_writes:
-        return ["No acknowledged write, because every quorum included one of these survivors."]
-    missing = [each for each in best.members if each.id in plan.missing_voters]
+        return [
+            "No acknowledged write, because every quorum included one of these survivors, unless that one was emptied."
+        ]
+    missing = [each for each in best.members if each.id in plan.missing_voters - {best.member_id}]
     return [
         f"Writes after Raft index {best.last_index} that only {_names(missing) or 'other members'} received. If "
         f"{_name(best)} was down or partitioned before the failure, that is every write since then, and a backup may "
@@ -98,6 +101,11 @@ def _warnings(plan: Plan, options: Options) -> list[str]:
         for each in plan.survivors
         if each.wal_dir
     ]
+    if len(plan.survivors) > 1:
+        found.append(
+            "A member that was restarted on an empty disk keeps its ID, and can look like a survivor. If that applies "
+            "to one of these, do not continue: run the command again without it."
+        )
     if plan.best.own is None:
         found.append(f"{_name(plan.best)} was removed from the cluster. The other members may have much newer data.")
     elif plan.has_quorum:

@@ -55,7 +55,7 @@ RECOVER_QUORUM = Procedure(
           shortly before the failure may be missing afterward. If no member has its data directory, follow "Restore the
           continuous backup" instead, or "Restore a snapshot" if you have only a snapshot file.
         - Disable the service on every lost machine that may come back. Former members that start with their old data
-          can form a second cluster.
+          can form a second cluster. A member that was restarted on an empty disk counts as lost, not as a survivor.
         - If only one member survives, run this on its machine, and continue with step 6. If the member uses
           `--wal-dir`, pass that flag to every `quorate recover`. The command shows what may be lost, asks, keeps a copy
           of the old data, and turns the directory into a one-member cluster, which clients can use at once.
@@ -106,7 +106,8 @@ RESTORE_SNAPSHOT = Procedure(
         {_MOVE_DATA_ASIDE}
         - On each member, restore the snapshot and start the server. Use the same token on all members, and a new one
           for every restore (`restored-2` next time). `--bump-revision` and `--mark-compacted` make watch clients read
-          all keys again instead of missing events. Expect a log line that says `restored snapshot`.
+          all keys again instead of missing events. If the cluster has been restored since the snapshot, add another
+          1000000000 for each time. Expect a log line that says `restored snapshot`.
           $ etcdutl snapshot restore backup.db --data-dir="$DATA_DIR" --name="$NAME" \
               --initial-cluster="$INITIAL_CLUSTER" --initial-advertise-peer-urls="$PEER_URL" \
               --initial-cluster-token=restored-1 --bump-revision=1000000000 --mark-compacted
