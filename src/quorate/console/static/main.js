@@ -72,8 +72,9 @@ async function show() {
 	}
 	document.title = `${PAGES[name][0]} · etcd console`;
 	if (page?.localName !== `page-${name}`) {
+		const hash = location.hash;
 		await import(`./${name}.js`);
-		if (place()[0] !== name) return;
+		if (location.hash !== hash) return;
 		page = h(`page-${name}`);
 		document.querySelector("main").replaceChildren(page);
 	}
