@@ -1,0 +1,48 @@
+"""When the Makefile installs the package again. The tests use a miniature source tree, and `true` as its Python."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from tests.support.oracle import ROOT
+
+MODULE, SCRIPT = "src/quorate/errors.py", "src/quorate/console/static/main.js"
+
+
+def make(tree, *arguments):
+    env = {"PATH": os.environ["PATH"]}
+    return subprocess.run(["make", *arguments], cwd=tree, env=env, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.fixture
+def tree(tmp_path):
+    """A source tree in which `make build` has just run."""
+    for name in (MODULE, SCRIPT, "pyproject.toml", ".venv/.base", ".venv/.dev", ".venv/bin/python"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    shutil.copy(shutil.which("true"), tmp_path / ".venv/bin/python")
+    shutil.copy(ROOT / "Makefile", tmp_path)
+    make(tmp_path, "build")
+    return tmp_path
+
+
+@pytest.mark.parametrize("name", [MODULE, SCRIPT])
+def test_build_installs_again_only_after_a_file_is_edited_or_deleted(tree, name):
+    assert "install.py" not in make(tree, "build")
+    (tree / name).write_text("edited")
+    assert "install.py" in make(tree, "build")
+    (tree / name).unlink()
+    assert "install.py" in make(tree, "build")
+
+
+def test_compiled_build_replaces_an_interpreted_one(tree):
+    make(tree, "build", "QUORATE_PURE=1")
+    assert "install.py" in make(tree, "build")
+
+
+def test_lint_and_test_do_not_build_after_an_edit(tree):
+    (tree / MODULE).write_text("edited")
+    assert "install.py" not in make(tree, "--dry-run", "lint", "test")
+    assert "install.py" in make(tree, "--dry-run", "check")
