@@ -923,9 +923,13 @@ def test_requests_with_different_timeouts_share_a_header_cache_entry_but_are_sti
 
 
 def test_finished_calls_leave_nothing_for_the_garbage_collector():
+    def live_calls():
+        return {each for each in gc.get_objects() if isinstance(each, (RpcStream, Http2Call))}
+
     peer = Peer()
     service = peer.server.service
     gc.collect()
+    from_other_tests = live_calls()
     gc.disable()
     try:
         for path in ("Unary", "Fail", "Hang", "Bidi", "ServerStream", "ClientStream") * 5:
@@ -939,7 +943,7 @@ def test_finished_calls_leave_nothing_for_the_garbage_collector():
         service.calls.clear()
         service.hanging.clear()
         service.ended.clear()
-        assert [each for each in gc.get_objects() if isinstance(each, (RpcStream, Http2Call))] == []
+        assert live_calls() == from_other_tests
     finally:
         gc.enable()
 
