@@ -23,6 +23,7 @@ from tests.e2e.console.serving import Console, console
 from tests.e2e.console.test_pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.ops.archives import QUORATE
 from tests.support.oracle import Member, run, running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
@@ -212,10 +213,17 @@ def test_overview_shows_autopilot_actions_and_warnings(browser: Browser) -> None
         root.compact(revision, physical=True)
         page.until(f"{ROWS}.some(row => row.slice(1, 4).join() === 'Defragment,m1,done')", 60)
         check_layout(page)
-        with suppress(EtcdError):  # the last puts may exceed the quota
-            for number in range(12):
-                root.put(f"/live/{number}", "x" * 500_000)
-        page.until("document.querySelector('.findings').innerText.match(/Autopilot: .*\\/live\\//)", 60)
+        unwritten = [f"/live/{number}" for number in range(12)]
+
+        def warns_after_more_puts():
+            # Free pages can make the file reach the quota early. The puts then continue after autopilot's repair.
+            with suppress(EtcdError):
+                while unwritten:
+                    root.put(unwritten[-1], "x" * 500_000)
+                    unwritten.pop()
+            return page.run("document.querySelector('.findings')?.innerText.match(/Autopilot: .*\\/live\\//)")
+
+        until(warns_after_more_puts, 60, lambda: page.run("document.body.innerText"))
         assert page.problems == []
         page.open("about:blank")
 
