@@ -1,6 +1,5 @@
 """Install the package into this Python's environment with pip, and print the progress: `make build`."""
 
-import shutil
 import subprocess
 import sys
 import time
@@ -11,9 +10,6 @@ PROGRESS_PREFIXES = ("quorate: ", "Collecting ", "Building ", "Successfully ")
 
 
 def main() -> int:
-    # setuptools would package the deleted and compiled modules of an earlier build.
-    for staged in [*ROOT.glob("build/lib*"), *ROOT.glob("build/bdist*")]:
-        shutil.rmtree(staged)
     command = [sys.executable, "-m", "pip", "install", "-v", "--disable-pip-version-check", str(ROOT)]
     start = time.monotonic()
     log = []
