@@ -20,12 +20,14 @@ COMPILED = (
     *(f"tests/unit/{package}" for package in ("server", "storage", "mvcc", "raft", "wire", "lease", "auth")),
 )
 CORES = os.cpu_count() or 1
+NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
 
 
 def main() -> int:
     arguments = sys.argv[1:]
-    paths = [os.path.relpath(each, ROOT) for each in arguments if Path(each.partition("::")[0]).exists()]
+    existing = [os.path.relpath(each, ROOT) for each in arguments if Path(each.partition("::")[0]).exists()]
+    paths = [each for each in existing if each.startswith("tests")]
     if arguments[:1] != ["--long"]:
         os.environ.pop("QUORATE_ETCD", None)
         os.environ["PYTHONPATH"] = str(ROOT / "src")  # also for the installed commands
@@ -36,9 +38,10 @@ def main() -> int:
         options = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
         return pytest(CORES + 1, *options, *arguments)
     # These tests often wait for timeouts, so one worker per core would leave the cores idle.
-    failed = pytest(CORES + 3, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
+    first = pytest(CORES + 3, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
     print("Running the core packages' tests with the compiled modules:", flush=True)
-    return failed | pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
+    second = pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
+    return max({first, second} - {NO_TESTS}, key=abs, default=NO_TESTS)
 
 
 def pytest(workers: int, *arguments: str) -> int:
