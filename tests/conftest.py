@@ -25,6 +25,9 @@ LONG = (
     "compat/python_clients/", "mutation/", "sim/",
 )  # fmt: skip
 
+# These files take the longest. They start first, so that no worker is left running one of them alone at the end.
+FIRST = ("e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/packaging/test_distributions.py")
+
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
 
 # Disable grpcio's fork handler, because it can abort a child process that is started with `preexec_fn`. No test needs
@@ -78,13 +81,21 @@ def pytest_make_collect_report(collector: pytest.Collector):
         return (yield)
 
 
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Name a failed test at once, because the summary of a parallel run can be many minutes away."""
+    if report.failed and hasattr(report, "node"):  # xdist sets this attribute in the main process
+        print(f"\nFAILED {report.nodeid}", flush=True)
+
+
 def pytest_collection_finish() -> None:
     """Exclude the thousands of collected tests and modules from garbage collection, to keep collections fast."""
     gc.freeze()
+    gc.set_threshold(20_000)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Add the `long` marker to long-running tests, and skip tests marked `slow` unless QUORATE_SLOW=1."""
+    """Order the tests, mark the long-running ones as `long`, and skip those marked `slow` unless QUORATE_SLOW=1."""
+    items.sort(key=lambda item: _below_tests(item.path) not in FIRST)
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
         path = _below_tests(item.path)

@@ -20,12 +20,14 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import IO, Any
 
 import pytest
 
+from tests.support.forking import SOURCE, Run, start_forked
 from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -83,7 +85,7 @@ def quorate_path() -> str:
 
     $QUORATE_PATH takes precedence. The default is this source tree, or "" if $QUORATE_ETCD selects an installed build.
     """
-    return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else str(ROOT / "src"))
+    return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else SOURCE)
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -93,16 +95,43 @@ def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
     """
     foreign = ("ETCD", "NOTIFY_SOCKET", "QUORATE_NAMESERVER")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
-    return {**kept, "PYTHONPATH": str(ROOT / "src"), **(more or {})}
+    return {**kept, "PYTHONPATH": SOURCE, **(more or {})}
 
 
 QUORATE_ETCDCTL = (sys.executable, "-m", "quorate.cli.etcdctl.main")
 QUORATE_ETCDUTL = (sys.executable, "-m", "quorate.cli.etcdutl.main")
+QUORATE = (sys.executable, "-m", "quorate")
 
 
-def run(*words: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
+def start_process(
+    command: Sequence[str], env: dict[str, str], cwd: str | Path, stdout: IO[Any], stderr: IO[Any]
+) -> subprocess.Popen[bytes] | Run:
+    """Start a command without input. In tests, but not in benchmarks, a fork server starts Quorate's commands."""
+    words = list(map(str, command))
+    programs = {"etcd": quorate_command(), "etcdctl": QUORATE_ETCDCTL, "etcdutl": QUORATE_ETCDUTL, "quorate": QUORATE}
+    can_fork = "PYTEST_CURRENT_TEST" in os.environ and sys.platform == "linux" and env.get("PYTHONPATH") in ("", SOURCE)
+    can_fork = can_fork and Path(words[0]).parent == Path(sys.executable).parent  # not another installation's command
+    with open(os.devnull) as stdin:
+        for program, prefix in programs.items():
+            if can_fork and words[: len(prefix)] == list(prefix):
+                return start_forked(program, words[len(prefix) :], env, str(cwd), stdin, stdout, stderr)
+        return subprocess.Popen(words, stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd)
+
+
+def run(
+    *words: str, timeout: float = 60, env: Mapping[str, str] | None = None, cwd: Path | None = None
+) -> subprocess.CompletedProcess[str]:
     """Run a command to completion and capture its output. A nonzero exit status is not an error."""
-    return subprocess.run(words, capture_output=True, text=True, timeout=timeout, check=False, env=environment())
+    with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
+        process = start_process(words, environment(env), cwd or Path.cwd(), stdout, stderr)
+        try:
+            process.wait(timeout)
+        finally:
+            process.kill()
+            status = process.wait()
+        stdout.seek(0)
+        stderr.seek(0)
+        return subprocess.CompletedProcess(words, status, stdout.read(), stderr.read())
 
 
 # These flags keep etcdctl from timing out on a busy machine.
@@ -158,7 +187,7 @@ class Member:
         # If a proxy listens on `peer_port`, set this to the port on which the member itself listens for peers.
         self.peer_listen_port = 0
         self.log_path = f"{self.owned}/log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Run | None = None
 
     @property
     def endpoint(self) -> str:
@@ -195,7 +224,7 @@ class Member:
         ]
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=env, cwd=self.owned)
+            self.process = start_process(command, env, self.owned, log, log)
         if wait:
             self.wait_healthy()
         return self

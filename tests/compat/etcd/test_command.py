@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import oracle
 from tests.support.oracle import ROOT, quorate_command, quorate_path, upstream_binary
 
 URLS = ["--listen-peer-urls=http://127.0.0.1:1", "--listen-client-urls=http://127.0.0.1:1"]
@@ -19,16 +20,7 @@ ADVERTISED = ["--advertise-client-urls=http://127.0.0.1:1", "--initial-advertise
 def run(
     command: list[str], words: list[str], folder: Path, env: dict[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    base = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path()}
-    return subprocess.run(
-        [*command, *words],
-        capture_output=True,
-        text=True,
-        cwd=folder,
-        env={**base, **(env or {})},
-        timeout=20,
-        check=False,
-    )
+    return oracle.run(*command, *words, timeout=20, env={"PYTHONPATH": quorate_path(), **(env or {})}, cwd=folder)
 
 
 def lines(text: str) -> list[dict[str, object]]:

@@ -27,8 +27,8 @@ from typing import IO, Self
 
 from quorate.client import BlockingClient
 from tests.compat.etcdctl.output import Normalizer, Outcome, as_printed_by_3_5, normalize_log_line, without_widths
-from tests.compat.forking import Run, pidfd_open, start_forked
 from tests.compat.members import SingleMember
+from tests.support.forking import Run, pidfd_open, start_forked
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, REFERENCE, Member, environment, upstream_release
 from tests.support.waiting import until
 

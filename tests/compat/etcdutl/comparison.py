@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.compat.etcdctl.output import as_printed_by_3_5
-from tests.compat.forking import start_forked
 from tests.compat.members import copy_sparse
 from tests.compat.offline.history import saved
+from tests.support.forking import start_forked
 from tests.support.oracle import REFERENCE, ROOT, upstream_binary, upstream_release
 
 TIMEOUT = (

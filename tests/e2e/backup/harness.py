@@ -31,10 +31,8 @@ from quorate.proto.auth_pb2 import Role, User
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
-from tests.support.oracle import ROOT, Member, environment, run, upstream_binary
+from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
-
-QUORATE = (sys.executable, "-m", "quorate")
 
 
 def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:

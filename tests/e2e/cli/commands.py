@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from pathlib import Path
 
-from tests.support.oracle import environment
-
-QUORATE = (sys.executable, "-m", "quorate")
+from tests.support.oracle import QUORATE, environment
 
 
 def run(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 import urllib.error
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,13 +14,12 @@ from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.ops.terminal import Terminal
-from tests.support.oracle import Member, environment, run, running, upstream_release
+from tests.support.oracle import QUORATE, Member, environment, run, running, upstream_release
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
 FAST = ["--heartbeat-interval=50", "--election-timeout=300"]
 READY, LIMITED = "ready to serve client requests", "serving only status, member list and serializable reads"
-QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
 
 
 def log_of(member: Member) -> str:

@@ -11,7 +11,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -30,13 +29,12 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.support.oracle import Member, environment, run
+from tests.support.oracle import QUORATE, Member, environment, run
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=8", "--snapshot-catchup-entries=4"]
-QUORATE = (sys.executable, "-m", "quorate.cli.quorate.main")
 KEYS = [f"key{number:02}" for number in range(20)]
 OTHER = {"quorate": "upstream", "upstream": "quorate"}
 SLOW = pytest.mark.slow

@@ -459,8 +459,9 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
             assert f"url={served.address}" in page.read_text()
             served.enter()
             assert not page.exists()
-            leave.write_text("\n")
         finally:
+            if seen.exists():
+                leave.write_text("\n")
             process.terminate()
 
 

@@ -29,6 +29,7 @@ from tests.support.oracle import (
     free_port,
     quorate_command,
     quorate_path,
+    start_process,
     upstream_release,
 )
 
@@ -52,16 +53,14 @@ class MemberProcess:
         self.env = env
         self.folder = folder
         self.health = health
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process = None
 
     def start(self, extra: list[str] | None = None) -> MemberProcess:
         """Start the process."""
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         self.folder.mkdir(exist_ok=True)
         with open(self.folder / "log", "ab") as log:
-            self.process = subprocess.Popen(
-                [*self.command, *(extra or [])], env=env, cwd=self.folder, stderr=log, stdout=log
-            )
+            self.process = start_process([*self.command, *(extra or [])], env, self.folder, log, log)
         return self
 
     def wait_ready(self) -> MemberProcess:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,11 +13,10 @@ from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head, Horizon, encode_record, head_name, horizon_name
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
-from tests.support.oracle import environment
+from tests.support.oracle import QUORATE, environment
 from tests.support.waiting import until
 
 HOUR, DAY = 3600, 86400
-QUORATE = [sys.executable, "-m", "quorate"]
 WRITER = "a" * 12
 
 

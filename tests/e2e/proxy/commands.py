@@ -7,7 +7,15 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.support.oracle import environment, free_port, quorate_command, quorate_path, run, upstream_binary
+from tests.support.oracle import (
+    environment,
+    free_port,
+    quorate_command,
+    quorate_path,
+    run,
+    start_process,
+    upstream_binary,
+)
 from tests.support.waiting import until
 
 
@@ -41,9 +49,7 @@ class Proxy:
         args = (args[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *args[1:])
         with open(self.log_path, "wb") as log:
             full = environment({"PYTHONPATH": quorate_path(), **env})
-            self.process = subprocess.Popen(
-                [*command_of(kind), *args], stdout=log, stderr=log, env=full, cwd=self.folder
-            )
+            self.process = start_process([*command_of(kind), *args], full, self.folder, log, log)
 
     @property
     def endpoint(self) -> str:

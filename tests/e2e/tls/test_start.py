@@ -26,6 +26,7 @@ from tests.support.oracle import (
     free_port,
     quorate_command,
     quorate_path,
+    start_process,
     upstream_binary,
 )
 from tests.support.waiting import until
@@ -98,7 +99,7 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
     args = [word.replace("=D/", f"={pki}/") for word in args]
     log = folder / "log"
     with open(log, "wb") as file:
-        process = subprocess.Popen([*command, *args], stderr=file, stdout=subprocess.DEVNULL, env=env, cwd=folder)
+        process = start_process([*command, *args], env, folder, file, file)
     until(lambda: process.poll() is not None or "serving client traffic" in log.read_text(), 40)
     status = process.poll()
     process.kill()

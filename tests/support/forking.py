@@ -1,10 +1,10 @@
-"""A fork server that starts Quorate's etcdctl or etcdutl as a process, without Python's startup time.
+"""A fork server that starts Quorate's commands as processes, without the time that their imports take.
 
 Each run is a separate process with its own arguments, environment, signals and exit status. For each run, the client
-sends four file descriptors: a new connection, stdin, stdout and stderr. On the connection it then sends a JSON line
-{words, env, cwd}, and receives a line with the pid and later a line with the exit status.
+sends four file descriptors: a new connection, stdin, stdout and stderr. On the connection it then sends the request as
+a line of JSON, and receives a line with the pid and later a line with the exit status.
 
-This module must not import pytest or tests.support, because a larger server takes longer to fork.
+This module must not import pytest or other test modules, because a larger server takes longer to fork.
 """
 
 from __future__ import annotations
@@ -13,28 +13,46 @@ import atexit
 import ctypes
 import functools
 import gc
+import itertools
 import json
 import os
+import resource
 import select
 import signal
 import socket
 import subprocess
 import sys
+import threading
+import time
 import traceback
 from importlib import import_module
 from pathlib import Path
 from typing import IO, Any, NoReturn
 
 ROOT = Path(__file__).resolve().parents[2]
+SOURCE = str(ROOT / "src")
+# The modules below `quorate` that each server imports. The first one has the command's `main`.
 PRELOADED = {
-    "etcdctl": (
+    "etcd": (
+        "cli.etcd.command", "cli.etcd.flags", "cli.etcd.logger", "cli.etcd.settings", "cli.etcd.configfile",
+        "cli.framework.program", "runtime.process", "runtime.tls.contexts",
+    ),
+    "etcdctl": tuple(f"cli.etcdctl.{name}" for name in (
         "main", "auth", "connect", "endpoint", "kv", "lease", "lock", "maintenance", "member", "offline",
         "printers.fields", "printers.gojson", "printers.simple", "printers.table", "session", "snapshot", "txn",
         "watch", "v2.members", "hints",
+    )),
+    "etcdutl": (
+        *(f"cli.etcdutl.{name}" for name in ("main", "compressed", "directory", "printer", "snapshot", "verify")),
+        *(f"ops.offline.{name}" for name in ("defrag", "hashkv", "migrate", "restore", "status", "verify")),
     ),
-    "etcdutl": ("main", "compressed", "directory", "printer", "snapshot", "verify"),
+    "quorate": (
+        "cli.quorate.main",
+        *(f"cli.quorate.{name}.command" for name in ("backup", "doctor", "member", "recover", "restore", "undo")),
+    ),
 }  # fmt: skip
-OFFLINE_MODULES = ("defrag", "hashkv", "migrate", "restore", "status", "verify")
+# Members take turns among several servers, so that those of one cluster have different hash seeds.
+_member_servers = itertools.cycle(range(3))
 SYS_PIDFD_OPEN = 434  # the system call's number on x86-64 and on Arm
 
 
@@ -50,30 +68,34 @@ class Run:
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
-        self.pid = self._read_number(60)
+        self._lock = threading.Lock()
+        self.pid = self._read_number()
         self.returncode: int | None = None
 
-    def _read_number(self, timeout: float) -> int:
-        self._connection.settimeout(timeout)
+    def _read_number(self) -> int:
         # Read without buffering, so that reading the pid line does not also consume the exit status line.
         with self._connection.makefile("rb", buffering=0) as replies:
             line = replies.readline()
         assert line, "the fork server has died"
         return int(line)
 
+    def _exited(self, timeout: float) -> bool:
+        with self._lock:
+            if self.returncode is None:
+                poller = select.poll()
+                poller.register(self._connection, select.POLLIN)
+                if poller.poll(1000 * timeout):
+                    self.returncode = self._read_number()
+                    self._connection.close()
+        return self.returncode is not None
+
     def poll(self) -> int | None:
-        try:
-            return self.wait(0.001)
-        except subprocess.TimeoutExpired:
-            return None
+        self._exited(0)
+        return self.returncode
 
     def wait(self, timeout: float = 60) -> int:
-        if self.returncode is None:
-            try:
-                self.returncode = self._read_number(timeout)
-            except TimeoutError:
-                raise subprocess.TimeoutExpired(f"process {self.pid}", timeout) from None
-            self._connection.close()
+        if not self._exited(max(timeout, 0)):
+            raise subprocess.TimeoutExpired(f"process {self.pid}", timeout)
         return self.returncode
 
     def send_signal(self, sig: int) -> None:
@@ -83,17 +105,20 @@ class Run:
             except ProcessLookupError:  # The process has just exited.
                 pass
 
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)
 
 
 @functools.cache
-def _server(program: str) -> socket.socket:
-    """Start the fork server of a program. It exits when this process closes the returned socket."""
+def _server(program: str, path: str, _number: int) -> socket.socket:
+    """Start a fork server with this PYTHONPATH. It exits when this process closes the returned socket."""
     client, server = socket.socketpair()
-    env = {**os.environ, "PYTHONPATH": f"{ROOT / 'src'}{os.pathsep}{ROOT}"}
+    env = {**os.environ, "PYTHONPATH": path}
     with server:
-        command = [sys.executable, "-m", "tests.compat.forking", program, str(server.fileno())]
+        command = [sys.executable, "-m", "tests.support.forking", program, str(server.fileno())]
         process = subprocess.Popen(command, env=env, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[server.fileno()])
     atexit.register(process.wait)
     atexit.register(client.shutdown, socket.SHUT_RDWR)
@@ -101,21 +126,22 @@ def _server(program: str) -> socket.socket:
 
 
 def start_forked(program: str, words: list[str], env: dict[str, str], cwd: str, *streams: IO[Any] | int) -> Run:
-    """Start "etcdctl" or "etcdutl". `streams` are its stdin, stdout and stderr."""
+    """Start one of the programs in PRELOADED. `streams` are its stdin, stdout and stderr."""
+    server = _server(program, env.get("PYTHONPATH", SOURCE), next(_member_servers) if program == "etcd" else 0)
     connection, remote = socket.socketpair()
     with remote:
         handles = [each if isinstance(each, int) else each.fileno() for each in (remote, *streams)]
-        socket.send_fds(_server(program), [b"x"], handles)
-    connection.sendall(json.dumps({"words": words, "env": env, "cwd": cwd}).encode() + b"\n")
+        socket.send_fds(server, [b"x"], handles)
+    umask = int(Path("/proc/self/status").read_text().partition("Umask:")[2].split()[0], 8)
+    files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    request = {"words": words, "env": env, "cwd": cwd, "umask": umask, "files": files}
+    connection.sendall(json.dumps(request).encode() + b"\n")
     return Run(connection)
 
 
 def serve(program: str, client: socket.socket) -> None:
     for name in PRELOADED[program]:
-        import_module(f"quorate.cli.{program}.{name}")
-    if program == "etcdutl":
-        for name in OFFLINE_MODULES:
-            import_module(f"quorate.ops.offline.{name}")
+        import_module(f"quorate.{name}")
     # Freeze existing objects, so that garbage collection in a forked child does not copy shared memory pages.
     gc.freeze()
     # Maps each child's pidfd to its pid and the file descriptor of its client connection.
@@ -125,6 +151,8 @@ def serve(program: str, client: socket.socket) -> None:
             if ready is client:
                 _, handles, _, _ = socket.recv_fds(client, 1, 4)
                 if not handles:
+                    for pid, _ in children.values():
+                        os.kill(pid, signal.SIGKILL)
                     return
                 connection, *finished = handles
                 if (pid := os.fork()) == 0:
@@ -151,10 +179,16 @@ def run_request(program: str, connection: int, streams: list[int]) -> NoReturn:
             os.dup2(handle, target)
         os.closerange(3, 1024)
         os.chdir(request["cwd"])
+        os.umask(request["umask"])
+        resource.setrlimit(resource.RLIMIT_NOFILE, request["files"])
         os.environ.clear()
         os.environ.update(request["env"])
+        time.tzset()
         sys.argv = [program, *request["words"]]
-        import_module(f"quorate.cli.{program}.main").main()
+        import_module(f"quorate.{PRELOADED[program][0]}").main()
+    except SystemExit as stop:
+        sys.stdout.flush()
+        os._exit(stop.code or 0)
     except BaseException:
         traceback.print_exc()
         sys.stderr.flush()
