@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 
 from tests.support.oracle import Member
 
-HEX_ID = re.compile(r"\b[0-9a-f]{12,16}\b")
-DECIMAL_ID = re.compile(r"\b\d{15,20}\b")
+ID = re.compile(r"\b([0-9a-f]{12,16}|\d{17,20})\b")  # hexadecimal or decimal
 
 
 @dataclass
@@ -40,7 +39,7 @@ class Normalizer:
         text = re.sub(r"\b3\.\d+\.\d+\b", "VERSION", text)
         text = re.sub(r'"ts":"[^"]*"', '"ts":"TS"', text)
         text = re.sub(r"0xc[0-9a-f]+", "POINTER", text)
-        return DECIMAL_ID.sub(self._id, HEX_ID.sub(self._id, text))
+        return ID.sub(self._id, text)
 
     def _id(self, match: re.Match[str]) -> str:
         word = match.group(0)
