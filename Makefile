@@ -220,9 +220,12 @@ endif
 	echo '$(BUILD)' >$@
 
 # The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do.
-.venv/.dev: pyproject.toml | .venv/.base
-	$(BIN)/python tools/requirements.py | xargs $(BIN)/pip install -q --disable-pip-version-check --no-compile
+.venv/.commands: pyproject.toml | .venv/.base
 	test -e .venv/.built || QUORATE_PURE=1 $(BIN)/python tools/install.py
+	touch $@
+
+.venv/.dev: .venv/.commands
+	$(BIN)/python tools/requirements.py | xargs $(BIN)/pip install -q --disable-pip-version-check --no-compile
 	touch $@
 
 # Other programs

@@ -38,7 +38,7 @@ def main() -> int:
         options = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
         return pytest(CORES + 1, *options, *arguments)
     # These tests often wait for timeouts, so one worker per core would leave the cores idle.
-    first = pytest(CORES + 3, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
+    first = pytest(CORES + 4, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
     print("Running the core packages' tests with the compiled modules:", flush=True)
     second = pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
     return max({first, second} - {NO_TESTS}, key=abs, default=NO_TESTS)

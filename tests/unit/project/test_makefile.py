@@ -19,7 +19,8 @@ def make(tree, *arguments):
 @pytest.fixture
 def tree(tmp_path):
     """A source tree in which `make build` has just run."""
-    for name in (MODULE, SCRIPT, "pyproject.toml", ".venv/.base", ".venv/.dev", ".venv/bin/python"):
+    stamps = (".venv/.base", ".venv/.commands", ".venv/.dev")
+    for name in (MODULE, SCRIPT, "pyproject.toml", *stamps, ".venv/bin/python"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
     shutil.copy(shutil.which("true"), tmp_path / ".venv/bin/python")
