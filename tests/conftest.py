@@ -8,6 +8,7 @@ import fcntl
 import gc
 import os
 import signal
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from quorate.client import BlockingClient
+from tests.support import oracle
 from tests.support.oracle import Member, running
 
 # These suites are too slow for `make test` and get the `long` marker, as does every test that starts upstream etcd.
@@ -29,6 +31,8 @@ LONG = (
 FIRST = ("e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/packaging/test_distributions.py")
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
+
+oracle.use_fork_server = sys.platform == "linux"
 
 # Disable grpcio's fork handler, because it can abort a child process that is started with `preexec_fn`. No test needs
 # the handler, since none uses grpcio in a forked child.

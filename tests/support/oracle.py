@@ -32,6 +32,7 @@ from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # display name of each kind of server in reports
+use_fork_server = False  # set by tests/conftest.py; benchmarks must measure ordinary processes
 _ports = random.Random(os.getpid() ^ time.time_ns())
 _taken: set[int] = set()
 # Holds the descriptor of a lock file that concurrent test runs share. Locking byte N of the file reserves port N.
@@ -109,7 +110,7 @@ def start_process(
     """Start a command without input. In tests, but not in benchmarks, a fork server starts Quorate's commands."""
     words = list(map(str, command))
     programs = {"etcd": quorate_command(), "etcdctl": QUORATE_ETCDCTL, "etcdutl": QUORATE_ETCDUTL, "quorate": QUORATE}
-    can_fork = "PYTEST_CURRENT_TEST" in os.environ and sys.platform == "linux" and env.get("PYTHONPATH") in ("", SOURCE)
+    can_fork = use_fork_server and env.get("PYTHONPATH") in ("", SOURCE)
     can_fork = can_fork and Path(words[0]).parent == Path(sys.executable).parent  # not another installation's command
     with open(os.devnull) as stdin:
         for program, prefix in programs.items():
@@ -178,6 +179,7 @@ class Member:
         self.initial_cluster_state = ""
         self.discovery: list[str] = []  # flags that take the place of --initial-cluster
         self.env: dict[str, str] = {}
+        self.launcher: list[str] = []  # a command that runs the server's command line
         self.owned = tempfile.mkdtemp(prefix="quorate-test-")
         self.data_dir = data_dir or f"{self.owned}/data"
         self.flags = flags or []
@@ -224,7 +226,7 @@ class Member:
         ]
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         with open(self.log_path, "ab") as log:
-            self.process = start_process(command, env, self.owned, log, log)
+            self.process = start_process([*self.launcher, *command], env, self.owned, log, log)
         if wait:
             self.wait_healthy()
         return self

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import os
-import resource
 import socket
 import struct
-import subprocess
 import threading
 
 import psutil
@@ -138,20 +136,9 @@ def end_of_frames(seen: bytes) -> int:
 def test_idle_connections_are_evicted_when_descriptors_run_out():
     """New clients are still served and writes still succeed when idle connections exceed the descriptor limit."""
     member = Member("quorate")
-    wrapped = subprocess.Popen
-
-    def limited(*args, **kwargs):
-        def lower():
-            resource.setrlimit(resource.RLIMIT_NOFILE, (400, 400))
-
-        return wrapped(*args, preexec_fn=lower, **kwargs)
-
-    subprocess.Popen = limited
+    member.launcher = ["sh", "-c", 'ulimit -n 400 && exec "$@"', "sh"]
     try:
         member.start()
-    finally:
-        subprocess.Popen = wrapped
-    try:
         with HealthMonitor(member, 60) as monitor, contextlib.ExitStack() as stack:
             for greeting in (b"", frames.PREFACE + frames.settings_frame([]), GET):
                 stack.enter_context(raw_connections(member.client_port, 400, greeting))
