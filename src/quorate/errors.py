@@ -157,6 +157,7 @@ NO_LEADER: Final = _etcd(UNAVAILABLE, "no leader")
 NOT_READY: Final = _etcd(UNAVAILABLE, "no leader since this member started")
 # NOT_READY for etcd's Go client, which retries a write on another endpoint only after this text (client/v3/retry.go).
 NOT_READY_GO: Final = RpcError(UNAVAILABLE, "there is no connection available")
+WAITING: Final = "etcdserver: member is waiting: "  # followed by the reason; the call was not executed
 LEADER_CHANGED: Final = _etcd(UNAVAILABLE, "leader changed")
 STOPPED: Final = _etcd(UNAVAILABLE, "server stopped")
 TIMEOUT: Final = _etcd(UNAVAILABLE, "request timed out")

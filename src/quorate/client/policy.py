@@ -106,6 +106,7 @@ class Retry:
         if (
             isinstance(failure, Unprocessed)
             or error.text in (errors.NOT_READY.text, errors.NOT_READY_GO.text)
+            or error.text.startswith(errors.WAITING)
             or (self._read and error.code == errors.UNAVAILABLE)
             # Well before the deadline, this is the server's own timeout: it found no leader, and did nothing.
             or (error.code == errors.DEADLINE_EXCEEDED and left_s > NEARLY_OVER_S)

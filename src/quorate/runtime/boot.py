@@ -34,12 +34,14 @@ _MCL_CURRENT: Final = 1
 _MCL_FUTURE: Final = 2
 
 
-def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security) -> ServerComponents:
-    """Return the server's components, and complete `settings.server`. Raises StartError, CorruptError or OSError."""
+def bootstrap_options(settings: MemberSettings, disk: Disk, log: Log, security: Security) -> BootstrapOptions:
+    """Return the options for `boot`, and complete and log `settings.server`. Raises StartError or OSError."""
     config = settings.server
     if settings.compaction_retention != "0":
         config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention)
     config.client_cert_auth = settings.client_tls.client_cert_auth
+    if settings.auto_membership and (settings.registry is not None or settings.srv_domain):
+        raise StartError("--auto-membership needs a fixed --initial-cluster, and cannot be combined with discovery")
     initialized = has_segments(disk, config.wal_dir)
     if settings.srv_domain:
         cluster = {} if initialized else members_of_domain(settings, log)
@@ -51,7 +53,7 @@ def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security:
     if config.max_request_bytes > RECOMMENDED_REQUEST_BYTES:
         sizes = {"max-request-bytes": config.max_request_bytes, "recommended-request-bytes": RECOMMENDED_REQUEST_BYTES}
         log.warn("etcdserver/bootstrap.go", "exceeded recommended request limit", **sizes)
-    options = BootstrapOptions(
+    return BootstrapOptions(
         initial_cluster=cluster,
         initial_cluster_token=settings.registry.token if settings.registry else settings.initial_cluster_token,
         registry=settings.registry,
@@ -62,8 +64,14 @@ def boot(settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security:
         backend=_backend_options(settings),
         store=_store_options(settings),
     )
+
+
+def boot(
+    settings: MemberSettings, loop: UvLoop, disk: Disk, log: Log, security: Security, options: BootstrapOptions
+) -> ServerComponents:
+    """Return the server's components. Raises StartError, CorruptError or OSError."""
     peers = RemotePeers(log, security.dialing, settings.local_address())
-    components = Bootstrap(loop, disk, log, config, options, peers).run()
+    components = Bootstrap(loop, disk, log, settings.server, options, peers).run()
     with ExitStack() as failed:
         failed.callback(components.close)
         if settings.memory_mlock:

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
+from quorate.auto_membership.admission import Admission
 from quorate.base.urls import Url
 from quorate.gateway.handler import Gateway
 from quorate.http.collect import Metrics
@@ -70,7 +71,8 @@ class Handlers:
         server = self._server
         mux = Mux(self._log)
         self._versions.register_peer(mux)
-        web = PeerWeb(self._loop, network.identity, server, mux)
+        others = Admission(server, network.dialer, mux) if self._settings.auto_membership else mux
+        web = PeerWeb(self._loop, network.identity, server, others)
         handler = PeerHandler(self._loop, disk, self._log, network, server.config.snap_dir, web)
         self.metrics.peers = lambda: samples(network, handler, server.cluster)
         return handler

@@ -13,7 +13,7 @@ import os
 import resource
 import socket
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.base.start_error import StartError
@@ -118,6 +118,21 @@ class Listeners:
                 ports.append(Port(url, listen(url, self._settings.reuse_port), url.host in secure & plain))
 
     # Serve
+
+    def serve_while_waiting(self, peers: HttpHandler, router: Router, web: HttpHandler) -> Callable[[], None]:
+        """Serve all ports until the returned function is called. They stay bound, for the server to take over."""
+        security = self._security
+        ports = [(port, peers, security.gate_for_peers(port.url)) for port in self.peers]
+        ports += [(port, web, security.gate_for_metrics(port.url)) for port in self.metrics]
+        for port in (*self.clients, *self.web):
+            ports.append((port, web, security.gate_for_clients(port.url, port.allow_plaintext)))
+        serving = ExitStack()
+        for port, handler, gate in ports:
+            listener = Listener(self._loop, router, handler, self._limits(), self._log)
+            listener.max_connections = self._connection_limit(port)
+            serving.callback(listener.close)
+            self._spawn(listener.serve(port.sock.dup(), gate))
+        return serving.close
 
     def serve_peers(self, handler: HttpHandler) -> None:
         for port in self.peers:

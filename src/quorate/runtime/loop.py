@@ -25,6 +25,7 @@ from typing import Final
 
 import uvloop
 
+from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
 from quorate.interfaces import Log, Loop, NullLog, Timer
 from quorate.runtime.log.zap import ZapLog, stack_of
@@ -268,6 +269,8 @@ def log_fatal(log: ZapLog, error: BaseException) -> None:
             fields["offset"] = error.offset
         text = "data is corrupt; stopping the member. Replace the member, or restore the cluster from a snapshot"
         log.fatal("etcdserver/server.go", text, **fields)
+    elif isinstance(error, StartError):
+        log.fatal("etcdmain/etcd.go", error.headline, error=str(error))
     elif isinstance(error, OSError):
         if error.errno in _DISK_FULL:
             what = "the disk is full; stopping the member. Free some disk space, then restart the member"

@@ -9,6 +9,8 @@ As in etcd, clients can connect before the member is ready, but get no response 
 that restarts and finds no leader (api.no_quorum). To embed a member, give `Member` its own loop, or use `MemberThread`
 (runtime.embedded).
 
+With --auto-membership, an empty or removed member waits after it has bound its ports (auto_membership.startup).
+
 A storage failure or corrupt state stops the member immediately, through `MemberLoop.fatal`.
 """
 
@@ -23,8 +25,11 @@ from typing import Final
 from quorate.api.callstats import CallStats
 from quorate.api.no_quorum import NoQuorumMode
 from quorate.api.services import Services
+from quorate.auto_membership.startup import Startup
 from quorate.base.histogram import RPC_SECONDS, Histogram
+from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
+from quorate.errors import CorruptError
 from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
@@ -32,7 +37,7 @@ from quorate.peer.versions import Identity
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from quorate.runtime.audit.sink import open_audit_log
 from quorate.runtime.backup import FAMILIES, BackupAgent
-from quorate.runtime.boot import boot
+from quorate.runtime.boot import boot, bootstrap_options
 from quorate.runtime.handlers import Handlers
 from quorate.runtime.listeners import Listeners
 from quorate.runtime.log.zap import ZapLog
@@ -40,8 +45,11 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.peers import PeerDialer
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.startup.archive import ArchiveProcess
+from quorate.runtime.startup.waiting import Waiting
 from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
+from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import Router
@@ -74,6 +82,7 @@ class Member:
         self._serves_clients = False
         self.router = Router()
         self.server: Server | None = None
+        self._startup: Startup | None = None
         self._tracing: Tracing | None = None
         self._backup: BackupAgent | None = None
         self._open = ExitStack()  # resources to close after the server has stopped
@@ -94,11 +103,51 @@ class Member:
             self._start_tracing()
             self._open.callback(self.listeners.close)
             self.listeners.bind()
+            election_ns, source = self.settings.server.election_ns, self.settings.local_address()
+            self._dialer = PeerDialer(self.loop, self.log, election_ns, self._security.dialing, source)
+            self._open.callback(self._dialer.close)
+            options = bootstrap_options(self.settings, self._disk, self.log, self._security)
+            if self.settings.auto_membership:
+                self._start_automatically(options)
+            else:
+                self._start_server(options)
+            failed.pop_all()
+
+    def _start_automatically(self, options: BootstrapOptions) -> None:
+        """Start the server once automatic membership allows it. An error after a wait is fatal."""
+        config, archive = self.settings.server, None
+        if self.settings.backup_url:
+            archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
+            self._open.callback(archive.close)
+        startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
+        if not startup.must_wait():
+            self._start_server(options)
+            return
+        answers = Waiting(lambda: startup.reason)
+        waiting = self._open.enter_context(ExitStack())
+        waiting.callback(self.listeners.serve_while_waiting(startup, answers.router, answers))
+        waiting.callback(startup.stop)
+
+        def start() -> None:
+            waiting.close()
+            try:
+                self._start_server(options)
+            except (StartError, CorruptError, OSError) as error:
+                self.loop.fatal(error)
+
+        startup.run(self._dialer, start)
+
+    def _start_server(self, options: BootstrapOptions) -> None:
+        with ExitStack() as failed:
             audit = open_audit_log(self.settings, self.loop, self.log)
             if audit is not None:
                 self._open.callback(audit.close)
-            components = boot(self.settings, self.loop, self._disk, self.log, self._security)
+            if self._startup is not None:
+                self._startup.configure()
+            components = boot(self.settings, self.loop, self._disk, self.log, self._security, options)
             failed.callback(components.close)
+            if self._startup is not None:
+                self._startup.started(components.cluster.cluster_id)
             network = self._connect_peers(components)
             server = Server(components)
             failed.pop_all()
@@ -144,10 +193,7 @@ class Member:
             config.peer_read_timeout_ns,
             config.peer_write_timeout_ns,
         )
-        local_address = self.settings.local_address()
-        dialer = PeerDialer(self.loop, self.log, config.election_ns, self._security.dialing, local_address)
-        self._open.callback(dialer.close)
-        network = Network(self.loop, self.log, dialer, identity)
+        network = Network(self.loop, self.log, self._dialer, identity)
         self._open.callback(network.stop)
         network.flush_sockets = self.listeners.flush_peers
         components.transport = network
@@ -210,6 +256,8 @@ class Member:
         self.log.warn("etcdserver/server.go", "server error", error=reason)
         self.log.warn("etcdserver/server.go", "data-dir used by this member must be removed")
         server.leave()
+        if self._startup is not None:
+            self._startup.removed()
         if self.on_removed is not None:
             self.on_removed()
 

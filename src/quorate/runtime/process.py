@@ -68,13 +68,10 @@ class Process:
         except DiscoveryFailedError as error:
             self._log_discovery_failure(error)
             return 1
-        except StartError as error:
-            self.log.fatal(_MAIN, error.headline, error=str(error))
-            return 1
         except ListenError as error:
             self.log.fatal(_MAIN, StartError.headline, error=str(error))
             return 1
-        except (CorruptError, OSError) as error:
+        except (StartError, CorruptError, OSError) as error:
             log_fatal(self.log, error)
             return 1
         self.loop.run()
@@ -139,7 +136,18 @@ class Process:
 
     def _removed(self) -> None:
         self._console.stop_monitoring()
-        self.member.stop(self.loop.stop)
+        self.member.stop(self._stay_out if self.settings.auto_membership else self.loop.stop)
+
+    def _stay_out(self) -> None:
+        """Start again as a removed member, which only waits. A supervisor would restart a process that exits."""
+        if self.signal is not None:
+            self.loop.stop()
+            return
+        self.member = Member(self.settings, self.log, self.loop, OsDisk())
+        try:
+            self.member.start()
+        except (StartError, ListenError, OSError) as error:
+            self.loop.fatal(error)
 
     def _on_signal(self, number: int) -> None:
         self.signal = number

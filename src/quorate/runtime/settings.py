@@ -71,6 +71,8 @@ class MemberSettings:
         "Initial cluster token for the etcd cluster during bootstrap.\nSpecifying this can protect you from unintended "
         "cross-cluster interaction when running multiple clusters.")
     new_cluster: bool = True
+    auto_membership: bool = flag("auto-membership", "bool", False,
+        "Form, join and repair the cluster of --initial-cluster automatically. --initial-cluster-state is ignored.")
     force_new_cluster: bool = flag("force-new-cluster", "bool", False, "Force to create a new one-member cluster.")
     unsafe_no_fsync: bool = flag("unsafe-no-fsync", "bool", False, "Disables fsync, unsafe, will cause data loss.")
     memory_mlock: bool = flag("memory-mlock", "bool", False,
@@ -136,7 +138,8 @@ class MemberSettings:
     backup_work_dir: str = flag("backup-work-dir", "string", "",
         "Directory for the temporary files of backups. The default is $TMPDIR, or else /var/tmp.")
     backup_restore_if_empty: bool = flag("backup-restore-if-empty", "bool", False,
-        "If the member has no data, restore the newest state from --backup-url. Only for a cluster of one member.")
+        "If the member has no data, restore the newest state from --backup-url. A cluster of several members needs "
+        "--auto-membership.")
     backup_identity: str = flag("backup-identity", "string", "",
         "Path to the age secret key with which --backup-restore-if-empty reads an encrypted archive.")
 

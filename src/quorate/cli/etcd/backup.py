@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from typing import Final
 
 from quorate.cli.etcd.values import SettingError, Values
@@ -12,7 +11,6 @@ from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
 from quorate.runtime.settings import MemberSettings
 
-RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
 STAGING: Final = "self-restore.tmp"
 """The directory in the data directory in which a member builds its restored `member` directory."""
 
@@ -40,7 +38,8 @@ def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
     if "AGE-SECRET-KEY-" in settings.backup_identity.upper():
         raise SettingError("--backup-identity must be the path of a file, not the secret key itself")
     if settings.backup_restore_if_empty:
-        _check_alone(settings)
+        if not settings.auto_membership:
+            _check_alone(settings)
         if settings.backup_recipients and not settings.backup_identity:
             log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
     elif settings.backup_identity:
@@ -86,36 +85,25 @@ def _check_alone(settings: MemberSettings) -> None:
         problem = f"--initial-cluster has {count} members"
     raise SettingError(
         f"--backup-restore-if-empty is only for a cluster of one member, and {problem}; "
-        "replace a lost member with `etcdctl member add`, or restore all members with `quorate restore`"
+        "set --auto-membership, replace a lost member with `etcdctl member add`, "
+        "or restore all members with `quorate restore`"
     )
 
 
 def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     """Restore the member if it has no data. Return whether it may start; if not, the reason has been logged."""
     from quorate.runtime.backup import CALLER, relay
-    from quorate.runtime.child import spawn
     from quorate.runtime.disk import OsDisk
+    from quorate.runtime.startup.archive import spawn_restore
     from quorate.storage.wal import has_segments
 
     server = settings.server
-    alone = ",".join(f"{server.name}={url}" for url in settings.peer_urls())  # an embedded member has no default
-    config = {
-        "url": settings.backup_url,
-        "identity": settings.backup_identity,
-        "work_dir": settings.backup_work_dir,
-        "options": {
-            "name": server.name,
-            "data_dir": server.data_dir,
-            "wal_dir": server.dedicated_wal_dir,
-            "initial_cluster": settings.initial_cluster or alone,
-            "initial_cluster_token": settings.initial_cluster_token,
-            "peer_urls": settings.peer_urls(),
-        },
-    }
     try:
-        if has_segments(OsDisk(), server.wal_dir) and not os.path.exists(f"{server.data_dir}/{STAGING}"):
+        has_wal = has_segments(OsDisk(), server.wal_dir)
+        if (has_wal or settings.auto_membership) and not os.path.exists(f"{server.data_dir}/{STAGING}"):
             return True
-        process, stdin = spawn(RESTORE_MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        task = "clean" if settings.auto_membership else "restore"  # automatic membership decides later who restores
+        process, stdin = spawn_restore(settings, task, settings.peer_urls(), settings.initial_cluster_token)
     except OSError as error:
         log.error(CALLER, "failed to restore from the archive", error=str(error))  # noqa: TRY400
         return False

@@ -1,4 +1,4 @@
-"""The child process that restores a member without data (--backup-restore-if-empty).
+"""The child process that restores a member without data (--backup-restore-if-empty), or looks for its backups.
 
 It reads its settings from stdin, logs through the member, and exits with 0 if the member may start. It builds the data
 in a staging directory, and moves it into place last. If that directory exists at the next start, the restore was
@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.auto_membership.state import STATE_FILE
 from quorate.base.fsync import sync_dir
 from quorate.base.units import human_bytes
 from quorate.cli.etcd.backup import STAGING
@@ -57,21 +58,34 @@ class _Progress:
             _LOG.info(CALLER, "restoring", stage=stage, done=human_bytes(done), total=human_bytes(total))
 
 
+def _histories(store: Store, must_exist: bool) -> list[str]:
+    if not isinstance(store, DirectoryStore) or os.path.isdir(store.url):
+        return history_names(store)
+    if must_exist:
+        raise ArchiveError(
+            f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"
+        )
+    return []
+
+
+def _log_newest(store: Store, must_exist: bool) -> None:
+    """Log the position of the newest backup, in a form that sorts by age."""
+    if names := _histories(store, must_exist):
+        newest = f"{read_tip(store, names[-1]).revision:020}/{names[-1]}"  # every restore raises the revision
+        _LOG.info(CALLER, "the archive holds a backup", archive=store.url, newest=newest)
+
+
 def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions) -> None:
     """Create the member's directory, unless it has data or the archive is new. The caller holds the lock."""
     paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
     _clean_up(options)
     if has_segments(OsDisk(), paths.wal) or os.path.exists(f"{options.data_dir}/{RESTORING}"):
         return  # the member starts, or explains what is wrong with its files
-    if isinstance(store, DirectoryStore) and not os.path.isdir(store.url):
-        raise ArchiveError(
-            f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"
-        )
-    names = history_names(store)
+    names = _histories(store, must_exist=True)
     if not names:
         _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
         return
-    if any(files for _, _, files in os.walk(paths.member)):
+    if any(not name.startswith(STATE_FILE) for _, _, files in os.walk(paths.member) for name in files):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     tip = read_tip(store, names[-1])
     if tip.snapshot.endswith(ENCRYPTED) and not identity:
@@ -80,7 +94,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     identities = read_identities(identity) if identity else []
     archive = Archive(store, identities, Scratch(work_dir or options.data_dir), _Progress())
     with suppress(FileNotFoundError):
-        shutil.rmtree(paths.member)  # only empty directories
+        shutil.rmtree(paths.member)  # it holds no data
     os.mkdir(staging, 0o700)
     make_path_durable(OsDisk(), staging)
     try:
@@ -136,7 +150,7 @@ def _exit_with_member() -> None:
 
 
 def main() -> None:
-    """Run the restore that stdin describes."""
+    """Run the task that stdin describes."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     config = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_exit_with_member, daemon=True).start()
@@ -145,9 +159,15 @@ def main() -> None:
         os.makedirs(options.data_dir, 0o700, exist_ok=True)
         with suppress(OSError):  # some network file systems cannot lock a directory
             fcntl.flock(os.open(options.data_dir, os.O_RDONLY), fcntl.LOCK_EX)
-        restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
+        if config["task"] == "clean":
+            _clean_up(options)
+        elif config["task"] == "find":
+            _log_newest(open_store(config["url"]), config["must_exist"])
+        else:
+            restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
     except (ArchiveError, BackupError, CorruptError, OSError) as error:
-        _LOG.error(CALLER, "failed to restore from the archive", error=str(error))
+        verb = "read" if config["task"] == "find" else "restore from"
+        _LOG.error(CALLER, f"failed to {verb} the archive", error=str(error))
         os._exit(1)
     os._exit(0)
 

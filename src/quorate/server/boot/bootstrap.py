@@ -122,6 +122,9 @@ class BootstrapOptions:
     registry: Registry | None = None
     """A discovery service that provides the members of a new cluster. `initial_cluster` then lists only this member."""
 
+    assigned: Cluster | None = None
+    """The members and IDs that --auto-membership has chosen for a first start. They replace `initial_cluster`."""
+
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
 
@@ -183,13 +186,13 @@ class Bootstrap:
 
     def _first_start(self, index: int) -> Cluster:
         config = self.config
-        initial = self._initial_cluster()
-        local_id = self._local_id(initial)
         if index > 0:
             # etcd would continue, and silently skip new entries up to the old database's consistent index.
             raise StartError(
                 f"database file ({self.db_path}) has data, but there is no WAL in {config.wal_dir}; {_WAL_ADVICE}"
             )
+        initial = self._initial_cluster()
+        local_id = self._local_id(initial)
         metadata = Metadata(NodeID=local_id, ClusterID=initial.cluster_id).SerializeToString(deterministic=True)
         touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         self.wal = Wal.create(self.disk, config.wal_dir, metadata, self.log, self._wal_options())
@@ -217,6 +220,8 @@ class Bootstrap:
 
     def _initial_cluster(self) -> Cluster:
         options, config = self.options, self.config
+        if options.assigned is not None:
+            return options.assigned
         urls = options.initial_cluster
         check_initial(
             config.name,
@@ -259,7 +264,7 @@ class Bootstrap:
         return found
 
     def _local_id(self, initial: Cluster) -> int:
-        member = initial.member_by_name(self.config.name)
+        member = initial.member(initial.local_id) or initial.member_by_name(self.config.name)
         assert member is not None, self.config.name
         return member.id
 

@@ -95,15 +95,19 @@ class Members:
         urls = sorted(peer_urls)
         member_id = with_promotion_mark(compute_member_id(urls, "", now_s), is_learner and auto_promote)
         member = Member(member_id, urls, is_learner=is_learner)
-        error = self._check_add(is_learner)
+        self.add_member(member, lambda refused: then(None if refused is not None else member, refused))
+
+    def add_member(self, member: Member, then: Callback) -> None:
+        """Add a member that already has an ID."""
+        error = self._check_add(member.is_learner)
         if error is not None:
-            then(None, error)
+            then(error)
             return
-        if is_learner:
+        if member.is_learner:
             change = ConfChange(0, ADD_LEARNER_NODE, member.id, learner_json(member, self._config.max_learners))
         else:
             change = ConfChange(0, ADD_NODE, member.id, member_json(member))
-        self._change(change, lambda refused: then(None if refused is not None else member, refused))
+        self._change(change, then)
 
     def _check_add(self, is_learner: bool) -> RpcError | None:
         if not self._config.strict_reconfig_check:

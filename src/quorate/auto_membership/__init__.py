@@ -1,0 +1,6 @@
+"""--auto-membership: members form, join and repair their cluster without an operator. See docs/membership.md.
+
+Reading order: `report` (what members tell each other), `state` (what a member remembers), `decisions` (every rule, as
+pure functions), then the two drivers: `startup` before Raft runs, and `admission` while it runs. `calls` has their HTTP
+requests. Nothing here does I/O of its own, so the simulator runs all of it.
+"""

@@ -1,0 +1,97 @@
+"""Exchanges reports over the peer port: POST /auto-membership, with a report as the request and as the response.
+
+A peer without the route is upstream etcd, or lacks the setting. Its report is built from etcd's GET /members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from quorate.auto_membership.decisions import Reports
+from quorate.auto_membership.report import RUNNING, Report, decode, decode_members, encode
+from quorate.base.units import SECOND
+from quorate.interfaces import Loop
+from quorate.membership.member import parse_hex_id
+from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Reply, header_of, request_of
+from quorate.wire.web import Field, HttpReply, HttpRequest
+
+PATH: Final = "/auto-membership"
+TIMEOUT_NS: Final = 2 * SECOND
+REPORT_BYTES_MAX: Final = 256 << 10
+_JSON: Final[list[Field]] = [(b"Content-Type", b"application/json")]
+
+
+def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: Report, then: Callable[[Reports], None]) -> None:
+    """Send `own` to all URLs concurrently, and call back once each has responded or failed."""
+    wanted = sorted(set(urls))
+    reports: dict[str, Report] = {}
+
+    def answered(url: str, report: Report) -> None:
+        reports[url] = report
+        if len(reports) == len(wanted):
+            then({each: reports[each] for each in wanted})
+
+    for url in wanted:
+        _Call(loop, dialer, url, partial(answered, url)).send(b"POST", PATH, encode(own))
+    if not wanted:
+        loop.soon(lambda: then({}))
+
+
+def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Report], Report]) -> None:
+    """Respond to a request for PATH with the result of `answer` for the caller's report."""
+    if request.method != b"POST":
+        reply.error(405, "Method Not Allowed", [(b"Allow", b"POST")])
+    elif len(request.body) > REPORT_BYTES_MAX:
+        reply.error(413, f"a report may have at most {REPORT_BYTES_MAX} bytes")
+    else:
+        try:
+            caller = decode(Report, request.body)
+        except ValueError as error:
+            reply.error(400, f"invalid report: {error}")
+        else:
+            reply.respond(200, _JSON, encode(answer(caller)))
+
+
+class _Call(Reply):
+    """Gets the report of one URL."""
+
+    def __init__(self, loop: Loop, dialer: Dialer, url: str, then: Callable[[Report], None]) -> None:
+        self._loop = loop
+        self._dialer = dialer
+        self._url = url
+        self._then = then
+
+    def send(self, method: bytes, path: str, body: bytes = b"") -> None:
+        self._path = path
+        self._body = b""
+        request = request_of(method, self._url, path, _JSON, body)
+        self._dialer.dial(self._url, Exchange(self._loop.monotonic_ns, request, self, TIMEOUT_NS))
+
+    def on_head(self, status: int, headers: list[Field]) -> None:
+        self._status = status
+        self._cluster_id = header_of(headers, b"x-etcd-cluster-id") or b""
+
+    def on_body(self, data: bytes) -> None:
+        if len(self._body) <= REPORT_BYTES_MAX:
+            self._body += data
+
+    def on_end(self, error: str) -> None:
+        if error or len(self._body) > REPORT_BYTES_MAX:
+            self._then(Report(note=error or TOO_LONG))
+        elif self._status == 404 and self._path == PATH:
+            self.send(b"GET", "/members")
+        else:
+            self._then(self._report())
+
+    def _report(self) -> Report:
+        if self._status != 200:
+            return Report(note=f"HTTP status {self._status}")
+        try:
+            if self._path == PATH:
+                return decode(Report, self._body)
+            cluster_id = parse_hex_id(self._cluster_id.decode("latin-1"))
+            return Report(RUNNING, cluster_id=cluster_id, members=decode_members(self._body))
+        except ValueError as error:
+            return Report(note=f"invalid response: {error}")

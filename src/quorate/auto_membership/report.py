@@ -1,0 +1,99 @@
+"""The one message of automatic membership. A member posts its own report to a peer, and gets the peer's in return."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar
+
+from quorate.base.urls import parse_url
+from quorate.membership.member import Member, member_from_fields, member_json
+
+# The phases of a member.
+EMPTY: Final = "empty"
+STARTING: Final = "starting"  # it has data or is restoring it, but does not run Raft yet
+RUNNING: Final = "running"
+REMOVED: Final = "removed"
+SILENT: Final = "silent"  # never sent: it stands for a missing response
+
+URLS_MAX: Final = 64
+_Record = TypeVar("_Record")
+
+
+@dataclass
+class Report:
+    """What a member knows about itself and its cluster."""
+
+    phase: str = SILENT
+    name: str = ""
+    peer_urls: list[str] = field(default_factory=list)
+    member_id: int = 0
+    """An empty member reports the random ID that it will have. It identifies the disk."""
+
+    cluster_id: int = 0
+    """An empty member reports the cluster that it has seen running, if any."""
+
+    note: str = ""
+    """Why a peer is silent, or why a leader has not admitted the caller."""
+
+    # Of an empty member:
+    initial_cluster: str = ""
+    archive_checked: bool = False
+    backup: str = ""
+    """The position of the newest backup in its archive, or "" if there is none. A newer one sorts later."""
+
+    may_restore: bool = False
+    plan: str = ""
+    joining: bool = False
+
+    # Of a running member:
+    members: list[Member] = field(default_factory=list)
+    leading: bool = False
+    ready: bool = False
+    caller_removed: bool = False
+
+
+def encode(record: object) -> bytes:
+    """Encode a report or a stored state as JSON."""
+    return json.dumps(vars(record), default=lambda member: json.loads(member_json(member))).encode()
+
+
+def decode(kind: type[_Record], data: bytes) -> _Record:
+    """Decode what `encode` wrote. Unknown fields are ignored, so that a release can add some. Raises ValueError."""
+    record = kind()
+    fields = _parse(data, dict)
+    for name, default in vars(record).items():
+        value = fields.get(name, default)
+        if type(value) is not type(default) or (isinstance(value, int) and not 0 <= value < 1 << 64):
+            raise ValueError(f"invalid {name}")
+        if name == "peer_urls":
+            check_urls(value)
+        setattr(record, name, _members(value) if name == "members" else value)
+    return record
+
+
+def decode_members(data: bytes) -> list[Member]:
+    """Decode the response of etcd's /members. Raises ValueError."""
+    return _members(_parse(data, list))
+
+
+def check_urls(urls: list[str]) -> None:
+    """Raise ValueError unless these are valid peer URLs."""
+    if len(urls) > URLS_MAX:
+        raise ValueError(f"more than {URLS_MAX} peer URLs")
+    for url in urls:
+        parse_url(str(url))
+
+
+def _members(listed: list[Any]) -> list[Member]:
+    return [member_from_fields(fields)[0] for fields in listed]
+
+
+def _parse(data: bytes, kind: type) -> Any:
+    try:
+        parsed = json.loads(data)
+    except RecursionError:
+        parsed = None
+    if type(parsed) is not kind:
+        raise ValueError("unexpected JSON structure")
+    return parsed

@@ -1,0 +1,54 @@
+"""What automatic membership remembers across restarts. The file is in `member`, where upstream etcd ignores it."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorate.auto_membership.report import decode, encode
+from quorate.base.start_error import StartError
+from quorate.interfaces import Disk
+from quorate.membership.member import Member
+from quorate.server.boot.dirs import make_path_durable
+
+STATE_FILE: Final = "auto-membership"
+
+
+@dataclass
+class State:
+    """The contents of the file."""
+
+    member_id: int = 0
+    """The ID that an empty member will have. It is erased before Raft runs, so that a lost WAL cannot reuse it."""
+
+    cluster_id: int = 0
+    members: list[Member] = field(default_factory=list)
+    """The members of the first start, once it is decided. An interrupted first start continues with them."""
+
+    founding: bool = False
+    force_flag_seen: bool = False
+    """Whether the previous start had --force-new-cluster."""
+
+    removed: bool = False
+
+
+def load_state(disk: Disk, data_dir: str) -> State:
+    """Return the stored state, or the default if there is none. Raises StartError or OSError."""
+    path = f"{data_dir}/member/{STATE_FILE}"
+    try:
+        return decode(State, disk.read(path)) if disk.exists(path) else State()
+    except ValueError as error:
+        raise StartError(f"{path} is damaged ({error}); remove that file, which holds no keys") from None
+
+
+def save_state(disk: Disk, data_dir: str, state: State) -> None:
+    """Replace the stored state atomically and durably. Raises OSError."""
+    path = f"{data_dir}/member/{STATE_FILE}"
+    disk.make_dirs(f"{data_dir}/member")
+    with closing(disk.open(f"{path}.tmp", create=True)) as file:
+        file.truncate(0)
+        file.write_at(encode(state), 0)
+        file.sync()
+    disk.rename(f"{path}.tmp", path)
+    make_path_durable(disk, path)

@@ -1,0 +1,86 @@
+"""Runs the child process that reads the archive for a member without data (`quorate.cli.etcd.self_restore`)."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from quorate.interfaces import Log
+from quorate.membership.member import format_initial_cluster
+from quorate.runtime.backup import relay
+from quorate.runtime.child import spawn
+from quorate.runtime.loop import UvLoop
+from quorate.runtime.settings import MemberSettings
+
+RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
+
+
+def spawn_restore(
+    settings: MemberSettings, task: str, peer_urls: list[str], token: str
+) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    """Start the child for `task`: "restore", "find" or "clean". Return it and its stdin. Raises OSError."""
+    server = settings.server
+    alone = format_initial_cluster({server.name: peer_urls})
+    config = {
+        "task": task,
+        "url": settings.backup_url,
+        "must_exist": settings.backup_restore_if_empty,
+        "identity": settings.backup_identity,
+        "work_dir": settings.backup_work_dir,
+        "options": {
+            "name": server.name,
+            "data_dir": server.data_dir,
+            "wal_dir": server.dedicated_wal_dir,
+            "initial_cluster": alone if settings.auto_membership else settings.initial_cluster or alone,
+            "initial_cluster_token": token,
+            "peer_urls": peer_urls,
+        },
+    }
+    return spawn(RESTORE_MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+
+class ArchiveProcess:
+    """Implements `auto_membership.startup.Backups` without blocking the loop."""
+
+    def __init__(self, settings: MemberSettings, loop: UvLoop, log: Log, peer_urls: list[str]) -> None:
+        self.may_restore = settings.backup_restore_if_empty
+        self._settings = settings
+        self._loop = loop
+        self._log = log
+        self._peer_urls = peer_urls
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def find(self, then: Callable[[str, str], None]) -> None:
+        self._run("find", "", then)
+
+    def restore(self, token: str, then: Callable[[str], None]) -> None:
+        self._run("restore", token, lambda _, error: then(error))
+
+    def close(self) -> None:
+        """End the child, if there is one. The next start cleans up after it."""
+        if self._process is not None:
+            self._process.kill()
+
+    def _run(self, task: str, token: str, then: Callable[[str, str], None]) -> None:
+        try:
+            self._process, stdin = spawn_restore(self._settings, task, self._peer_urls, token)
+        except OSError as error:
+            then("", str(error))
+        else:
+            threading.Thread(target=self._follow, args=(self._process, stdin, then), daemon=True).start()
+
+    def _follow(self, process: subprocess.Popen[bytes], stdin: socket.socket, then: Callable[[str, str], None]) -> None:
+        """Relay the child's log. The result is in the fields of its lines."""
+        fields: dict[str, str] = {}
+        with suppress(RuntimeError), process, stdin:  # RuntimeError: the loop has been closed
+            for line in process.stdout or ():
+                self._loop.aio.call_soon_threadsafe(relay, self._log, line)
+                with suppress(ValueError, LookupError, TypeError):
+                    fields.update(json.loads(line)["fields"])
+            error = (fields.get("error") or f"exit status {process.returncode}") if process.wait() else ""
+            self._loop.aio.call_soon_threadsafe(then, fields.get("newest", ""), error)
