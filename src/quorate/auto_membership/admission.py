@@ -38,6 +38,7 @@ class Admission(HttpHandler):
         self._next(self._admit)
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Answer a request on the peer port."""
         if request.path() == PATH.encode():
             serve_report(request, reply, self._answer)
         else:

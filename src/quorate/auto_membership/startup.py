@@ -140,6 +140,7 @@ class Startup(HttpHandler):
     # -- The peer port
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Answer a request on the peer port."""
         if request.path() == PATH.encode():
             serve_report(request, reply, self._answer)
             return

@@ -1,0 +1,178 @@
+"""--auto-membership on real processes. The simulator covers the orders of events; these tests cover the wiring."""
+
+import shutil
+import urllib.error
+from contextlib import closing
+
+import pytest
+
+from quorate.client import BlockingClient
+from quorate.proto.rpc_pb2 import MemberListRequest, RangeRequest
+from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster
+from tests.support.oracle import QUORATE, run
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+
+def automatic(*flags):
+    """Return three members that have not started, with the settings of `deploy/`."""
+    made = Cluster(["quorate"] * 3, [NO_RECONFIG_CHECK, *flags])
+    for member in made.members:
+        member.env["ETCD_AUTO_MEMBERSHIP"] = "true"
+        member.initial_cluster_state = "existing"
+    return closing(made)
+
+
+def lose_volumes(*members):
+    for member in members:
+        member.kill()
+    for member in members:
+        shutil.rmtree(member.data_dir)
+        member.start(wait=False)
+
+
+def readiness(member):
+    try:
+        return member.get("/readyz", 2).decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.read().decode()
+    except OSError as error:
+        return str(error)
+
+
+def wait_for_reason(member, text):
+    until(lambda: text in readiness(member), 40, member.log_tail)
+    assert member.get("/livez") == b"ok\n"
+
+
+def wait_until_ready(cluster):
+    for member in cluster.members:
+        until(lambda member=member: readiness(member) == "ok\n", 60, member.log_tail)
+
+
+def voter_ids(cluster):
+    wait_until_ready(cluster)
+    listed = cluster.call(cluster.members[0], "Cluster/MemberList", MemberListRequest(linearizable=True)).members
+    assert sorted((each.name, each.isLearner) for each in listed) == [("m1", False), ("m2", False), ("m3", False)]
+    return {each.ID for each in listed}
+
+
+def read_everywhere(cluster):
+    responses = [cluster.call(member, "KV/Range", RangeRequest(key=b"data")) for member in cluster.members]
+    assert [response.count for response in responses] == [1, 1, 1]
+    return responses[0].header
+
+
+def test_founders_wait_for_all_members_and_a_lost_volume_is_replaced_with_auth_enabled():
+    with automatic("--bcrypt-cost=4") as cluster:
+        first, second, third = cluster.members
+        first.start(wait=False)
+        second.start(wait=False)
+        wait_for_reason(first, "waiting: m3 does not respond")
+        until(lambda: "m3 does not respond" in first.log_tail())
+        third.start(wait=False)
+        before = voter_ids(cluster)
+        with BlockingClient(second.endpoint) as client:
+            client.put("data", "x")
+            client.user_add("root", "word")
+            client.user_grant_role("root", "root")
+            client.auth_enable()
+        lose_volumes(first)
+        wait_until_ready(cluster)
+        with BlockingClient(second.endpoint, user="root", password="word") as client:
+            client.auth_disable()
+        assert len(voter_ids(cluster) - before) == 1
+        read_everywhere(cluster)
+
+
+def test_emptied_majority_waits_and_joins_the_recovered_survivor():
+    with automatic() as cluster:
+        first, second, survivor = cluster.start().members
+        cluster.puts(survivor, ["data"])
+        survivor.kill()
+        lose_volumes(first, second)
+        wait_for_reason(first, "waiting: m3 does not respond")
+        survivor.start(wait=False)
+        wait_for_reason(first, "(m3) and run `quorate recover`")
+        survivor.kill()
+        done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes")
+        assert done.returncode == 0, done.stderr
+        survivor.start()
+        voter_ids(cluster)
+        read_everywhere(cluster)
+
+
+def test_cluster_grows_and_its_emptied_founder_rejoins_with_its_list_of_one():
+    with automatic() as cluster:
+        first, *others = cluster.members
+        first.initial_cluster = f"m1={first.peer_url}"
+        cluster.puts(first.start(), ["data"])
+        for member in others:
+            member.start(wait=False)
+        before = voter_ids(cluster)
+        lose_volumes(first)
+        assert len(voter_ids(cluster) - before) == 1
+        read_everywhere(cluster)
+
+
+def test_removed_member_stays_out_until_it_is_emptied():
+    with automatic() as cluster:
+        removed, other = cluster.start().followers()
+        with BlockingClient(other.endpoint) as client:
+            client.member_remove(int(cluster.id_of(removed), 16))
+        wait_for_reason(removed, "it was removed from its cluster")
+        assert removed.stop() == -15
+        wait_for_reason(removed.start(wait=False), "it was removed from its cluster")
+        lose_volumes(removed)
+        voter_ids(cluster)
+
+
+def test_force_new_cluster_is_ignored_while_there_is_a_quorum():
+    with automatic() as cluster:
+        before = voter_ids(cluster.start())
+        member = cluster.members[0]
+        member.flags.append("--force-new-cluster")
+        for reason in ("cluster has a quorum", "the previous start had it too"):
+            member.kill()
+            assert reason in member.start().log_tail(1 << 20)
+            assert voter_ids(cluster) == before
+
+
+def test_emptied_cluster_refuses_to_start_without_its_backup_and_restores_it(tmp_path):
+    with automatic(f"--backup-url={tmp_path}") as cluster:
+        cluster.puts(cluster.start().members[0], ["data"])
+        before = read_everywhere(cluster)
+        archived = "quorate_backup_revision"
+        until(lambda: any(each.metric(archived) >= before.revision for each in cluster.members), 60)
+        lose_volumes(*cluster.members)
+        for member in cluster.members:
+            wait_for_reason(member, "set --backup-restore-if-empty")
+        for member in cluster.members:
+            member.flags.append("--backup-restore-if-empty")
+        lose_volumes(*cluster.members)
+        voter_ids(cluster)
+        after = read_everywhere(cluster)
+        assert after.revision > before.revision
+        assert after.cluster_id != before.cluster_id
+
+
+@pytest.mark.oracle
+def test_rolling_restart_from_upstream_and_back_changes_no_setting():
+    def roll(kind):
+        for member in cluster.members:
+            member.stop()
+            member.kind, member.initial_cluster_state = kind, "existing"
+            member.start()
+
+    with automatic() as cluster:
+        for member in cluster.members:
+            member.kind, member.initial_cluster_state = "upstream", "new"
+        cluster.puts(cluster.start().members[0], ["data"])
+        roll("quorate")
+        lose_volumes(cluster.members[1])
+        healed = voter_ids(cluster)
+        roll("upstream")
+        assert voter_ids(cluster) == healed
+        read_everywhere(cluster)
