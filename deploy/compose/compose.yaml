@@ -14,7 +14,9 @@ x-settings: &settings
   ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
   ETCD_INITIAL_CLUSTER: etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
-  ETCD_INITIAL_CLUSTER_STATE: new
+  # See docs/membership.md. Only upstream etcd reads the state, after a rollback.
+  ETCD_AUTO_MEMBERSHIP: "true"
+  ETCD_INITIAL_CLUSTER_STATE: existing
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-cluster
   ETCD_AUTOPILOT: "true"
   ETCD_CERT_FILE: /etc/etcd/ssl/server.pem

@@ -35,6 +35,7 @@ spec:
         - --listen-peer-urls=https://NODE_ADDRESS:2380
         - --initial-advertise-peer-urls=https://NODE_ADDRESS:2380
         - --initial-cluster=master1=https://192.0.2.1:2380,master2=https://192.0.2.2:2380,master3=https://192.0.2.3:2380
+        - --initial-cluster-state=existing
         - --cert-file=/etc/kubernetes/pki/etcd/server.crt
         - --key-file=/etc/kubernetes/pki/etcd/server.key
         - --client-cert-auth=true
@@ -49,7 +50,9 @@ spec:
         - --watch-progress-notify-interval=5s
         - --feature-gates=InitialCorruptCheck=true
       env:
-        # See docs/autopilot.md. Upstream's image ignores this variable with a warning, but would refuse the flag.
+        # See docs/membership.md and docs/autopilot.md. Upstream's image ignores these variables with a warning, but
+        # would refuse the flags.
+        - {name: ETCD_AUTO_MEMBERSHIP, value: "true"}
         - {name: ETCD_AUTOPILOT, value: "true"}
       # To turn on continuous backup, uncomment these lines on all nodes. The recipient is the public key from
       # `quorate backup keygen`. A static pod cannot use a Secret, so give this file mode 0600, or leave out the
@@ -58,10 +61,11 @@ spec:
       #  - {name: ETCD_BACKUP_RECIPIENT, value: "age1..."}
       #  - {name: AWS_ACCESS_KEY_ID, value: "..."}
       #  - {name: AWS_SECRET_ACCESS_KEY, value: "..."}
+      # Not /readyz, because a member may wait for its peers or restore a backup for any length of time.
       startupProbe:
         httpGet:
           host: 127.0.0.1
-          path: /readyz
+          path: /livez
           port: 2381
           scheme: HTTP
         initialDelaySeconds: 10

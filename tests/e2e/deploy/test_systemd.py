@@ -83,7 +83,7 @@ def test_cluster_is_healthy_after_rolling_restart_and_certificate_renewal(site: 
 
 def add_member(machine: Machine) -> str:
     """Add the member on this machine to the cluster as the manual describes, and return the health of all members."""
-    _, step = commands("Replace a member", "operations.md")
+    *_, step = commands("Replace a member", "operations.md")
     run_as_operator(machine, step.replace("member replace", "member replace --yes"))
     return run_as_operator(machine, "etcdctl endpoint health --cluster")
 

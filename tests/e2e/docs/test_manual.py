@@ -18,7 +18,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
-CHECK_OTHERS, REPLACE = commands("Replace a member", "operations.md")
+CHECK_OTHERS, REJOIN, REPLACE = commands("Replace a member", "operations.md")
 NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "backup.md")
 READ = "etcdctl get kept --print-value-only"
 
@@ -64,9 +64,9 @@ def add_user(lab: Lab) -> None:
     assert output.endswith("Error: etcdserver: permission denied\n")
 
 
-def add_member(lab: Lab, member: str, step: str = REPLACE) -> str:
+def add_member(lab: Lab, member: str) -> str:
     """Add or replace a member as the manual says, and return the health of all members."""
-    assert f"Promoted {member}." in lab.run(step.replace("member replace", "member replace --yes"), member)
+    assert f"Promoted {member}." in lab.run(REPLACE.replace("member replace", "member replace --yes"), member)
     return lab.run("etcdctl endpoint health --cluster", member)
 
 
@@ -127,6 +127,13 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     assert lab.run(READ) == "yes\n"
 
 
+def test_emptied_member_rejoins_under_a_new_id(lab: Lab) -> None:
+    before = set(lab.run("etcdctl member list").splitlines())
+    assert healthy_count(lab.run(REJOIN + HEALTH, "etcd2")) == 3
+    (changed,) = set(lab.run("etcdctl member list").splitlines()) - before
+    assert ", etcd2, " in changed
+
+
 def test_replace_add_and_remove_members(lab: Lab) -> None:
     lab.destroy("etcd3")
     assert "--explain members-down" in lab.attempt(CHECK_OTHERS)[1]
@@ -150,8 +157,8 @@ def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -
     lab.destroy("etcd3")
     lab.run(recover.replace("recover", "recover --yes") + "wait_member", "etcd2")
     assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
-    assert healthy_count(add_member(lab, "etcd1", rejoin)) == 2
-    assert healthy_count(add_member(lab, "etcd3", rejoin)) == 3
+    assert healthy_count(lab.run(f"{rejoin}etcdctl endpoint health --cluster", "etcd1")) == 2
+    assert healthy_count(lab.run(f"{rejoin}etcdctl endpoint health --cluster", "etcd3")) == 3
     assert healthy_count(lab.run(*commands("Restart the members", "operations.md"), on="etcd2")) == 3
     assert lab.run(READ) == "yes\n"
 

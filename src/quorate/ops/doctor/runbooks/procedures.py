@@ -23,13 +23,16 @@ SHELL_SETUP = parse_steps(r"""
 """)
 
 _DIVERGED = "`corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`"
-_JOIN = '$ quorate member replace "$NAME" --peer-urls="$PEER_URL" | join_member'
+_MOVE_ASIDE = '$ if [ -d "$DATA_DIR/member" ]; then mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)"; fi'
+_REJOIN = f"""$ stop_member
+          {_MOVE_ASIDE}
+          $ start_member; wait_member"""
 _FIND_ID = '$ id=$(etcdctl member list | grep -F ", $NAME," | cut -d, -f1)'
-_MOVE_DATA_ASIDE = """\
+_MOVE_DATA_ASIDE = f"""\
     - On each member, stop the server and move its data aside. If it uses `--wal-dir`, move the files in that directory
       away too, and pass the same flag in the next step. Finish this step on all members before you continue.
       $ stop_member
-      $ if [ -d "$DATA_DIR/member" ]; then mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)"; fi"""
+      {_MOVE_ASIDE}"""
 
 REPLACE_MEMBER = Procedure(
     "Replace a member",
@@ -37,14 +40,14 @@ REPLACE_MEMBER = Procedure(
         - Check that the other members have quorum and hold the same data. If doctor reports {_DIVERGED}, do not remove
           any member. Resolve that finding first.
           $ quorate doctor
-        - Run this on the member's machine. If the member is still running, give its ID instead of `$NAME`. If it uses
-          `--wal-dir`, stop it and move the files in that directory away first. The command shows its plan, removes the
-          member, adds a learner, and promotes the learner when it has caught up. It is safe to interrupt and to run
-          again. If several members are lost, replace one after the other.
-          {_JOIN}
-        - The `join_member` of `operator.sh` does this step for you. Without that file, or for a container or a static
-          pod, leave out `| join_member` and do it by hand while the command waits: stop the member, move
-          `$DATA_DIR/member` aside, add the printed settings to its configuration (`$CONF`), and start it.
+        - With `--auto-membership`, restart the member without its data, and you are done. If it uses `--wal-dir`, move
+          the files in that directory away too. A running voter must not be emptied while another voter is down.
+          {_REJOIN}
+        - Without that setting, or for a new peer URL, run this on the member's machine instead. If the member is still
+          running, give its ID instead of `$NAME`. The command is safe to interrupt and to run again. Without
+          `operator.sh`, leave out `| join_member`. While the command waits, add the settings that it prints to the
+          member's configuration, and restart the member as in step 2.
+          $ quorate member replace "$NAME" --peer-urls="$PEER_URL" | join_member
     """),
 )
 
@@ -69,9 +72,10 @@ RECOVER_QUORUM = Procedure(
           is the better choice, the command changes nothing, and prints the command to run on that machine.
           $ stop_member
           $ quorate recover --data-dir="$DATA_DIR" --report=etcd2.json && start_member
-        - Add the other members again, one at a time, each on its own machine. This is step 2 of "Replace a member". Two
-          voters tolerate no failure, so add the third member soon.
-          {_JOIN}
+        - Restart the other members without their data, each on its own machine. With `--auto-membership` they join, as
+          do empty members that are already waiting. Without it, follow step 3 of "Replace a member" instead, for one
+          member at a time. Two voters tolerate no failure, so add the third member soon.
+          {_REJOIN}
         - When the cluster is healthy, delete the copy, `$DATA_DIR/member/before-recover-*`.
     """),
 )
