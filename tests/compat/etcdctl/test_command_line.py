@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
-from tests.compat.etcdctl.comparison import HELP_FOOTER, ClientComparison
+from tests.compat.etcdctl.comparison import HELP_FOOTER, ClientComparison, Outcome, Setup
 from tests.support.oracle import environment, free_port, upstream_release
 from tests.support.waiting import until
 
@@ -162,14 +162,18 @@ def test_get_imports_only_client_modules(clients: ClientComparison) -> None:
 
 
 def test_downgrade_commands_match_upstream(clients: ClientComparison) -> None:
-    """The test waits for cluster version 3.6 before it repeats `downgrade enable`, whose response depends on it."""
+    def is_at(setup: Setup, version: str) -> bool:
+        return f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version")
 
-    def are_at(version: str) -> bool:
-        return all(f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version") for setup in clients.setups)
+    def change(words: list[str], old: str, new: str) -> None:
+        """Each server's version monitor runs on its own timer, and may set the new version before the response."""
+        for setup, outcome in zip(clients.setups, clients.outcomes("downgrade", *words), strict=True):
+            version = new if new in outcome.stdout and is_at(setup, new) else old
+            assert outcome == Outcome(f"Downgrade {words[0]} success, cluster version {version}\n", "", 0)
+        until(lambda: all(is_at(setup, new) for setup in clients.setups))
 
-    for words in ("validate 3.6", "enable 3.6"):
-        clients.run("downgrade", *words.split())
-    until(lambda: are_at("3.6"))
-    for words in ("enable 3.6", "cancel", "cancel"):
-        clients.run("downgrade", *words.split())
-    until(lambda: are_at("3.7"))
+    clients.run("downgrade", "validate", "3.6", code=0)
+    change(["enable", "3.6"], "3.7", "3.6")
+    clients.run("downgrade", "enable", "3.6", code=1)
+    change(["cancel"], "3.6", "3.7")
+    clients.run("downgrade", "cancel", code=0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shlex
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -161,6 +162,7 @@ def test_audit_page_opens_from_a_key_and_supports_filters_and_paging(page: Brows
 def test_clients_page_shows_list_requests_and_slow_requests(page: Browser, active: Member) -> None:
     with client_of(active, EVE) as eve:
         eve.put(f"/app/{HTML}/big", "x" * 200_000)
+        time.sleep(1)  # The member keeps 20 slow requests per second, and earlier requests may have used them up.
         eve.range(f"/app/{HTML}/", prefix=True)
         navigate(page, "#/clients?order=lists")
         row = page.until(f"{ROWS}[0]")
