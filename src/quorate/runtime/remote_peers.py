@@ -99,6 +99,11 @@ class RemotePeers(PeerProbe):
             self._failures[text] = _in_go_words(base, error)
             return None
 
+    def pause(self, delay_ns: int) -> bool:
+        """Sleep. A signal still ends the process."""
+        time.sleep(delay_ns / SECOND)
+        return True
+
     def failure(self, url: str) -> str:
         """Return why the last request to a URL failed."""
         return self._failures[url]

@@ -72,15 +72,24 @@ def test_failed_member_is_replaced_with_member_remove_and_member_add() -> None:
         assert os.listdir(new.data_dir) == ["member"]
 
 
-def test_member_that_lost_its_data_directory_cannot_bootstrap_again() -> None:
-    with cluster(["quorate", "quorate", "quorate"]) as made:
+def test_member_that_lost_its_data_directory_starts_only_after_it_is_added_again() -> None:
+    with cluster(["quorate", "upstream", "quorate"], [NO_RECONFIG_CHECK]) as made:
         lost = made.members[2]
+        other, old_id = made.members[0], made.id_of(lost)
         lost.kill()
         shutil.rmtree(lost.data_dir)
         lost.start(wait=False)
         assert lost.process is not None
         assert lost.process.wait(20) == 1
         assert "has already been bootstrapped" in lost.log_tail()
+        made.retry(other, "put", "a", "1")
+        made.retry(other, "member", "remove", old_id)
+        made.retry(made.members[1], "put", "a", "2")  # so that both peers have applied the removal
+        lost.start(wait=False)
+        until(lambda: "waiting to be added" in lost.log_tail(), why=lost.log_tail)
+        made.retry(other, "member", "add", lost.name, f"--peer-urls={lost.peer_url}")
+        lost.wait_healthy()
+        assert made.retry(lost, "get", "a").split() == ["a", "2"]
 
 
 def test_a_learner_is_promoted_through_a_follower() -> None:

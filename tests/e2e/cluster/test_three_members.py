@@ -178,7 +178,13 @@ def test_cluster_id_mismatch_is_logged_once_with_both_ids() -> None:
         for name, member in members.items():
             member.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in members.values())
             member.flags = [f"--initial-cluster-token=token-of-{name}"]
-            member.start(wait=False)
+        # Each member bootstraps alone, because an empty member would wait for a peer with another cluster ID.
+        first.start(wait=False)
+        until(lambda: "starting local member" in first.log_tail(1 << 20))
+        first.kill()
+        second.start(wait=False)
+        until(lambda: "starting local member" in second.log_tail(1 << 20))
+        first.start(wait=False)
         texts = ("request cluster ID mismatch", "request sent was ignored by remote peer due to cluster ID mismatch")
         until(lambda: all(logged(member, text) for member in members.values() for text in texts))
         receiver = logged(first, texts[0])[0]

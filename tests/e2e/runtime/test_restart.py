@@ -197,6 +197,17 @@ def test_interrupted_bootstrap_of_different_cluster_is_refused(member: Member, t
     assert "which never started, and --initial-cluster describes another cluster" in member.log_tail()
 
 
+def test_restart_warns_of_a_stale_peer_url_and_of_force_new_cluster(member: Member) -> None:
+    warnings = ("etcdctl member update", "remove --force-new-cluster")
+    member.start()
+    member.stop()
+    assert not any(text in member.log_tail(1 << 20) for text in warnings)
+    member.flags += ["--initial-advertise-peer-urls=http://127.0.0.1:1", "--force-new-cluster"]
+    member.start()
+    member.stop()
+    assert all(text in member.log_tail(1 << 20) for text in warnings)
+
+
 def test_database_without_wal_fails_startup(member: Member, tmp_path: Path) -> None:
     member.start()
     ctl(member, "put", "a", "b")

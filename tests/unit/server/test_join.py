@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 
 import pytest
 
+from quorate.base.start_error import StartError
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member
-from quorate.server.boot.join import Answer, PeerProbe, join
+from quorate.membership.member import Member, hex_id, member_json
+from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
+from quorate.server.boot.initial_cluster import warn_of_stale_peer_urls
+from quorate.server.boot.join import Answer, PeerProbe, RunningCluster, join, join_if_added
+from quorate.server.shared.config import ServerConfig
+from quorate.sim.disk import SimDisk
+from tests.unit.storage.loop import FakeLoop
 
 URLS = {name: f"http://{name}:2380" for name in ("a", "b", "c")}
 STARTED = {"a": 1, "b": 2}
@@ -56,3 +63,110 @@ def test_joining_member_does_not_take_its_id_from_a_lagging_peer(first: str, lag
         initial.members[number] = Member(number, [URLS[name]], name)
     joined = join(initial, 102, FakePeers({first: {"id": 4}, other: lagging}), NullLog())
     assert {member.name: member.id for member in joined.member_list()} == {"a": 1, "b": 2, "c": 4}
+
+
+LISTED = {name: [url] for name, url in URLS.items()}
+INITIAL = Cluster.from_initial(NullLog(), LISTED, "etcd-cluster")
+A, B, C = sorted(INITIAL.member_list(), key=lambda member: member.name)
+ADDED = Member(4, C.peer_urls)
+
+
+def started(member: Member) -> Member:
+    return Member(member.id, member.peer_urls, member.name or "c", ["http://host:2379"])
+
+
+def same(*members: Member) -> RunningCluster:
+    return RunningCluster(INITIAL.cluster_id, list(members))
+
+
+def foreign(*members: Member) -> RunningCluster:
+    return RunningCluster(0x77, list(members))
+
+
+class ScriptedPeers(PeerProbe):
+    """Each round maps the names of the responding peers to their responses. A pause begins the next round."""
+
+    def __init__(self, *rounds: dict[str, RunningCluster]) -> None:
+        self.rounds = list(rounds)
+
+    def get(
+        self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
+    ) -> list[Answer | None]:
+        return [self._answer(url) for url in urls]
+
+    def _answer(self, url: str) -> Answer | None:
+        if (running := self.rounds[0].get(url[len("http://")])) is None:
+            return None
+        if url.endswith("/version"):
+            return Answer(200, {}, b'{"etcdcluster":"3.7.0"}')
+        body = b"[%s]" % b",".join(map(member_json, running.members))
+        return Answer(200, {"x-etcd-cluster-id": hex_id(running.cluster_id)}, body)
+
+    def pause(self, delay_ns: int) -> bool:
+        del self.rounds[0]
+        return bool(self.rounds)
+
+
+class Warnings(NullLog):
+    text = ""
+
+    def warn(self, caller: str, msg: str, **fields: object) -> None:
+        self.text += f"{msg} {fields}\n"
+
+
+@pytest.mark.parametrize("responses", [{}, {"a": same()}, {"a": same(A)}, {"a": same(started(A), started(B), C)}])
+def test_initial_member_bootstraps_without_waiting(responses: dict[str, RunningCluster]) -> None:
+    assert join_if_added(INITIAL, C.id, ScriptedPeers(responses), NullLog()) is None
+
+
+@pytest.mark.parametrize(
+    ("running", "reason"),
+    [
+        (foreign(started(A)), "cluster ID mismatch: http://a:2380 reported cluster 77"),
+        (foreign(A, B, Member(4, C.peer_urls, "c")), "cluster ID mismatch"),
+        (same(started(A), started(B)), "was removed"),
+    ],
+)
+def test_new_member_waits_until_it_is_added_even_if_the_peer_restarts(running: RunningCluster, reason: str) -> None:
+    log, added = Warnings(), RunningCluster(running.cluster_id, [started(A), ADDED])
+    joined = join_if_added(INITIAL, C.id, ScriptedPeers({"a": running}, {}, {"a": added}), log)
+    assert joined is not None
+    assert (joined.cluster_id, set(joined.members)) == (running.cluster_id, {A.id, ADDED.id})
+    assert log.text.count(reason) == 1
+
+
+def test_waiting_member_bootstraps_once_the_peer_reports_the_expected_cluster() -> None:
+    peers = ScriptedPeers({"a": foreign(A)}, {"a": same(A, B, C)})
+    assert join_if_added(INITIAL, C.id, peers, NullLog()) is None
+    assert len(peers.rounds) == 1
+
+
+@pytest.mark.parametrize("own", [C, ADDED])
+def test_emptied_member_is_refused_even_if_a_lagging_peer_lists_it_as_not_started(own: Member) -> None:
+    log, peers = Warnings(), ScriptedPeers({"a": same(A, B, own), "b": same(A, B, started(own))})
+    with pytest.raises(StartError, match=f"^member {own.id:x} has already been bootstrapped$"):
+        join_if_added(INITIAL, C.id, peers, log)
+    assert "quorate member replace c --peer-urls=http://c:2380" in log.text
+
+
+def test_added_member_with_the_state_new_writes_no_initial_entries_even_after_a_restart() -> None:
+    disk, options = SimDisk(), BootstrapOptions(LISTED, peer_urls=C.peer_urls)
+    peers = ScriptedPeers({"a": same(A, B, started(C)), "b": same(A, B, ADDED)})
+    for _ in range(2):
+        bootstrap = Bootstrap(FakeLoop(), disk, NullLog(), ServerConfig(name="c", data_dir="/c"), options, peers)
+        with closing(bootstrap.run()) as components:
+            assert (components.member_id, components.raft_storage.last_index()) == (ADDED.id, 0)
+
+
+def test_existing_accepts_a_longer_list_only_if_this_member_was_added() -> None:
+    assert set(join(INITIAL, C.id, ScriptedPeers({"a": foreign(A, ADDED)}), NullLog()).members) == {A.id, ADDED.id}
+    for members in ([A, B], [A, B, ADDED, Member(5, ["http://d:2380"])]):
+        with pytest.raises(StartError, match="member count is unequal"):
+            join(INITIAL, C.id, ScriptedPeers({"a": foreign(*members)}), NullLog())
+
+
+@pytest.mark.parametrize(("host", "is_stale"), [("moved", True), ("c", False), ("localhost", False)])
+def test_stale_peer_url_is_reported_unless_the_flag_has_its_default(host: str, is_stale: bool) -> None:
+    log = Warnings()
+    warn_of_stale_peer_urls(ADDED, [f"http://{host}:2380"], log)
+    assert (f"etcdctl member update 4 --peer-urls=http://{host}:2380" in log.text) == is_stale

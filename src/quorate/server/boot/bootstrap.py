@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.start_error import StartError
@@ -50,7 +50,7 @@ from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.server.boot.corruption_check import check_history
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
-from quorate.server.boot.initial_cluster import check_initial, has_duplicate
+from quorate.server.boot.initial_cluster import check_initial, has_duplicate, warn_of_stale_peer_urls
 from quorate.server.boot.initial_entries import (
     filling_entries,
     first_entries,
@@ -64,8 +64,8 @@ from quorate.server.boot.join import (
     DiscoveryFailedError,
     PeerProbe,
     Registry,
-    check_not_bootstrapped,
     join,
+    join_if_added,
 )
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.wal import check_commit, newest_recorded, raise_commit, read_metadata
@@ -177,6 +177,7 @@ class Bootstrap:
         _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
         release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
+        warn_of_stale_peer_urls(cluster.members.get(cluster.local_id), self.options.peer_urls, self.log)
         components = self._components(cluster)
         if known and config.initial_corrupt_check:
             check_history(components.store, cluster, self.probe, config.request_timeout_ns, self.log)
@@ -198,11 +199,7 @@ class Bootstrap:
         self.wal = Wal.create(self.disk, config.wal_dir, metadata, self.log, self._wal_options())
         self._opened.callback(self.wal.close)
         self._make_paths_durable()
-        if self.options.new_cluster:
-            self._write_first_entries(initial)
-        else:
-            # The leader sends everything, from the first entry or from a snapshot.
-            self._fill_storage(None, HardState(), [])
+        self._write_first_entries(initial)
         self._note_peers(initial)
         fields: dict[str, object] = {"local-member-id": hex_id(local_id), "cluster-id": hex_id(initial.cluster_id)}
         self.log.info("etcdserver/raft.go", "starting local member", **fields)
@@ -232,8 +229,9 @@ class Bootstrap:
         initial = self._cluster_of(urls)
         if not options.new_cluster:
             return join(initial, self._local_id(initial), self.probe, self.log)
-        if len(urls) > 1:
-            check_not_bootstrapped(initial, self._local_id(initial), self.probe)
+        if (joined := join_if_added(initial, self._local_id(initial), self.probe, self.log)) is not None:
+            self.options = replace(options, new_cluster=False)
+            return joined
         if options.registry is not None:
             return self._discovered(options.registry, self._local_id(initial))
         return initial
@@ -275,6 +273,10 @@ class Bootstrap:
             make_path_durable(self.disk, self.config.wal_dir)
 
     def _write_first_entries(self, initial: Cluster) -> None:
+        if not self.options.new_cluster:
+            # The leader sends everything, from the first entry or from a snapshot.
+            self._fill_storage(None, HardState(), [])
+            return
         state, entries = first_entries(initial)
         self.wal.save(state, entries)
         self.wal.sync()
@@ -473,6 +475,7 @@ class Bootstrap:
             "commit-index": contents.hard_state.commit,
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
+        self.log.warn(_CALLER, "remove --force-new-cluster now; every start with it removes all other members")
 
     def _load_cluster(self, membership: Membership, local_id: int, cluster_id: int) -> Cluster:
         """Return the cluster as of the db's consistent index."""

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from quorate.base.start_error import StartError
-from quorate.membership.member import format_initial_cluster
+from quorate.interfaces import Log
+from quorate.membership.member import Member, format_initial_cluster, hex_id
 from quorate.server.boot.url_compare import Resolve, difference, no_address
+
+_DEFAULT_PEER_URLS: Final = ["http://localhost:2380"]
 
 
 def check_initial(
@@ -44,3 +49,19 @@ def check_advertised(name: str, urls: list[str], advertised: list[str], resolve:
     missing = ",".join(url for url in own if url not in initial)
     given = ",".join(f"{name}={url}" for url in own)
     raise StartError(f"--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={given}")
+
+
+def warn_of_stale_peer_urls(own: Member | None, advertised: list[str], log: Log) -> None:
+    """Log a warning if the member list has other peer URLs for this member than it advertises.
+
+    A restart may omit the flag, so its default is ignored. Hosts are not resolved, because that could delay the start.
+    """
+    if own is None or advertised in ([], _DEFAULT_PEER_URLS) or not difference(own.peer_urls, advertised, no_address):
+        return
+    command = f"etcdctl member update {hex_id(own.id)} --peer-urls={','.join(advertised)}"
+    fields: dict[str, object] = {
+        "registered-peer-urls": own.peer_urls,
+        "initial-advertise-peer-urls": advertised,
+        "advice": f"Other members connect to the registered URLs. If this member has moved, run `{command}`",
+    }
+    log.warn("etcdserver/bootstrap.go", "the registered peer URLs differ from --initial-advertise-peer-urls", **fields)

@@ -1,10 +1,10 @@
 """The requests that a member without data sends to its peers before it starts.
 
 - New cluster: no peer may list this member as already started. If one does, the member has lost its data and could vote
-  twice.
+  twice. Unlike in etcd, the member joins a cluster that has added it, and waits while a peer runs a cluster without it.
 - Running cluster (`--initial-cluster-state existing`): the peers report the cluster ID and the members. Each member
   must match one entry of the initial cluster, by peer URLs or by their resolved addresses, and that entry takes its ID.
-  The versions must also be compatible.
+  Unlike in etcd, further entries are ignored. The versions must also be compatible.
 - Discovery service (`Registry`): each member of a new cluster registers itself and waits until all have done so.
 
 The runtime makes the requests (`PeerProbe`). They may block, because nothing is being served yet.
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
+from itertools import count
 from typing import Final
 
 from quorate.base.start_error import StartError
@@ -28,6 +29,8 @@ from quorate.server.boot.url_compare import Resolve, difference, no_address
 
 NEW_LIMIT_NS: Final = 1 * SECOND
 EXISTING_LIMIT_NS: Final = 10 * SECOND
+RETRY_NS: Final = 1 * SECOND
+RETRIES_PER_WARNING: Final = 30
 RESOLVE_LIMIT_NS: Final = 30 * SECOND
 DOWNGRADE_LIMIT_NS: Final = 500 * MILLISECOND
 """Short, because the request needs quorum. A single member that has just added this one has none until it starts."""
@@ -67,6 +70,10 @@ class PeerProbe:
         """Return a resolver whose lookups take at most `limit_ns` in total."""
         return no_address
 
+    def pause(self, delay_ns: int) -> bool:  # noqa: ARG002
+        """Block before a retry. Return False if this probe cannot block, so that the start must fail instead."""
+        return False
+
 
 class DiscoveryError(Exception):
     """A discovery service rejected this member. `duplicate` is "id" or "name" if that is already registered."""
@@ -103,6 +110,7 @@ class RunningCluster:
 
     cluster_id: int
     members: list[Member]
+    peer_url: str = ""  # of the member that responded
 
 
 def _other_urls(initial: Cluster, local_id: int) -> list[str]:
@@ -127,7 +135,7 @@ def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> l
             if log is not None:
                 log.warn(_CALLER, "failed to unmarshal cluster response", address=address, error=str(error))
             continue
-        reported.append(RunningCluster(cluster_id, members))
+        reported.append(RunningCluster(cluster_id, members, address.removesuffix("/members")))
     return reported
 
 
@@ -143,12 +151,74 @@ def _newest(reported: list[RunningCluster], own_urls: list[str]) -> RunningClust
     return reported[0]
 
 
-def check_not_bootstrapped(initial: Cluster, local_id: int, probe: PeerProbe) -> None:
-    """Raise StartError if a peer lists this member of a new cluster as already started."""
-    reported = _ask(probe, _other_urls(initial, local_id), NEW_LIMIT_NS, None)
-    for member in reported[0].members if reported else []:
-        if member.id == local_id and member.client_urls:
-            raise StartError(f"member {hex_id(local_id)} has already been bootstrapped")
+def join_if_added(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster | None:
+    """Return the running cluster that has added this member, or None if it may bootstrap `initial`. Raises StartError.
+
+    Blocks while a peer runs a cluster without this member. A peer that stops responding still counts, because its
+    restart would otherwise let the waiting members form a second cluster.
+    """
+    own = initial.members[local_id]
+    obstacles: dict[str, str] = {}  # by peer URL
+    for attempt in count():
+        reported = _ask(probe, _other_urls(initial, local_id), NEW_LIMIT_NS, None)
+        if (running := _added_to(reported, own)) is not None:
+            text = "joining the running cluster that has added this member; ignoring --initial-cluster-state=new"
+            log.info(_CALLER, text, **{"cluster-id": hex_id(running.cluster_id)})
+            return _assign_ids(initial, local_id, running, probe, log)
+        _check_not_bootstrapped([each for each in reported if each.cluster_id == initial.cluster_id], own, log)
+        obstacles |= {each.peer_url: _obstacle(each, initial.cluster_id, local_id) for each in reported}
+        reason = "; ".join(filter(None, obstacles.values()))
+        if not reason:
+            break
+        if attempt % RETRIES_PER_WARNING == 0:
+            advice = (
+                f"To join that cluster, run `{_replace_command(own)}`. To form a new cluster, correct "
+                "--initial-cluster and --initial-cluster-token or stop that peer, and restart this member"
+            )
+            log.warn(_CALLER, "waiting to be added to the cluster that a peer runs", reason=reason, advice=advice)
+        if not probe.pause(RETRY_NS):
+            raise StartError(f"cannot bootstrap a new cluster: {reason}")
+    return None
+
+
+def _has_same_urls(member: Member, own: Member) -> bool:
+    return not difference(member.peer_urls, own.peer_urls, no_address)
+
+
+def _added_to(reported: list[RunningCluster], own: Member) -> RunningCluster | None:
+    """Return a list in which this member was added, under an ID that no peer has seen start.
+
+    An added member has no name until it starts, whereas an initial member has one from the beginning.
+    """
+    started = {member.id for running in reported for member in running.members if member.client_urls}
+    for running in reported:
+        if any(not each.name and each.id not in started and _has_same_urls(each, own) for each in running.members):
+            return running
+    return None
+
+
+def _check_not_bootstrapped(reported: list[RunningCluster], own: Member, log: Log) -> None:
+    """Raise StartError if a peer lists this member as started, under its initial ID or that of a replacement."""
+    for member in (each for running in reported for each in running.members):
+        if member.client_urls and (member.id == own.id or _has_same_urls(member, own)):
+            advice = f"Check --data-dir. If the data is lost, run `{_replace_command(own)}` and start this member again"
+            log.warn(_CALLER, "this member has run before, but its data directory is empty", advice=advice)
+            raise StartError(f"member {hex_id(member.id)} has already been bootstrapped")
+
+
+def _obstacle(running: RunningCluster, cluster_id: int, local_id: int) -> str:
+    """Return why a peer's response rules out a bootstrap, or "" if it does not."""
+    found = f"{running.peer_url} reported cluster {hex_id(running.cluster_id)}"
+    if running.cluster_id != cluster_id:
+        return f"cluster ID mismatch: {found}, but this member's flags describe cluster {hex_id(cluster_id)}"
+    # Until a member has published its client URLs, the peer may not have applied all initial members.
+    if any(each.client_urls for each in running.members) and all(each.id != local_id for each in running.members):
+        return f"{found}, from which member {hex_id(local_id)} was removed"
+    return ""
+
+
+def _replace_command(own: Member) -> str:
+    return f"quorate member replace {own.name} --peer-urls={','.join(own.peer_urls)}"
 
 
 def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster:
@@ -157,12 +227,17 @@ def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster
     if not reported or not reported[0].members:
         reason = "could not retrieve cluster information from the given URLs"
         raise StartError(f"cannot fetch cluster info from peer urls: {reason}")
-    running = _newest(reported, initial.members[local_id].peer_urls)
+    return _assign_ids(initial, local_id, _newest(reported, initial.members[local_id].peer_urls), probe, log)
+
+
+def _assign_ids(initial: Cluster, local_id: int, running: RunningCluster, probe: PeerProbe, log: Log) -> Cluster:
+    own = initial.members[local_id]
+    unequal = f"error validating peerURLs {_describe(running)}: member count is unequal"
     joined = Cluster(log, initial.max_learners)
     joined.cluster_id = running.cluster_id
     locals_left = initial.member_list()
-    if len(running.members) != len(locals_left):
-        raise StartError(f"error validating peerURLs {_describe(running)}: member count is unequal")
+    if len(running.members) > len(locals_left):
+        raise StartError(unequal)
     resolve = probe.resolver(RESOLVE_LIMIT_NS)
     for member in running.members:
         match = [local for local in locals_left if sorted(local.peer_urls) == sorted(member.peer_urls)]
@@ -180,7 +255,10 @@ def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster
         named.id = member.id
         named.is_learner = member.is_learner
         joined.members[member.id] = named
-    _check_versions(joined, probe, log, initial.members[local_id].name)
+    if joined.member_by_name(own.name) is None:
+        log.warn(_CALLER, "this member has not been added to the cluster", advice=f"Run `{_replace_command(own)}`")
+        raise StartError(unequal)
+    _check_versions(joined, probe, log, own.name)
     return joined
 
 
