@@ -14,8 +14,9 @@ from quorate.interfaces import NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, member_json
 from quorate.ops.offline.files import BackupError, Paths
+from quorate.ops.offline.recover.contents import Contents
 from quorate.ops.offline.recover.install import Options, check, copy_path, recover
-from quorate.ops.offline.recover.plan import DEFAULT_BUMP, make_plan
+from quorate.ops.offline.recover.plan import DEFAULT_BUMP, Plan, make_plan
 from quorate.ops.offline.recover.replay import replay
 from quorate.ops.offline.recover.report import decode_report, encode_report
 from quorate.ops.offline.recover.survivor import Survivor, inspect
@@ -46,6 +47,7 @@ URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
 IDS = {each.name: each.id for each in Cluster.from_initial(NullLog(), URLS, "etcd-cluster").member_list()}
 FIRST = len(URLS)  # Every Raft log starts with this many entries, one to add each member.
 KEEP = Options(0, [])
+CONTENTS = Contents(5, 4, True, False, [(1, "NOSPACE")], {"2/4": 7})
 Change = InternalRaftRequest | ConfChange
 
 
@@ -284,7 +286,7 @@ def test_the_plan_names_the_member_that_a_separate_wal_belongs_to() -> None:
 
 def survivor(member_id: int, term: int, index: int, voters: int = 5) -> Survivor:
     members = [Member(each, [f"http://m{each}:2380"], f"m{each}") for each in range(1, voters + 1)]
-    return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False)
+    return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False, CONTENTS)
 
 
 def test_survivors_are_ranked_by_last_term_then_last_index_with_a_deterministic_tie_break() -> None:
@@ -324,7 +326,7 @@ def test_survivors_from_different_clusters_are_refused() -> None:
 )
 def test_writes_may_be_lost_only_if_the_missing_voters_are_a_quorum(voters: int, left: int, may_lose: bool) -> None:
     plan = make_plan([survivor(each, 2, 9, voters) for each in range(1, left + 1)] * 2)
-    assert (plan.may_lose_writes, plan.default_bump) == (may_lose, DEFAULT_BUMP * may_lose)
+    assert (plan.may_lose_writes, plan.default_bump) == (may_lose, DEFAULT_BUMP * (may_lose or 2 * left > voters))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -349,3 +351,97 @@ def test_member_names_are_quoted_and_escaped_in_printed_commands() -> None:
     shown = text.recovered(make_plan([found]), 1)
     assert "replace '$(reboot)" in shown
     assert "\x1b" not in shown
+
+
+def alarm(member_id: int, action: str = "ACTIVATE") -> InternalRaftRequest:
+    return InternalRaftRequest(alarm=pb.AlarmRequest(action=action, memberID=member_id, alarm=pb.CORRUPT))
+
+
+def plan_for(is_applied: bool = True, **logs: Sequence[Change]) -> Plan:
+    """Create a data directory for each member's log, and compare the directories through a report."""
+    disk = SimDisk()
+    for name, changes in logs.items():
+        create(disk, changes, len(changes), name)
+        if is_applied:
+            replay(disk, f"/{name}", FIRST + len(changes))
+    return make_plan(decode_report(encode_report([inspect(disk, "host", f"/{name}") for name in logs]).encode()))
+
+
+def shown_plan(plan: Plan) -> str:
+    return " ".join((text.survivors(plan, []) + text.plan(plan, KEEP, "/copy") + text.recovered(plan, 1)).split())
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+@pytest.mark.parametrize("length", [1, 50])
+def test_emptied_member_without_writes_is_neither_chosen_nor_a_witness(length: int, is_applied: bool) -> None:
+    plan = plan_for(is_applied, a=[put("1"), put("2")], b=[alarm(0, "GET")] * length)
+    assert (plan.best.member_id, plan.may_lose_writes) == (IDS["a"], True)
+    assert "b holds no writes and was probably emptied" in shown_plan(plan)
+
+
+def test_nothing_is_promised_if_no_survivor_has_a_write() -> None:
+    plan = plan_for(b=[alarm(0, "GET")], c=[alarm(0, "GET")])
+    assert plan.may_lose_writes
+    assert "holds no writes. If it was emptied" in shown_plan(plan)
+
+
+def test_emptied_member_with_new_writes_and_a_longer_log_is_refused() -> None:
+    with pytest.raises(BackupError, match=r"different histories.*/b has 1 keys at revision 51.*/a has 2 keys at"):
+        plan_for(a=[put("1"), put("2")], b=[put("new")] * 50)
+
+
+def test_survivors_without_a_common_entry_are_refused() -> None:
+    later = replace(survivor(2, 3, 90), contents=replace(CONTENTS, samples={"3/4": 8}))
+    with pytest.raises(BackupError, match="no common entry"):
+        make_plan([survivor(1, 2, 9), later])
+
+
+def test_lagging_member_of_the_same_history_is_a_witness() -> None:
+    log = [put(str(number)) for number in range(2000)]
+    plan = plan_for(False, a=log[:100], b=log)
+    assert (plan.best.member_id, plan.may_lose_writes) == (IDS["b"], False)
+    assert len(encode_report([plan.best])) < 10_000
+
+
+def test_recovery_can_be_repeated_with_the_same_survivors() -> None:
+    disk = SimDisk()
+    for name in "ab":
+        create(disk, [put("1")], 1, name)
+    run(disk)
+    assert make_plan([inspect(disk, "host", f"/{name}") for name in "ab"]).is_done
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_member_with_a_corrupt_alarm_is_not_chosen_even_with_a_longer_log(is_applied: bool) -> None:
+    plan = plan_for(is_applied, a=[put("1"), alarm(IDS["a"])], b=[put("1")], c=[put("1")])
+    assert (plan.survivors[-1].member_id, plan.may_lose_writes) == (IDS["a"], True)
+    assert "a has a longer Raft log, but is corrupt" in shown_plan(plan)
+
+
+def test_disarmed_alarm_in_a_lagging_log_is_ignored() -> None:
+    log = [put("1"), alarm(IDS["a"]), alarm(IDS["a"], "DEACTIVATE")]
+    assert plan_for(False, a=log, b=log[:2]).best.member_id == IDS["a"]
+
+
+def test_corrupt_alarm_that_names_no_member_is_refused() -> None:
+    with pytest.raises(BackupError, match="names no member"):
+        plan_for(a=[put("1"), alarm(0)], b=[put("1"), alarm(0)])
+
+
+def test_member_with_invalid_records_is_not_chosen() -> None:
+    invalid = replace(survivor(1, 2, 9), contents=replace(CONTENTS, has_invalid_records=True))
+    assert make_plan([invalid, survivor(2, 2, 9)]).best.member_id == 2
+
+
+def test_output_shows_revision_keys_and_alarms() -> None:
+    shown = shown_plan(plan_for(a=[put("1"), put("1"), put("2"), alarm(IDS["a"])]))
+    assert "REVISION KEYS ALARMS DIRECTORY a corrupt 2 7 7 4 2 CORRUPT(a) host:/a" in shown
+    assert "any of its keys may be wrong" in shown
+    assert "Before clients can use it, resolve CORRUPT(a)" in shown
+
+
+def test_report_without_contents_is_accepted_but_is_no_witness() -> None:
+    old = decode_report(encode_report([replace(survivor(2, 2, 9, voters=3), contents=None)]).encode())
+    plan = make_plan([survivor(1, 2, 9, voters=3), *old])
+    assert plan.may_lose_writes
+    assert "The report on m2 does not show" in shown_plan(plan)

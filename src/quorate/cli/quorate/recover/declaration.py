@@ -19,7 +19,7 @@ RECOVER = Command(
         number(
             "bump-revision",
             "raise the revision by this much and compact the history, so that watchers read their keys again; 0 keeps "
-            "both (default 1000000000 if writes may be lost, otherwise 0)",
+            "both (default 1000000000 if writes may be lost or the survivors are a majority, otherwise 0)",
             kind=UINT,
         ),
         text("copy-dir", "where to keep the copy of the old data (default: DIR/member)"),
@@ -27,7 +27,7 @@ RECOVER = Command(
         switch("dry-run", "only show the plan"),
         switch("yes", "do not ask for confirmation"),
     ],
-    long="Turn the surviving member with the most complete Raft log into a one-member cluster. Use this only if a "
+    long="Turn the intact survivor with the most complete Raft log into a one-member cluster. Use this only if a "
     "majority of the voters is permanently lost. If you can start them again, do that instead: it loses no writes."
     "\n\nStop all surviving members first. The command works on the files of Quorate and of upstream etcd. It shows "
     "what may be lost, asks, keeps a copy of the old data, and then prints how to add the other members again. It is "

@@ -34,15 +34,25 @@ def _names(members: list[Member]) -> str:
 
 def survivors(plan: Plan, local: list[Survivor]) -> str:
     """Return the table of the survivors."""
-    rows = [("MEMBER", "ROLE", "LAST TERM", "LAST INDEX", "COMMITTED", "DIRECTORY")]
+    rows: list[tuple[str, ...]] = [
+        ("MEMBER", "ROLE", "LAST TERM", "LAST INDEX", "COMMITTED", "REVISION", "KEYS", "ALARMS", "DIRECTORY")
+    ]
     for each in plan.survivors:
         role = ("removed" if each.members else "empty") if each.own is None else "learner"
         role = "voter" if each.member_id in each.voters else role
+        role = "corrupt" if each in plan.corrupt else "empty" if each in plan.emptied else role
         place = clean(each.data_dir if each in local else f"{each.host}:{each.data_dir}")
         place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
-        rows.append((_name(each), role, str(each.last_term), str(each.last_index), str(each.commit_index), place))
-    title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the most complete Raft log first:"
-    return f"{title}\n{columns(rows, '<<>>><')}\n"
+        data = (each.contents.revision, each.contents.keys, _alarms(each) or "none") if each.contents else ("?",) * 3
+        cells = (each.last_term, each.last_index, each.commit_index, *data)
+        rows.append((_name(each), role, *map(str, cells), place))
+    title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the best first:"
+    return f"{title}\n{columns(rows, '<<>>>>><<')}\n"
+
+
+def _alarms(survivor: Survivor) -> str:
+    names = {each.id: each.name for each in survivor.members}
+    return clean(",".join(f"{kind}({names.get(owner) or hex_id(owner)})" for owner, kind in survivor.alarms))
 
 
 def elsewhere(plan: Plan) -> str:
@@ -84,7 +94,8 @@ def _losses(plan: Plan) -> list[str]:
     best = plan.best
     if not plan.may_lose_writes:
         return [
-            "No acknowledged write, because every quorum included one of these survivors, unless that one was emptied."
+            "No acknowledged write, if none of these survivors was ever restarted on an empty disk or an old copy of "
+            "its data. Their files cannot prove that."
         ]
     missing = [each for each in best.members if each.id in plan.missing_voters - {best.member_id}]
     return [
@@ -94,14 +105,38 @@ def _losses(plan: Plan) -> list[str]:
     ]
 
 
+def _data_warnings(plan: Plan) -> list[str]:
+    best = plan.best
+    found = [f"{_name(each)} holds no writes and was probably emptied. It counts as lost." for each in plan.emptied]
+    found += [
+        f"{_name(each)} has a longer Raft log, but is corrupt. Its entries after index {best.last_index} will be lost."
+        for each in plan.ahead
+    ]
+    found += [
+        f"The report on {_name(each)} does not show whether it is emptied or corrupt. Write it again with this version."
+        for each in plan.survivors
+        if each.contents is None
+    ]
+    if best.is_blank:
+        found.append(f"{_name(best)} holds no writes. If it was emptied, use another survivor or restore a backup.")
+    if best in plan.corrupt:
+        found.append(
+            f"{_name(best)} has a CORRUPT alarm or invalid records, so any of its keys may be wrong or missing. New "
+            "members will copy its data. If you can, use another survivor or restore a backup."
+        )
+    if best.alarms:
+        found.append(f"These alarms stay active, and make the member refuse requests: {_alarms(best)}.")
+    return found
+
+
 def _warnings(plan: Plan, options: Options) -> list[str]:
-    found = [
+    found = _data_warnings(plan) + [
         f"The WAL in {each.wal_dir} belongs to {_name(each)}. Continue only if {each.data_dir} is the data directory "
         f"of {_name(each)} too: a database does not record its member, so this cannot be checked."
         for each in plan.survivors
         if each.wal_dir
     ]
-    if len(plan.survivors) > 1:
+    if len(plan.survivors) - len(plan.emptied) > 1:
         found.append(
             "A member that was restarted on an empty disk keeps its ID, and can look like a survivor. If that applies "
             "to one of these, do not continue: run the command again without it."
@@ -144,7 +179,10 @@ def rejoin_commands(plan: Plan) -> list[str]:
 
 
 def _next_steps(plan: Plan) -> str:
-    text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. Clients can then use it.", "  1. ")
+    use = "Clients can then use it."
+    if plan.best.alarms:
+        use = f"Before clients can use it, resolve {_alarms(plan.best)} and run `etcdctl alarm disarm`."
+    text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. {use}", "  1. ")
     text += _wrapped(
         "Add the other members, one at a time. Each command adds a learner, prints the settings with which to start "
         "it on an empty data directory, and promotes it. Add your usual TLS and user flags.",

@@ -3,6 +3,7 @@
 Reading order:
 
     survivor    what a stopped member's files say about its Raft log and its cluster
+    contents    its revision, keys and alarms, and the samples that identify its history
     report      the same as JSON, for comparing survivors on different machines
     plan        which survivor is used, and whether writes may be lost
     replay      applies the whole log, committed or not, to a copy of the database

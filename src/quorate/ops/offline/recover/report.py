@@ -9,6 +9,7 @@ import json
 from typing import Any, Final, TypeVar
 
 from quorate.membership.member import Member, hex_id, member_from_fields, parse_hex_id
+from quorate.ops.offline.recover.contents import Contents
 from quorate.ops.offline.recover.survivor import Survivor
 
 T = TypeVar("T")
@@ -16,10 +17,10 @@ T = TypeVar("T")
 FORMAT: Final = "quorate-recover-report/1"
 MAX_BYTES: Final = 1 << 20
 _MAX_NUMBER: Final = 1 << 62
-_KINDS: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list"}
+_KINDS: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list", dict: "an object"}
 
 
-def fields_of(survivor: Survivor) -> dict[str, object]:
+def fields_of(survivor: Survivor, with_samples: bool = False) -> dict[str, object]:
     """Return a survivor as a JSON object."""
     members = [
         {
@@ -43,12 +44,25 @@ def fields_of(survivor: Survivor) -> dict[str, object]:
         "commitIndex": survivor.commit_index,
         "membershipChangePending": survivor.is_changing,
         "members": members,
+        **(_content_fields(survivor.contents, with_samples) if survivor.contents else {}),
+    }
+
+
+def _content_fields(contents: Contents, with_samples: bool) -> dict[str, object]:
+    return {
+        "revision": contents.revision,
+        "keys": contents.keys,
+        "hasWrites": contents.has_writes,
+        "hasInvalidRecords": contents.has_invalid_records,
+        "alarms": [{"memberID": hex_id(member_id), "alarm": kind} for member_id, kind in contents.alarms],
+        **({"logSamples": contents.samples} if with_samples else {}),
     }
 
 
 def encode_report(survivors: list[Survivor]) -> str:
     """Return the text of a report."""
-    return json.dumps({"format": FORMAT, "survivors": [fields_of(each) for each in survivors]}, indent=2) + "\n"
+    listed = [fields_of(each, with_samples=True) for each in survivors]
+    return json.dumps({"format": FORMAT, "survivors": listed}, indent=2) + "\n"
 
 
 def decode_report(data: bytes) -> list[Survivor]:
@@ -69,7 +83,7 @@ def decode_report(data: bytes) -> list[Survivor]:
     return survivors
 
 
-def _survivor(fields: object) -> Survivor:
+def _survivor(fields: Any) -> Survivor:
     return Survivor(
         host=_field(fields, "host", str),
         data_dir=_field(fields, "dataDir", str),
@@ -82,6 +96,19 @@ def _survivor(fields: object) -> Survivor:
         commit_index=_number(fields, "commitIndex"),
         members=[_member(each) for each in _field(fields, "members", list)],
         is_changing=_field(fields, "membershipChangePending", bool),
+        contents=_contents(fields) if "logSamples" in fields else None,
+    )
+
+
+def _contents(fields: object) -> Contents:
+    samples = _field(fields, "logSamples", dict)
+    return Contents(
+        revision=_number(fields, "revision"),
+        keys=_number(fields, "keys"),
+        has_writes=_field(fields, "hasWrites", bool),
+        has_invalid_records=_field(fields, "hasInvalidRecords", bool),
+        alarms=[(_id(each, "memberID"), _field(each, "alarm", str)) for each in _field(fields, "alarms", list)],
+        samples={position: _number(samples, position) for position in samples},
     )
 
 

@@ -12,6 +12,7 @@ from quorate.membership.member import Member, hex_id, parse_hex_id, parse_member
 from quorate.membership.v2store import Membership
 from quorate.ops.offline.contents import read_wal
 from quorate.ops.offline.files import BackupError, Paths, leaves, meta_value, reading
+from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
 from quorate.raft.codec import decode_conf_change
 from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry
 from quorate.server.boot.wal import newest_recorded, read_metadata
@@ -37,6 +38,7 @@ class Survivor:
     commit_index: int
     members: list[Member]  # after the last entry, whether committed or not
     is_changing: bool  # the log has a membership change after the commit index
+    contents: Contents | None = None  # None if a report lacks it
 
     @property
     def paths(self) -> Paths:
@@ -46,6 +48,15 @@ class Survivor:
     def own(self) -> Member | None:
         """The member's own record; None if it was removed, or has not received the member list yet."""
         return next((each for each in self.members if each.id == self.member_id), None)
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether the files show that no key was ever written."""
+        return self.contents is not None and not self.contents.has_writes
+
+    @property
+    def alarms(self) -> list[tuple[int, str]]:
+        return self.contents.alarms if self.contents else []
 
     @property
     def voters(self) -> set[int]:
@@ -76,12 +87,14 @@ def inspect(disk: Disk, host: str, data_dir: str, wal_dir: str = "") -> Survivor
 def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
     if not has_segments(disk, paths.wal):
         raise BackupError(f"there is no WAL in {paths.wal}; if the member uses --wal-dir, pass the same directory")
-    applied, applied_term, stored = _read_database(disk, paths.db)
+    db_path = paths.db
+    applied, applied_term, stored = _read_database(disk, db_path)
     snapshots = valid_snapshots(disk, paths.wal, NullLog())
     newest = newest_recorded(snapshots, disk.list_dir(paths.snap), applied)
     start = WalSnapshot() if newest is None else WalSnapshot(newest.index, newest.term, newest.conf_state)
     if applied < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
-        applied, applied_term, stored = _read_database(disk, received)  # a start would install it
+        db_path = received  # a start would install it
+        applied, applied_term, stored = _read_database(disk, db_path)
     if 0 < applied < start.index:
         raise CorruptError(paths.db, -1, f"index {applied} does not match with snapshot (index {start.index})")
     contents = read_wal(disk, paths.wal, start, NullLog())
@@ -95,7 +108,8 @@ def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
     if applied > last_index or is_stale:
         last_term, last_index = applied_term or last_term, applied
     commit = min(max(contents.hard_state.commit, applied), last_index)
-    changes = [each for each in entries if each.type == ENTRY_CONF_CHANGE and applied < each.index <= last_index]
+    unapplied = [each for each in entries if applied < each.index <= last_index]
+    changes = [each for each in unapplied if each.type == ENTRY_CONF_CHANGE]
     return Survivor(
         host=host,
         data_dir=paths.data_dir,
@@ -108,6 +122,7 @@ def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
         commit_index=commit,
         members=_members_after(stored, changes),
         is_changing=any(each.index > commit for each in changes),
+        contents=read_contents(disk, db_path, unapplied, sample_log(disk, paths.wal, last_index)),
     )
 
 
