@@ -43,6 +43,7 @@ class NoQuorumMode:
         self._restricted: list[_Restricted] = []
         self._waiting = True
         server.no_leader_calls.append(self._begin)
+        server.history.on_refusal.append(self._begin)
 
     def _begin(self) -> None:
         server = self._server
@@ -56,8 +57,9 @@ class NoQuorumMode:
         self._waiting = False
         methods = self._router.methods.values()
         self._restricted = [_Restricted(server, method) for method in methods if not method.path.startswith(_LOCAL)]
-        text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
-        server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
+        if server.history.refusal is None:
+            text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
+            server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
         self._serve()
 
     def end(self) -> None:
@@ -86,8 +88,12 @@ class _Restricted:
         self._method.unary = self._unary
         self._method.stream = self._stream
 
+    def _is_lifted(self) -> bool:
+        """Return whether the method's own handler gets all calls: to serve them, or to explain its refusal."""
+        return self._server.raft.leader != 0 or self._server.history.refusal is not None
+
     def _allows(self, raw: bytes) -> bool:
-        if self._server.raft.leader != 0:
+        if self._is_lifted():
             return True
         try:
             return self._is_serializable is not None and self._is_serializable(raw)
@@ -112,7 +118,7 @@ class _Restricted:
             stream(call)
             _deliver(call, raw)
 
-        if self._server.raft.leader != 0:
+        if self._is_lifted():
             stream(call)
         elif self._is_serializable is None:
             _refuse(call)

@@ -114,6 +114,9 @@ class Health:
 
     def _find_reason(self, excluded: set[str], serializable: bool, then: Callback) -> None:
         server = self.server
+        if not serializable and server.history.refusal is not None:
+            then(server.history.refusal.text)
+            return
         for alarm, member_id in server.alarms.list():
             name = ALARM_NAMES.get(alarm, "UNKNOWN")
             if name in excluded:
@@ -178,6 +181,10 @@ class Health:
         reply(response)
 
     def _read(self, serializable: bool, then: Callback) -> None:
+        refusal = self.server.history.refusal
+        if refusal is not None and not serializable:  # the member stays alive, because a restart would not help
+            then(refusal.text)
+            return
         request = RangeRequest(key=b"\0", limit=1, keys_only=True, serializable=serializable)
         self.server.reads.range(request, _Read(then))
 

@@ -24,6 +24,7 @@ from typing import Final
 
 from quorate.raft.codec import MAX_ENTRIES, decode_entry, decode_message, encode_message, entry_head
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, Entry, Message
+from quorate.server.history.evidence import parse_id
 
 LINK_HEARTBEAT: Final = b"\x00"
 _ENTRIES: Final = b"\x01"
@@ -169,6 +170,7 @@ class MessageDecoder:
     def __init__(self) -> None:
         self._frames = Frames()
         self._length = -1
+        self.history = ""  # the sender's history ID, which a link heartbeat can update
 
     def feed(self, data: bytes) -> list[Message]:
         """Return the messages that are complete now, without link heartbeats. Raises ValueError."""
@@ -186,6 +188,8 @@ class MessageDecoder:
             message = decode_message(frames.data, frames.start, frames.end)
             if not is_link_heartbeat(message):
                 messages.append(message)
+            elif message.context:
+                self.history = parse_id(message.context)
 
 
 class AppDecoder:
@@ -194,6 +198,7 @@ class AppDecoder:
     def __init__(self, local: int, remote: int) -> None:
         self._local = local
         self._remote = remote
+        self.history = ""  # the sender's history ID, which a link heartbeat can update
         self._frames = Frames()
         self._state = _KIND
         self._size = 1  # size of the field that is read next
@@ -223,7 +228,11 @@ class AppDecoder:
             elif state == _LENGTH:
                 self._expect(_BODY, frames.length())
             else:
-                messages.append(self._whole(decode_message(frames.data, frames.start, frames.end)))
+                message = self._whole(decode_message(frames.data, frames.start, frames.end))
+                if is_link_heartbeat(message) and message.context:
+                    self.history = parse_id(message.context)
+                else:
+                    messages.append(message)
         return messages
 
     def _expect(self, state: int, size: int) -> None:

@@ -27,10 +27,12 @@ from quorate.peer.stream import MESSAGE, MSGAPP, PATHS
 from quorate.peer.versions import (
     CLUSTER_ID,
     FROM,
+    HISTORY,
     INCOMPATIBLE,
     MIN_VERSION,
     RAFT_TO,
     VERSION,
+    history_of,
     id_of,
     urls_of,
     value_of,
@@ -62,7 +64,6 @@ class PeerHandler(HttpHandler):
         self._network = network
         self._snap_dir = snap_dir
         self._others = others
-        self._inbox = Inbox(network, log)
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
         self._refusal = ("", b"", b"")  # the last rejection that was logged: reason, sender, cluster ID
         self._refusal_ns = 0
@@ -153,8 +154,9 @@ class PeerHandler(HttpHandler):
         peer = self._network.peers.get(message.frm)
         if peer is not None:
             peer.stats.received_bytes += len(request.body)
-        status, text = self._inbox.process(message, False)
-        self._inbox.respond(reply, status, "error processing raft message" if status == 500 else text)
+        inbox = Inbox(self._network, self._log, history_of(request.headers))
+        status, text = inbox.process(message, False)
+        inbox.respond(reply, status, "error processing raft message" if status == 500 else text)
 
     # -- GET /raft/stream/...
 
@@ -173,6 +175,9 @@ class PeerHandler(HttpHandler):
             reply.error(404, "invalid from", more)
             return
         network = self._network
+        knows_histories = value_of(request.headers, HISTORY) != b""
+        if knows_histories:
+            more.append((HISTORY, network.identity.history))
         if member_id in network.server.cluster.removed:
             fields = {"remote-peer-id-from": name, "local-member-id": hex_id(network.identity.member_id)}
             self._log.warn(_CALLER, "rejected stream from remote peer because it was removed", **fields)
@@ -187,6 +192,7 @@ class PeerHandler(HttpHandler):
             reply.error(412, "to field mismatch", more)
             return
         reply.start(200, more)
+        peer.knows_histories = knows_histories
         peer.attach(kind, reply)
 
     # -- POST /raft/snapshot
@@ -212,7 +218,8 @@ class PeerHandler(HttpHandler):
         def ended(receive: SnapshotReceive, ok: bool) -> None:
             self._snapshot_ended(receive, member_id, ok)
 
-        SnapshotReceive(self._loop, file, request, reply, self._inbox, ended).start()
+        inbox = Inbox(self._network, self._log, history_of(request.headers))
+        SnapshotReceive(self._loop, file, request, reply, inbox, ended).start()
 
     def _snapshot_ended(self, receive: SnapshotReceive, member_id: int, ok: bool) -> None:
         self._receiving -= 1

@@ -11,27 +11,31 @@ from quorate.base.gotext import to_json
 from quorate.interfaces import Log
 from quorate.membership.member import hex_id
 from quorate.peer.network import Network
-from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED
+from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY
 from quorate.raft.types import Message
 from quorate.wire.web import Field, HttpReply
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Inbox:
-    """Handles posted messages. In its methods, `database` is true if a database came with the message."""
+    """Handles a posted message. In its methods, `database` is true if a database came with the message."""
 
-    def __init__(self, network: Network, log: Log) -> None:
+    def __init__(self, network: Network, log: Log, history: str) -> None:
+        """`history` is the history ID in the request."""
+        self._history = history
         self._network = network
         self._log = log
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
 
     def check(self, message: Message, database: bool) -> tuple[int, str]:
         """Return (204, "") if Raft may process the message, or else the status and text of the error."""
+        self._network.reported_history(message.frm, self._history)
         refusal = self._network.refusal(message, database)
         if not refusal:
             return 204, ""
-        fields = {"remote-peer-id": hex_id(message.frm), "error": refusal}
-        self._log.warn("rafthttp/http.go", "failed to process Raft message", **fields)
+        if refusal != OTHER_HISTORY:  # that is logged once for each peer
+            fields = {"remote-peer-id": hex_id(message.frm), "error": refusal}
+            self._log.warn("rafthttp/http.go", "failed to process Raft message", **fields)
         if refusal == FROM_REMOVED:
             return 403, refusal
         return 500, f"failed to process raft message ({refusal})"

@@ -7,8 +7,9 @@ Nothing here blocks, and delivery is not guaranteed. Messages that are known to 
 accepting MsgAppResp messages in a batch, only the one with the highest index is sent to each member, because it implies
 the others. A MsgSnap waits for a view of the database (`server.consensus.snapshots`) and uses its own connection.
 
-Incoming messages get the checks that Raft cannot make: the sender has not been removed, and this member is the
-recipient.
+Incoming messages get the checks that Raft cannot make: the sender has not been removed, it is not of another history
+(`server.history`), and this member is the recipient. A peer of another history counts as disconnected. It gets only
+heartbeats, which tell it that this history has a leader.
 
 The network also sends requests that are not Raft messages: lease and promotion requests to the leader, and hash
 requests and autopilot polls to any member. A lease request or a poll may be delivered twice.
@@ -37,10 +38,10 @@ from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Field, WholeReply,
 from quorate.peer.peer import Peer, PeerOwner, PeerStats
 from quorate.peer.pool import ConnectionPool
 from quorate.peer.snapsend import REMOVED, SnapshotSend
-from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, Identity
+from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY, Identity
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
-from quorate.raft.types import MSG_APP_RESP, MSG_SNAP, Message, Snapshot
+from quorate.raft.types import MSG_APP_RESP, MSG_HEARTBEAT, MSG_SNAP, Message, Snapshot
 from quorate.server.core import Server
 from quorate.server.shared.encode import BATCH_BYTES
 from quorate.server.shared.lease_lists import LeaseView
@@ -109,12 +110,16 @@ class Network(PeerOwner):
         self._probe_ns = 0
         self._stopped = False
         self._removal_reported_by: set[int] = set()
+        self._foreign: dict[int, str] = {}  # from `start` on, this is `HistoryGuard.foreign`
 
     # -- Lifecycle
 
     def start(self, server: Server) -> None:
         """Connect to the members that have been added, and deliver their messages to `server`."""
         self.server = server
+        self._foreign = server.history.foreign
+        server.history.on_id = self._announce_history
+        self._announce_history()
         for peer in list(self.peers.values()):
             peer.start()
         self._timer = self.loop.later(TICK_NS, self._tick)
@@ -141,6 +146,21 @@ class Network(PeerOwner):
             self._probe_ns = now_ns
             for peer in list(self.peers.values()):
                 peer.probe()
+
+    # -- Histories
+
+    def _announce_history(self) -> None:
+        self.identity.set_history(self.server.history.id)
+        for peer in self.peers.values():
+            if peer.knows_histories:
+                peer.apps.announce(self.identity.history)
+                peer.messages.announce(self.identity.history)
+
+    def reported_history(self, peer_id: int, history: str) -> None:
+        self.server.history.heard(peer_id, history)
+
+    def reconnected(self, peer_id: int) -> None:
+        self.server.history.reconnected(peer_id)
 
     # -- Members
 
@@ -202,7 +222,7 @@ class Network(PeerOwner):
 
     def active_since_ns(self, member_id: int) -> int:
         peer = self.peers.get(member_id)
-        return 0 if peer is None else peer.active_since_ns
+        return 0 if peer is None or member_id in self._foreign else peer.active_since_ns
 
     def active_peers(self) -> int:
         return sum(1 for peer in self.peers.values() if not peer.remote and peer.active_since_ns != 0)
@@ -220,7 +240,7 @@ class Network(PeerOwner):
         for message in messages:
             kind = message.type
             peer = peers.get(message.to)
-            if peer is None:
+            if peer is None or (self._foreign and message.to in self._foreign and kind != MSG_HEARTBEAT):
                 if kind == MSG_SNAP:
                     self.server.raft.report_snapshot(message.to, False)
                 continue
@@ -290,21 +310,21 @@ class Network(PeerOwner):
     def refusal(self, message: Message, database: bool = False) -> str:
         """Return why a message must not reach Raft, or "". `database` is true if a database came with it."""
         if message.frm in self.server.cluster.removed:
-            return FROM_REMOVED
+            return OTHER_HISTORY if message.frm in self._foreign else FROM_REMOVED
         if message.to != self.identity.member_id:
             return "cannot process message to mismatch member"
         if message.type == MSG_SNAP and not database:
             return "cannot process snapshot without its database"
-        return ""
+        return "" if self.server.history.admits(message) else OTHER_HISTORY
 
     def received(self, peer_id: int, messages: list[Message]) -> None:
         for message in messages:
             refusal = self.refusal(message)
-            if refusal:
+            if not refusal:
+                self.server.raft.step(message)
+            elif refusal != OTHER_HISTORY:  # that is logged once for each peer
                 fields = {"remote-peer-id": hex_id(peer_id), "error": refusal}
                 self.log.warn("rafthttp/peer.go", "failed to process Raft message", **fields)
-            else:
-                self.server.raft.step(message)
 
     def unreachable(self, peer_id: int) -> None:
         """Report to Raft after the current call, because the failure may have happened inside Raft's own send."""
@@ -315,7 +335,8 @@ class Network(PeerOwner):
             self.server.raft.report_unreachable(peer_id)
 
     def removed(self, peer_id: int) -> None:
-        self._removal_reported_by.add(peer_id)
+        if peer_id not in self._foreign:
+            self._removal_reported_by.add(peer_id)
 
     def removal_reporters(self) -> set[int]:
         return self._removal_reported_by
@@ -438,7 +459,7 @@ class Network(PeerOwner):
         `limit_ns` is the total timeout (None for no total limit), and `url_limit_ns` the timeout for each URL.
         """
         member = self.peers.get(member_id)
-        if member is None or not member.urls:
+        if member is None or not member.urls or member_id in self._foreign:
             then(0, b"", _NO_URL)
             return
         all_ns = url_limit_ns * len(member.urls) if limit_ns is None else limit_ns

@@ -20,6 +20,9 @@ class Owner:
         """Handle received messages, which took `size` bytes on the wire."""
         raise NotImplementedError
 
+    def reported_history(self, history: str) -> None:
+        """Note the history ID that applies to what a stream delivers next."""
+
     def reader_up(self, kind: int, version: Version) -> None:
         """A reader has established its stream to a member that runs `version`."""
         raise NotImplementedError

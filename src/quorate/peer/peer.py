@@ -70,6 +70,12 @@ class PeerOwner(Transport):
         """Handle messages from a peer."""
         raise NotImplementedError
 
+    def reported_history(self, peer_id: int, history: str) -> None:
+        """Note the history ID that applies to a peer's next messages."""
+
+    def reconnected(self, peer_id: int) -> None:
+        """A stream from a peer was established."""
+
     def unreachable(self, peer_id: int) -> None:
         """Messages to a peer were probably lost."""
         raise NotImplementedError
@@ -89,6 +95,7 @@ class Peer(Owner):
         self.stats = stats
         self.version: Version | None = None  # as last reported on a stream
         self.active_since_ns = 0
+        self.knows_histories = False  # its last stream request had the history header
         self._loop = loop = owner.loop
         self._log = owner.log
         self._identity = identity = owner.identity
@@ -216,7 +223,11 @@ class Peer(Owner):
         self.stats.received_bytes += size
         self._owner.received(self.id, messages)
 
+    def reported_history(self, history: str) -> None:
+        self._owner.reported_history(self.id, history)
+
     def reader_up(self, kind: int, version: Version) -> None:
+        self._owner.reconnected(self.id)
         self.version = version
         self._read[kind] = True
         self._established("reader", kind)

@@ -9,6 +9,9 @@ data (5 s by default, see `Identity`). A writer drops its stream after a write t
 nothing. To notice slow progress, the writer passes large output to the connection one chunk at a time. If the
 connection last accepted several chunks' worth at once, the timeout is multiplied by that number.
 
+History: the response has the writer's history ID in a header. If the ID changes, as it does soon after a bootstrap, a
+link heartbeat carries the new one ahead of all later messages. Only readers that have sent the header get that.
+
 Backpressure: above MAX_QUEUED_BYTES, messages are dropped and Raft is notified. Proposals are held back above
 PROPOSAL_QUEUE_BYTES, because a dropped proposal is never retried. Entries that are still queued are not queued again.
 Raft resends them with each heartbeat until they are acknowledged, so a slow link would otherwise carry only duplicates.
@@ -42,11 +45,12 @@ from quorate.peer.versions import (
     VERSION,
     Identity,
     compatible,
+    history_of,
     value_of,
     version_of,
 )
 from quorate.raft.codec import encode_message
-from quorate.raft.types import MSG_APP, Message
+from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, Message
 from quorate.wire.web import HttpReply
 
 MSGAPP: Final = 0
@@ -97,13 +101,18 @@ class StreamReader(Reply):
 
     def on_head(self, status: int, headers: list[Field]) -> None:
         """Check whether the peer has accepted the stream."""
+        history = history_of(headers)
+        if status in (200, 404, 410) and value_of(headers, CLUSTER_ID) == self._identity.cluster_text:
+            self._owner.reported_history(history)
         refusal = self._refusal(status, headers)
         if refusal:
             self._break(refusal)
-        elif self._kind == MSGAPP:
+            return
+        if self._kind == MSGAPP:
             self._decoder = AppDecoder(self._identity.member_id, self._remote_id)
         else:
             self._decoder = MessageDecoder()
+        self._decoder.history = history
 
     def _refusal(self, status: int, headers: list[Field]) -> str:
         """Return why the response does not establish a stream, or "" if it does."""
@@ -134,6 +143,7 @@ class StreamReader(Reply):
         except ValueError as error:
             self._break(str(error))
             return
+        self._owner.reported_history(self._decoder.history)
         if messages:
             self._owner.received(messages, len(data))
 
@@ -273,6 +283,12 @@ class StreamWriter:
         if self._reply is not None:
             self._beat_ns = self._loop.monotonic_ns()
             self._write(LINK_HEARTBEAT if self._kind == MSGAPP else MESSAGE_HEARTBEAT)
+
+    def announce(self, history: bytes) -> None:
+        """Send a new history ID."""
+        if self._reply is not None:
+            self.add(Message(MSG_HEARTBEAT, context=history))
+            self.flush()
 
     def tick(self, now_ns: int) -> None:
         """Send a link heartbeat if one is due, and enforce the write timeout."""

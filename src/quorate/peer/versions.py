@@ -14,6 +14,7 @@ from quorate.base.units import SECOND
 from quorate.membership.member import hex_id, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION, SERVER_VERSION, Version, parse_version
 from quorate.peer.exchange import Field, header_of
+from quorate.server.history.evidence import parse_id
 from quorate.version import ETCD_VERSION
 
 FROM: Final = b"X-Server-From"
@@ -22,9 +23,12 @@ MIN_VERSION: Final = b"X-Min-Cluster-Version"
 CLUSTER_ID: Final = b"X-Etcd-Cluster-ID"
 PEER_URLS: Final = b"X-PeerURLs"
 RAFT_TO: Final = b"X-Raft-To"
+HISTORY: Final = b"X-Quorate-History"  # see `server.history`; upstream etcd ignores it
+UNKNOWN_HISTORY: Final = b"unknown"
 
 INCOMPATIBLE: Final = "incompatible version"
 MISMATCH: Final = "cluster ID mismatch"
+OTHER_HISTORY: Final = "history mismatch"
 FROM_REMOVED: Final = "cannot process message from removed member"
 
 # The version assumed for a member that sends no version header.
@@ -50,13 +54,20 @@ class Identity:
         self.member_id = member_id
         self.cluster_id = cluster_id
         self.cluster_text: bytes = hex_id(cluster_id).encode()
+        self.history = UNKNOWN_HISTORY
         self.headers: list[Field] = [
             (FROM, hex_id(member_id).encode()),
             (VERSION, ETCD_VERSION.encode()),
             (MIN_VERSION, str(MIN_CLUSTER_VERSION).encode()),
             (CLUSTER_ID, self.cluster_text),
             (PEER_URLS, ",".join(peer_urls).encode()),
+            (HISTORY, self.history),
         ]
+
+    def set_history(self, history: str) -> None:
+        """Send this history ID from now on."""
+        self.history = history.encode() or UNKNOWN_HISTORY
+        self.headers = [(name, self.history if name == HISTORY else value) for name, value in self.headers]
 
     def refusal(self, headers: list[Field]) -> str:
         """Return why a request with these headers must be rejected, or "" if it is acceptable."""
@@ -100,6 +111,11 @@ def id_of(headers: list[Field], name: bytes) -> int:
         return parse_hex_id(value_of(headers, name).decode("latin-1"))
     except ValueError:
         return 0
+
+
+def history_of(headers: list[Field]) -> str:
+    """Return the sender's history ID, or "" if it is unknown."""
+    return parse_id(value_of(headers, HISTORY))
 
 
 def urls_of(headers: list[Field]) -> list[str]:

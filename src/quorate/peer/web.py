@@ -25,7 +25,7 @@ from quorate.base.protowire import message_field
 from quorate.base.units import SECOND
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.interfaces import Loop
-from quorate.peer.versions import CLUSTER_ID, MISMATCH, Identity, value_of
+from quorate.peer.versions import CLUSTER_ID, MISMATCH, OTHER_HISTORY, Identity, value_of
 from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
@@ -166,6 +166,9 @@ class PeerWeb(HttpHandler):
         cluster = value_of(request.headers, CLUSTER_ID)
         if cluster and cluster != self._identity.cluster_text:
             reply.error(412, MISMATCH)
+            return
+        if self._server.history.refusal is not None:  # a different hash would stop a healthy member that is starting
+            reply.error(503, OTHER_HISTORY)
             return
         try:
             fields = json.loads(request.body)

@@ -7,6 +7,7 @@ Reading order:
     shared         configuration, `ServerComponents`, the formats of entries and responses, the `Transport` interface
     consensus      drives Raft: proposals, the WAL, read indexes, snapshots, leadership transfer
     apply          applies committed entries to the state machine
+    history        keeps the member apart from peers that have its cluster ID, but other data
     kv             executes ranges, writes and transactions; permission and quota checks
     read           serves reads and sends large responses
     cluster        leases, membership changes, cluster version

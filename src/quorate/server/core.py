@@ -3,6 +3,7 @@
     raft        tracks the leader, and takes entries from proposal to the WAL to the applier
     applier     tracks the applied index; owns the state machine and Raft's configuration
     snapshots   takes, sends and installs snapshots
+    history     decides which peers have the same history
     proposer, reads, leasing, members, versions, transfers
                 serve the requests of the gRPC services
 
@@ -41,6 +42,7 @@ from quorate.server.consensus.raft_loop import RaftEvents, RaftLoop
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import Snapshots
 from quorate.server.consensus.transfer import Transfers
+from quorate.server.history.guard import HistoryGuard
 from quorate.server.kv.authorizer import Authorizer
 from quorate.server.kv.quota import Quota
 from quorate.server.logs.slow_log import SlowLog
@@ -109,7 +111,8 @@ class Server(RaftEvents):
         proposals = Proposals(ids, components.ticks, components.budgets.proposals)
         auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
-        self.snapshots = Snapshots(components, self.applier)
+        self.history = HistoryGuard(components)
+        self.snapshots = Snapshots(components, self.applier, self.history)
         read_index = ReadIndex(components, ids)
         self.raft = RaftLoop(
             components, durable_log, self.applier, self.snapshots, proposals, read_index, self._headers, self
@@ -202,6 +205,7 @@ class Server(RaftEvents):
         late_ns = self.loop.monotonic_ns() - self.leasing.last_tick_ns
         if late_ns > 2 * self.config.tick_ns and self.raft.leading and len(self.cluster.members) > 1:
             self._heartbeats_late(late_ns)
+        self.history.tick()
         self.raft.pass_tick()
         self.leasing.tick()
         self.members.expire()
@@ -354,6 +358,8 @@ class Server(RaftEvents):
     def applied(self) -> None:
         if self.access.waiting:
             self.access.applied(self.applier.applied_index)
+        if self.history.searching:
+            self.history.search()
         self.snapshots.applied()
         if self._drain_until_ns > 0:
             self.loop.soon(self._maybe_stop)

@@ -240,6 +240,7 @@ class FakeServer(Server):
         self.cluster_id = 99
         self.lead = 7
         self.no_leader_calls = []
+        self.history = SimpleNamespace(refusal=None, on_refusal=[])
         self.headers = Headers(99, 7)
         self.headers.set_term(2)
         self.tokens = SimpleTokens(self.loop, 300_000_000_000)

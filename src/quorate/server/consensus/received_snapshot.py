@@ -70,8 +70,8 @@ class ReceivedSnapshot:
         self._slice = config.load_slice
         self._stored = stored
         self._loaded = loaded
-        path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
-        self._received = ReceivedDb(components.disk, path, components.log)
+        self.path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
+        self._received = ReceivedDb(components.disk, self.path, components.log)
         self._next_lease = b""
 
     def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:

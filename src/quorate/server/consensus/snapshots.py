@@ -34,6 +34,8 @@ from quorate.raft.types import NO_LIMIT, Entry, HardState, Snapshot
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.membership import stored_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
+from quorate.server.history.guard import HistoryGuard
+from quorate.server.history.old_database import OldDatabase
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import schema, snapfile
 from quorate.storage.purge import Purge
@@ -79,7 +81,8 @@ class Snapshots:
 
     events: SnapshotEvents  # set by the Raft loop, which is created later
 
-    def __init__(self, components: ServerComponents, applier: Applier) -> None:
+    def __init__(self, components: ServerComponents, applier: Applier, history: HistoryGuard) -> None:
+        self._history = history
         self._components = components
         self._loop = components.loop
         self._disk = components.disk
@@ -248,12 +251,22 @@ class Snapshots:
         fields["incoming-leader-snapshot-index"] = snapshot.index
         fields["incoming-leader-snapshot-term"] = snapshot.term
         self._log.info(_CALLER, "applying snapshot", **fields)
-        received = ReceivedSnapshot(self._components, snapshot, self._stored, self._loaded)
+        sender = self._history.snapshot_id
+        received = ReceivedSnapshot(self._components, snapshot, partial(self._stored, sender), self._loaded)
         self._received.append(received)
-        received.start(state, entries, self.times)
 
-    def _stored(self) -> None:
-        """Continue after the latest snapshot has become durable."""
+        def store() -> None:
+            self._history.before_snapshot(sender)
+            received.start(state, entries, self.times)
+
+        if len(self._received) == 1:
+            OldDatabase(self._components, received.path, store).check(self._history.id, sender)
+        else:
+            store()  # the earlier snapshot is already replacing the database
+
+    def _stored(self, sender: str) -> None:
+        """Continue after the latest snapshot has become durable. `sender` is its history ID."""
+        self._history.after_snapshot(sender)
         if len(self._received) == 1:
             self._received[0].load()
         self.events.snapshot_stored()  # last, because Raft may have the next snapshot ready

@@ -1,0 +1,184 @@
+"""Tracks the history IDs of a member and its peers, and decides which messages reach Raft.
+
+A member computes its ID if its log still begins at the bootstrap or restore. Otherwise it reads the ID from its file,
+or learns it from a leader whose log matches its own, or whose snapshot it installs.
+
+The transport calls `heard` with the sender's ID before it delivers messages, and then `admits` for each message.
+A verdict on a peer is never stored. It ends when the peer reports another ID, for example after it was emptied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.errors import UNAVAILABLE, WAITING, RpcError
+from quorate.membership.member import hex_id
+from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, NO_LIMIT, Message
+from quorate.server.history.evidence import BOOTSTRAP_TERM, contradicted_index, differ, id_of, must_stop_serving
+from quorate.server.history.id_file import IdFile
+from quorate.server.shared.components import ServerComponents
+
+LEADING_ELECTIONS: Final = 4  # a leader without quorum steps down within two election timeouts
+LOG_AGAIN_ELECTIONS: Final = 60
+PEERS_MAX: Final = 256  # any sender can claim to be a member
+
+_CALLER: Final = "server/history/guard.py"
+_STRAY_ADVICE: Final = (
+    "do not remove or empty any member before you know which has the right data; run `quorate doctor`"
+)
+
+
+class HistoryGuard:
+    """One member's knowledge of histories. Other classes only read the attributes, except for the callbacks."""
+
+    def __init__(self, components: ServerComponents) -> None:
+        self._components = components
+        self._log = components.log
+        self._raft = components.node.raft
+        cluster_id = components.cluster.cluster_id
+        self._file = IdFile(components.disk, components.config.member_dir, cluster_id, components.member_id)
+        self.id = self._file.read()
+        self.foreign: dict[int, str] = {}  # the peers of another history, each with the proof
+        self.refusal: RpcError | None = None  # the response to all calls, while this member does not serve
+        self.snapshot_id = ""  # of the sender of the latest snapshot
+        self.on_id: Callable[[], None] | None = None  # called when `id` has changed
+        self.on_refusal: list[Callable[[], None]] = []  # called when this member stops serving
+        self._peer_ids: dict[int, str] = {}
+        self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
+        self._leading_ticks = 0  # for how long such heartbeats have kept arriving
+        self._refusing_ticks = 0
+        self._searched = self._raft.log.first_index() - 1
+        self.searching = self._raft.log.term(self._searched) <= BOOTSTRAP_TERM  # the log will provide the ID
+        if self.searching:
+            self.search()  # also replaces a file that has outlived its WAL
+
+    # -- This member's ID
+
+    def search(self) -> None:
+        """Look for the history's first entry among the newly committed entries, before they are compacted."""
+        log = self._raft.log
+        found = ""
+        while not found and log.first_index() <= self._searched + 1 <= log.committed:
+            self._searched += 1
+            found = id_of(log.slice(self._searched, self._searched + 1, NO_LIMIT)[0])
+        self.searching = not found
+        self._set_id(found)
+
+    def before_snapshot(self, sender: str) -> None:
+        """Prepare for a snapshot to become durable. A crash must not leave one history's data with another's ID."""
+        keep = self.searching or sender == self.id  # a member that is searching ignores its file after a crash
+        self.searching = False
+        self._set_id(sender if keep else "")
+
+    def after_snapshot(self, sender: str) -> None:
+        """Adopt the ID of the sender of a snapshot that is now durable."""
+        self._set_id(sender)
+
+    def _set_id(self, history: str) -> None:
+        if history == self.id:
+            return
+        self.id = history
+        try:
+            self._file.write(history)
+        except OSError as error:
+            self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
+        for peer_id in self._peer_ids:
+            self._compare(peer_id)
+        if self.on_id is not None:
+            self.on_id()
+
+    # -- Peers
+
+    def heard(self, peer_id: int, history: str) -> None:
+        """Note the ID that a peer has sent, or "" if it has sent none."""
+        if self._peer_ids.get(peer_id, "") != history and self._may_track(peer_id):
+            self._peer_ids[peer_id] = history
+            self._compare(peer_id)
+
+    def reconnected(self, peer_id: int) -> None:
+        """Forget what a peer's log has proved, because the peer may have restarted with other data."""
+        if self.refusal is None:
+            self._compare(peer_id)
+
+    def _may_track(self, peer_id: int) -> bool:
+        known = peer_id in self._peer_ids or peer_id in self._components.cluster.members
+        return known or len(self._peer_ids) + len(self.foreign) < PEERS_MAX
+
+    def _compare(self, peer_id: int) -> None:
+        history = self._peer_ids.get(peer_id, "")
+        if differ(self.id, history):
+            self._exclude(peer_id, f"its history ID is {history}, and this member's is {self.id}")
+        else:
+            self.foreign.pop(peer_id, None)
+
+    def _exclude(self, peer_id: int, proof: str) -> None:
+        if peer_id not in self.foreign and self._may_track(peer_id):
+            self.foreign[peer_id] = proof
+            fields: dict[str, object] = {"remote-peer-id": hex_id(peer_id), "proof": proof, "advice": _STRAY_ADVICE}
+            self._log.error(_CALLER, "ignoring a peer that has the same cluster ID but another history", **fields)
+
+    def admits(self, message: Message) -> bool:
+        """Return whether a peer's message may reach Raft."""
+        kind = message.type
+        if self.foreign and message.frm in self.foreign:
+            if kind == MSG_HEARTBEAT:
+                self._heartbeat_ticks = self._components.config.election_ticks
+            return False
+        if kind == MSG_APP:
+            return self._admits_append(message)
+        if kind == MSG_SNAP and message.term >= self._raft.term:
+            self.snapshot_id = self._peer_ids.get(message.frm, "")
+        return True
+
+    def _admits_append(self, message: Message) -> bool:
+        log, term = self._raft.log, self._raft.term
+        index = contradicted_index(log, term, self.id, message)
+        if index:
+            self._exclude(message.frm, f"as the leader, it has another entry at the committed Raft index {index}")
+            return False
+        if not self.id and not self.searching and self._peer_ids and log.snapshot is None:
+            current = message.term >= term and message.index >= log.committed
+            if current and log.match(message.index, message.log_term):
+                self._set_id(self._peer_ids.get(message.frm, ""))
+        return True
+
+    # -- Serving
+
+    def tick(self) -> None:
+        """Decide whether this member serves clients."""
+        self._leading_ticks = self._leading_ticks + 1 if self._heartbeat_ticks else 0
+        self._heartbeat_ticks = max(0, self._heartbeat_ticks - 1)
+        components = self._components
+        if self._raft.lead in self.foreign:
+            components.node.forget_leader()
+        if not self.foreign or not self._is_left_out():
+            if self.refusal is not None:
+                self._log.info(_CALLER, "serving again; peers of another history no longer prevent a quorum")
+            self.refusal = None
+            self._refusing_ticks = 0
+            return
+        if self._refusing_ticks % (LOG_AGAIN_ELECTIONS * components.config.election_ticks) == 0:
+            reason = self._explanation()
+            self.refusal = RpcError(UNAVAILABLE, WAITING + reason)
+            self._log.error(_CALLER, "not serving, because the cluster has another history", reason=reason)
+            for call in self.on_refusal:
+                call()
+        self._refusing_ticks += 1
+
+    def _is_left_out(self) -> bool:
+        voters = [member.id for member in self._components.cluster.voters()]
+        foreign = len([voter for voter in voters if voter in self.foreign])
+        led = self._leading_ticks > LEADING_ELECTIONS * self._components.config.election_ticks
+        return must_stop_serving(len(voters), foreign, self._raft.lead != 0, led)
+
+    def _explanation(self) -> str:
+        peers = ", ".join([hex_id(peer_id) for peer_id in sorted(self.foreign)])
+        return (
+            f"its data is from another history than that of its peers ({peers}), although the cluster ID is the same. "
+            "They have probably lost their data and formed a new cluster, or were restored without this member. "
+            f"This member has kept its data, at revision {self._components.store.current_rev}, which may be the only "
+            "copy. To continue with this data, stop all members and run `quorate recover DATA_DIR` on this member "
+            "alone. To continue with the peers' data, keep a copy of this member's data directory and run "
+            f"`quorate member replace {self._components.config.name}`."
+        )

@@ -1,0 +1,52 @@
+"""The file `member/history`: one line with the cluster ID, the member ID, the history ID and a checksum.
+
+Upstream etcd ignores the file. If it is missing, corrupt or another member's, the history ID is unknown.
+"""
+
+from __future__ import annotations
+
+import zlib
+from typing import Final
+
+from quorate.interfaces import Disk
+from quorate.server.history.evidence import parse_id
+
+NAME: Final = "history"
+
+
+class IdFile:
+    """One member's file. It is written about once in the life of a data directory, so the methods block."""
+
+    def __init__(self, disk: Disk, member_dir: str, cluster_id: int, member_id: int) -> None:
+        self.path = f"{member_dir}/{NAME}"
+        self._disk = disk
+        self._directory = member_dir
+        self._owner = f"{cluster_id:x} {member_id:x}".encode()
+
+    def read(self) -> str:
+        """Return the stored history ID, or ""."""
+        try:
+            content = self._disk.read(self.path)
+        except OSError:
+            return ""
+        words = content.split()
+        history = parse_id(words[2]) if len(words) > 2 else ""
+        return history if content == self._line(history) else ""
+
+    def write(self, history: str) -> None:
+        """Store an ID durably, or remove the file if the ID is "". Raises OSError."""
+        disk = self._disk
+        if disk.exists(self.path):
+            disk.remove(self.path)
+        if history:
+            file = disk.open(self.path, create=True)
+            try:
+                file.write_at(self._line(history), 0)
+                file.sync()
+            finally:
+                file.close()
+        disk.sync_dir(self._directory)
+
+    def _line(self, history: str) -> bytes:
+        text = self._owner + b" " + history.encode()
+        return text + f" {zlib.crc32(text):08x}\n".encode()
