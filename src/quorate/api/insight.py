@@ -1,4 +1,4 @@
-"""quorate.Insight: space usage by prefix, and the times of revisions. Upstream etcd has no such service.
+"""quorate.Insight: space usage by prefix, revision times, and the history ID. Upstream etcd has no such service.
 
 Contract: each member responds from its own applied state. Querying the usage of a prefix needs read permission on it.
 """
@@ -14,6 +14,8 @@ from quorate.errors import RpcError
 from quorate.mvcc.prefix_usage import STEP, PrefixUsage
 from quorate.proto import TIMES_OF_MAX
 from quorate.proto.insight_pb2 import (
+    HistoryRequest,
+    HistoryResponse,
     Level,
     RevisionAtRequest,
     RevisionAtResponse,
@@ -45,6 +47,7 @@ class InsightService:
         add_unary(router, guard, prefix + "Space", SpaceRequest, self.space, LEARNER_ALWAYS)
         add_unary(router, guard, prefix + "RevisionAt", RevisionAtRequest, self.revision_at, LEARNER_ALWAYS, NEEDS_USER)
         add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, NEEDS_USER)
+        add_unary(router, guard, prefix + "History", HistoryRequest, self.history, LEARNER_ALWAYS, NEEDS_USER)
 
     def start_background_refresh(self) -> None:
         """Keep the usage figures up to date from now on, so that requests need not wait for a scan."""
@@ -68,6 +71,12 @@ class InsightService:
         now_ns = self._server.loop.time_ns()
         response = RevisionAtResponse(revision=revision, noted_nanos=noted_ns, now_nanos=now_ns)
         call.complete(self._server.current_header() + response.SerializeToString())
+
+    def history(self, call: ServerCall, _request: HistoryRequest) -> None:
+        server = self._server
+        foreign = sorted([each for each in server.history.foreign if each in server.cluster.members])
+        response = HistoryResponse(id=server.history.id, foreign_members=foreign)
+        call.complete(server.current_header() + response.SerializeToString())
 
     def times_of(self, call: ServerCall, request: TimesOfRequest) -> None:
         if len(request.revisions) > TIMES_OF_MAX:

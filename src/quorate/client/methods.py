@@ -65,3 +65,4 @@ ROLE_REVOKE_PERMISSION = Method(_AUTH + "RoleRevokePermission", pb.AuthRoleRevok
 SPACE = Method("/quorate.Insight/Space", insight_pb2.SpaceResponse.FromString, read=True)
 REVISION_AT = Method("/quorate.Insight/RevisionAt", insight_pb2.RevisionAtResponse.FromString, read=True)
 TIMES_OF = Method("/quorate.Insight/TimesOf", insight_pb2.TimesOfResponse.FromString, read=True)
+HISTORY = Method("/quorate.Insight/History", insight_pb2.HistoryResponse.FromString, read=True)

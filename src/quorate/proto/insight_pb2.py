@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from quorate.proto import rpc_pb2 as quorate_dot_proto_dot_rpc__pb2
 
 
-DESCRIPTOR = _POOL.AddSerializedFile(b'\n\x1bquorate/proto/insight.proto\x12\x07quorate\x1a\x17quorate/proto/rpc.proto\"-\n\x0cSpaceRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\x0c\x12\r\n\x05\x64\x65pth\x18\x02 \x01(\x05\"S\n\x05Level\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x0c\n\x04keys\x18\x02 \x01(\x03\x12\x0c\n\x04size\x18\x03 \x01(\x03\x12\x0f\n\x07largest\x18\x04 \x01(\x03\x12\x0f\n\x07history\x18\x05 \x01(\x03\"]\n\rSpaceResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x1e\n\x06levels\x18\x02 \x03(\x0b\x32\x0e.quorate.Level\"\'\n\x11RevisionAtRequest\x12\x12\n\nunix_nanos\x18\x01 \x01(\x03\"|\n\x12RevisionAtResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x13\n\x0bnoted_nanos\x18\x03 \x01(\x03\x12\x11\n\tnow_nanos\x18\x04 \x01(\x03\"#\n\x0eTimesOfRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\"f\n\x0fTimesOfResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x12\n\nunix_nanos\x18\x02 \x03(\x03\x12\x11\n\tnow_nanos\x18\x03 \x01(\x03\x32\xc6\x01\n\x07Insight\x12\x36\n\x05Space\x12\x15.quorate.SpaceRequest\x1a\x16.quorate.SpaceResponse\x12\x45\n\nRevisionAt\x12\x1a.quorate.RevisionAtRequest\x1a\x1b.quorate.RevisionAtResponse\x12<\n\x07TimesOf\x12\x17.quorate.TimesOfRequest\x1a\x18.quorate.TimesOfResponseb\x06proto3')
+DESCRIPTOR = _POOL.AddSerializedFile(b'\n\x1bquorate/proto/insight.proto\x12\x07quorate\x1a\x17quorate/proto/rpc.proto\"-\n\x0cSpaceRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\x0c\x12\r\n\x05\x64\x65pth\x18\x02 \x01(\x05\"S\n\x05Level\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x0c\n\x04keys\x18\x02 \x01(\x03\x12\x0c\n\x04size\x18\x03 \x01(\x03\x12\x0f\n\x07largest\x18\x04 \x01(\x03\x12\x0f\n\x07history\x18\x05 \x01(\x03\"]\n\rSpaceResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x1e\n\x06levels\x18\x02 \x03(\x0b\x32\x0e.quorate.Level\"\'\n\x11RevisionAtRequest\x12\x12\n\nunix_nanos\x18\x01 \x01(\x03\"|\n\x12RevisionAtResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x10\n\x08revision\x18\x02 \x01(\x03\x12\x13\n\x0bnoted_nanos\x18\x03 \x01(\x03\x12\x11\n\tnow_nanos\x18\x04 \x01(\x03\"#\n\x0eTimesOfRequest\x12\x11\n\trevisions\x18\x01 \x03(\x03\"f\n\x0fTimesOfResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x12\n\nunix_nanos\x18\x02 \x03(\x03\x12\x11\n\tnow_nanos\x18\x03 \x01(\x03\"\x10\n\x0eHistoryRequest\"d\n\x0fHistoryResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\n\n\x02id\x18\x02 \x01(\t\x12\x17\n\x0f\x66oreign_members\x18\x03 \x03(\x04\x32\x84\x02\n\x07Insight\x12\x36\n\x05Space\x12\x15.quorate.SpaceRequest\x1a\x16.quorate.SpaceResponse\x12\x45\n\nRevisionAt\x12\x1a.quorate.RevisionAtRequest\x1a\x1b.quorate.RevisionAtResponse\x12<\n\x07TimesOf\x12\x17.quorate.TimesOfRequest\x1a\x18.quorate.TimesOfResponse\x12<\n\x07History\x12\x17.quorate.HistoryRequest\x1a\x18.quorate.HistoryResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,6 +36,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TIMESOFREQUEST']._serialized_end=494
   _globals['_TIMESOFRESPONSE']._serialized_start=496
   _globals['_TIMESOFRESPONSE']._serialized_end=598
-  _globals['_INSIGHT']._serialized_start=601
-  _globals['_INSIGHT']._serialized_end=799
+  _globals['_HISTORYREQUEST']._serialized_start=600
+  _globals['_HISTORYREQUEST']._serialized_end=616
+  _globals['_HISTORYRESPONSE']._serialized_start=618
+  _globals['_HISTORYRESPONSE']._serialized_end=718
+  _globals['_INSIGHT']._serialized_start=721
+  _globals['_INSIGHT']._serialized_end=981
 # @@protoc_insertion_point(module_scope)

@@ -70,3 +70,17 @@ class TimesOfResponse(_message.Message):
     unix_nanos: _containers.RepeatedScalarFieldContainer[int]
     now_nanos: int
     def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., unix_nanos: _Optional[_Iterable[int]] = ..., now_nanos: _Optional[int] = ...) -> None: ...
+
+class HistoryRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class HistoryResponse(_message.Message):
+    __slots__ = ("header", "id", "foreign_members")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    header: _rpc_pb2.ResponseHeader
+    id: str
+    foreign_members: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., id: _Optional[str] = ..., foreign_members: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -96,6 +96,21 @@ def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(
         assert "Raft log does not continue" in refusal(path, member.start())
 
 
+def test_agent_refuses_another_history_that_has_overtaken_and_compacted_the_archived_one(tmp_path):
+    path = tmp_path / "archive"
+    with running("quorate") as member:
+        with backing_up(path, member.endpoint) as agent:
+            put(member, "original", 5)
+            agent.settle()
+        wipe(member)
+        revision = put(member.start(), "different", 9)
+        with BlockingClient(member.endpoint) as client:
+            for _ in range(50):
+                client.lease_grant(600)
+            client.compact(revision)
+        assert "it has the history ID" in refusal(path, member)
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_restored_cluster_starts_a_new_history(kind, tmp_path):
     path, output = tmp_path / "archive", tmp_path / "out.db"

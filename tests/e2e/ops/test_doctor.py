@@ -217,6 +217,14 @@ def _plaintext_peers(state: ClusterState) -> None:
         member.peerURLs[:] = [url.replace("https", "http") for url in member.peerURLs]
 
 
+def _other_history(state: ClusterState) -> None:
+    state.members[0].foreign = [state.members[2].id]
+
+
+def _waiting(state: ClusterState) -> None:
+    state.members[2].error, state.members[2].down = "etcdserver: member is waiting: start m1", True
+
+
 def _hot(state: ClusterState) -> None:
     state.hot_key, state.hot_writes_s = b"/counter", 500.0
 
@@ -227,6 +235,8 @@ def _no_backup(state: ClusterState) -> None:
 
 
 FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
+    "histories-differ": (ERROR, _other_history),
+    "members-waiting": (ERROR, _waiting),
     "members-down": (ERROR, unresponsive(2)),
     "members-unknown": (WARNING, _only_learners_respond),
     "no-leader": (ERROR, with_status("leader", 0)),

@@ -46,6 +46,7 @@ class Head:
     verified_us: int = 0  # when a verification last succeeded
     verified_revision: int = 0
     verify_error: str = ""  # why the latest verification failed, if it did
+    history_id: str = ""  # the cluster's, if a member has reported it; see `agent.lineage`
 
 
 @dataclass

@@ -16,7 +16,7 @@ from quorate.errors import NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.backup import continuous_backup, own_history, reported_progress
 from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
-from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check
+from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check, histories_differ
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
 from quorate.ops.doctor.security import (
     authority_certificate,
@@ -60,9 +60,16 @@ def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
 # -- Consensus
 
 
+def members_waiting(state: ClusterState) -> Found:
+    """Members that run but do not serve. Each explains why, and what to do."""
+    for member in state.waiting():
+        text = f"{member.endpoint} is running, but does not serve: {member.waiting_reason()}"
+        yield ERROR, text, "Follow the member's explanation. Do not empty its data directory unless you have a copy."
+
+
 def members_down(state: ClusterState) -> Found:
     down = [member for member in state.members if member.down]
-    if not down:
+    if all(member.waiting_reason() for member in down):  # `members_waiting` reports those
         return
     voters, running = len(state.voters()), state.running_voters()
     spare = state.spare_voters()
@@ -242,11 +249,16 @@ def unstarted(state: ClusterState) -> Found:
     """Members that have never started, whether added later or listed in --initial-cluster."""
     led, started = any(each.status.leader for each in state.answering()), state.started()
     for member in state.listed():
-        if member not in started:
+        if member not in started and member.ID not in state.foreign():
             text = f"member {member.ID:x} ({', '.join(member.peerURLs)}) has never started"
             needed = not member.isLearner and state.spare_voters() == 0
             remove = f"`etcdctl member remove {member.ID:x}`"
             advice = f"Start it, or run {remove}." if led else f"Start it. Removing it with {remove} requires a leader."
+            if member.name:  # from --initial-cluster; the others cannot know whether it ran before they were emptied
+                advice = (
+                    "Start it. If it has run before, the other members have lost their data and it may have the only "
+                    "copy: back up its data directory first, and do not remove it."
+                )
             yield (
                 ERROR if needed else WARNING,
                 f"{text}; {_quorum_effect(0)}" if needed else text,
@@ -541,6 +553,7 @@ def clocks(state: ClusterState) -> Found:
 
 
 CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
+    histories_differ, members_waiting,
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
     downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups,

@@ -24,12 +24,28 @@ def divergence_check(state: ClusterState) -> str:
     While there is one, removing or adding a member can destroy the only correct copy.
     """
     signs = {
+        "histories-differ": bool(state.foreign()),
         "corrupt": any(corrupt(state)),
         "member-lists-differ": lists_differ(state),
         "leaders-differ": len(leaders_of(state)) > 1,
         "clusters-differ": bool(split_members(state)),
     }
     return next((check for check, found in signs.items() if found), "")
+
+
+def histories_differ(state: ClusterState) -> Found:
+    """Members that the responding members ignore. Such a member may have no client URL in their member list."""
+    for member in state.listed():
+        if member.ID in state.foreign():
+            text = (
+                f"member {member.ID:x} ({', '.join(member.peerURLs)}) has the same cluster ID, but data from another "
+                "history. If the other members have lost their data and formed a new cluster, it has the only copy"
+            )
+            advice = (
+                "Do not remove or empty it yet. To continue with its data, stop all members and run `quorate recover` "
+                "on that member alone. To continue with the others' data, copy its data directory and replace it."
+            )
+            yield ERROR, text, advice
 
 
 def corrupt(state: ClusterState) -> Found:

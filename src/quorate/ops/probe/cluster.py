@@ -16,10 +16,11 @@ from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_targets
-from quorate.errors import AUTH_NOT_ENABLED, NOT_READY, UNAVAILABLE
+from quorate.errors import AUTH_NOT_ENABLED, NOT_READY, UNAVAILABLE, WAITING
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad, measure_clients
+from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
 from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down, has_started, quorum_lost, spare_voters
@@ -56,6 +57,11 @@ class MemberState:
     is_proxy: bool = False  # `etcd grpc-proxy`, which forwards to any member and lists only itself
     growth: Growth | None = None
     clients: ClientLoad | None = None
+    foreign: list[int] = field(default_factory=list)  # the members that it ignores, because of their history
+
+    def waiting_reason(self) -> str:
+        """Return the member's own explanation if it runs but does not serve, or ""."""
+        return self.error.partition(WAITING)[2]
 
 
 @dataclass(frozen=True)
@@ -75,6 +81,7 @@ class ClusterState:
     members: list[MemberState]
     clusters: dict[int, list[str]] = field(default_factory=dict)  # the given endpoints, by cluster ID
     others: list[MemberState] = field(default_factory=list)  # given endpoints that respond but are not in `members`
+    outside: list[MemberState] = field(default_factory=list)  # given endpoints that wait, and are not in `members`
     has_quorum: bool | None = None  # None if no voter was tested
     missing: dict[int, int] = field(default_factory=dict)  # skipped revisions by member ID; see `missing_revisions`
     alarms: list[pb.AlarmMember] = field(default_factory=list)
@@ -90,6 +97,14 @@ class ClusterState:
 
     def answering(self) -> list[MemberState]:
         return [member for member in self.members if not member.error]
+
+    def waiting(self) -> list[MemberState]:
+        """Return the endpoints that run, but refuse to serve and say why."""
+        return [member for member in [*self.members, *self.outside] if member.waiting_reason()]
+
+    def foreign(self) -> set[int]:
+        """Return the IDs of the members that a responding member ignores, because they have another history."""
+        return {each for member in self.answering() for each in member.foreign}
 
     def listed(self) -> list[pb.Member]:
         """Return the member list of the first member that provided one."""
@@ -137,6 +152,7 @@ class ClusterState:
         running = {each.id for each in self.members if (not each.down if each.error else each.status.leader)}
         running -= {each.id for each in self.stuck()}
         running |= {each.ID for each in self.unlisted()}
+        running -= self.foreign()
         return sum(voter.ID in running for voter in self.voters())
 
 
@@ -171,6 +187,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         voters = [each for each in state.answering() if not each.status.isLearner]
         requests = [_measure(access, each) for each in [*state.answering(), *state.others]]
         requests += [_probe_ports(access, state, each, compare) for each in state.answering()]
+        requests += [_ask_for_foreign(clients, each) for each in state.answering()]
         if voters:
             requests.append(_ask_once(clients, voters, state))
         if voters and compare:
@@ -214,6 +231,8 @@ async def _find(clients: _Clients) -> ClusterState:
     for each in given:
         if not each.error:
             state.clusters.setdefault(each.status.header.cluster_id, []).append(each.endpoint)
+        elif each.endpoint not in members and each.waiting_reason():
+            state.outside.append(each)
         elif each.endpoint not in members:
             state.unknown.append(f"endpoint {each.endpoint}: {each.error}")
     return state
@@ -224,6 +243,9 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
     refusals = [each.refusal for each in given if each.refusal]
     if refusals:
         return refusals[0]
+    if any(each.waiting_reason() for each in given):
+        reasons = "".join([f"\n{each.endpoint}: {_shown_error(each)}" for each in given])
+        return EtcdError(UNAVAILABLE, f"no member serves{reasons}\nSee `quorate doctor --explain members-waiting`.")
     responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
     by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
     running = [each.endpoint for each in given if by_endpoint[each.endpoint] or NOT_READY.text in each.error]
@@ -234,6 +256,11 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
     else:
         return EtcdError(UNAVAILABLE, given[0].error)
     return EtcdError(UNAVAILABLE, f"{text} quorum. {QUORUM_ADVICE}")
+
+
+def _shown_error(member: MemberState) -> str:
+    text = WAITING + member.waiting_reason() if member.waiting_reason() else member.error
+    return "".join(filter(str.isprintable, text))
 
 
 def _note_others(state: ClusterState, source: MemberState, answering: list[MemberState]) -> None:
@@ -340,6 +367,11 @@ async def _measure_again(access: Access, state: ClusterState) -> None:
         await asyncio.sleep(WATCHED_S)
 
 
+async def _ask_for_foreign(clients: _Clients, member: MemberState) -> None:
+    with suppress(EtcdError):  # the other requests report a missing permission or a lost connection
+        member.foreign = list((await ask_history(clients.of(member.endpoint))).foreign_members)
+
+
 async def _ask_for_clients(clients: _Clients, state: ClusterState) -> None:
     """Fetch each member's stalled watchers and heavy listers."""
 
@@ -363,7 +395,7 @@ async def _note_silent(access: Access, state: ClusterState) -> None:
         f"member {each.ID:x}: it is running, but the member list has no client URL for it" for each in state.unlisted()
     ]
     for member in silent:
-        member.down = member.id in down
+        member.down = member.id in down or member.waiting_reason() != ""
         if not member.down:
             is_reached = any(f"{member.id:x}" in reached for reached in peers)
             known_as = "connected to its peers" if is_reached else "possibly running"

@@ -9,6 +9,7 @@ A verdict on a peer is never stored. It ends when the peer reports another ID, f
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from typing import Final
 
@@ -82,6 +83,8 @@ class HistoryGuard:
         try:
             self._file.write(history)
         except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
             self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
         for peer_id in self._peer_ids:
             self._compare(peer_id)
@@ -173,12 +176,14 @@ class HistoryGuard:
         return must_stop_serving(len(voters), foreign, self._raft.lead != 0, led)
 
     def _explanation(self) -> str:
+        data_dir = self._components.config.data_dir
         peers = ", ".join([hex_id(peer_id) for peer_id in sorted(self.foreign)])
         return (
             f"its data is from another history than that of its peers ({peers}), although the cluster ID is the same. "
             "They have probably lost their data and formed a new cluster, or were restored without this member. "
             f"This member has kept its data, at revision {self._components.store.current_rev}, which may be the only "
-            "copy. To continue with this data, stop all members and run `quorate recover DATA_DIR` on this member "
-            "alone. To continue with the peers' data, keep a copy of this member's data directory and run "
+            f"copy. To continue with this data, stop all members and run `quorate recover --data-dir={data_dir}` "
+            "on this member alone. To continue with the peers' data, stop this member, keep a copy of its data "
+            "directory, and run "
             f"`quorate member replace {self._components.config.name}`."
         )

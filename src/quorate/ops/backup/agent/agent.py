@@ -203,6 +203,7 @@ class Agent:
         if why := await lineage.divergence(client, position, writer.history, tip):
             self._log.warn(CALLER, f"the cluster no longer continues the history {writer.history}", reason=why)
             return None
+        writer.head.history_id = tip.history_id or position.history_id
         # A compaction at the next revision counts too: etcd before 3.5.16 drops that revision's deletions.
         if not tip.revision or await lineage.is_compacted(client, tip.revision):
             if tip.window_start_us:

@@ -1,12 +1,13 @@
 """Decides whether a cluster is the one that a history belongs to.
 
 The cluster ID is not enough. It derives from the peer URLs and the token, so a cluster that was restored, or started
-again with an empty disk, often has the old one. Two more things must hold:
+again with an empty disk, often has the old one. Three more things must hold:
 
 - A Raft entry raises the revision by at most one. So the cluster's Raft index must have grown at least as much as its
   revision since the head was written. A restore resets the index.
 - Unless it is compacted, the last archived revision must have the same changes on the cluster. The head has only 32
   bits of their hash, the witness, because it is not encrypted.
+- If both the head and the member have a history ID (`server.history`), it must be the same.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from quorate.ops.backup.objects import (
 )
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
+from quorate.ops.probe.history import ask_history
 
 WITNESS_TIMEOUT_S: Final = 300.0
 _NO_KEY: Final = b"\0"
@@ -46,15 +48,17 @@ class Position:
     revision: int
     term: int
     index: int
+    history_id: str  # "" if unknown
 
 
 async def position_of(client: Client) -> Position:
     """Return the cluster's position, from a member that has quorum. Raises EtcdError."""
     header = (await client.range(_NO_KEY, count_only=True)).header
+    history = await ask_history(client)
     status = await client.status()
     if status.header.member_id != header.member_id:
         raise EtcdError(errors.UNAVAILABLE, "the connection moved to another member")
-    return Position(header.cluster_id, header.revision, status.raftTerm, status.raftIndex)
+    return Position(header.cluster_id, header.revision, status.raftTerm, status.raftIndex, history.id)
 
 
 async def is_compacted(client: Client, revision: int) -> bool:
@@ -96,6 +100,8 @@ async def divergence(client: Client, position: Position, history: str, head: Hea
         return f"the cluster's Raft log does not continue the archived one, {other}"
     if head.witness and await read_witness(client, history, head.revision) not in ("", head.witness):
         return f"it has other changes at revision {head.revision} than the cluster, {other}"
+    if head.history_id and position.history_id not in ("", head.history_id):
+        return f"it has the history ID {head.history_id}, and the cluster has {position.history_id}, {other}"
     return ""
 
 

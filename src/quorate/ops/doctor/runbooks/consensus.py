@@ -15,6 +15,48 @@ from quorate.ops.doctor.runbooks.procedures import (
 )
 
 RUNBOOKS = {
+    "histories-differ": runbook(
+        "A member has data from another history",
+        meaning="""
+            A member has the cluster's ID, but its data comes from another bootstrap or restore. Usually the other
+            members have lost their data directories and formed a new cluster, or were restored without this member.
+        """,
+        impact="""
+            The two sides ignore each other, and the side without quorum serves no requests. The side that serves may
+            lack all earlier keys. The data of the two sides cannot be merged automatically.
+        """,
+        confirm="""
+            - Check whether the members that serve have the keys that you expect.
+              $ etcdctl get "" --prefix --keys-only --limit=20
+            - On the other member's machine, look for "another history" in the server log.
+              $ journalctl -u etcd -n 100
+        """,
+        fix="""
+            - Save a snapshot of the members that serve, and copy the other member's data directory.
+            - To continue with that member's data, stop all members and follow "Recover from quorum loss", with that
+              member as the only survivor.
+            - To continue with the data of the members that serve, stop that member and follow "Replace a member".
+        """,
+        procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_BACKUP, RESTORE_SNAPSHOT, RESUME_BACKUPS),
+    ),
+    "members-waiting": runbook(
+        "A member is running, but does not serve",
+        meaning="""
+            A member refuses all requests and says why. It waits for its peers before it forms or joins a cluster, it
+            was removed from the cluster, or its peers have another history.
+        """,
+        impact="The member does not vote. It passes `/livez` and fails `/readyz`. A restart does not help.",
+        confirm="""
+            - Read the explanation in doctor's output, or in the member's server log.
+              $ journalctl -u etcd -n 100
+        """,
+        fix="""
+            - If the member waits for peers, start them, and check that it can reach their peer URLs.
+            - If the member was removed on purpose, stop it.
+            - If the member reports another history, keep its data directory, which may be the only copy of the data.
+              $ quorate doctor --explain histories-differ
+        """,
+    ),
     "members-down": runbook(
         "Members are down, or quorum is lost",
         meaning="""
@@ -309,7 +351,7 @@ RUNBOOKS = {
               settings that the command printed, including `ETCD_INITIAL_CLUSTER_STATE=existing`.
               $ systemctl start etcd
             - If it was added by mistake, remove it. This requires quorum. Do not remove it while doctor reports that
-              members have diverged.
+              members have diverged, or if its data directory has data that the others have lost.
               $ etcdctl member remove MEMBER_ID
             - If adding it cost the cluster its quorum and it cannot be started, recover from quorum loss.
               $ quorate doctor --explain members-down

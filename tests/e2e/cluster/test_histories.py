@@ -1,0 +1,204 @@
+"""A member never follows peers of another history, and is not refused by peers of its own."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+import urllib.error
+from pathlib import Path
+
+import grpc
+import pytest
+
+from quorate.errors import WAITING
+from quorate.proto import rpc_pb2 as pb
+from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster
+from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, Member, run
+from tests.support.rpc import unary
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+FLAGS = ["--heartbeat-interval=50", "--election-timeout=500", NO_RECONFIG_CHECK]
+SHORT_LOG = [*FLAGS, "--snapshot-count=8", "--snapshot-catchup-entries=4"]
+OLD = [f"old{number:02}" for number in range(20)]
+NEW = [f"new{number:02}" for number in range(60)]
+
+
+def history_of(member: Member) -> str:
+    path = Path(member.data_dir, "member/history")
+    return "".join(path.read_text().split()[2:3]) if path.exists() else ""
+
+
+def keys_of(made: Cluster, member: Member) -> list[str]:
+    return [kv.key.decode() for kv in made.call(member, "KV/Range", pb.RangeRequest(key=b"a", range_end=b"z")).kvs]
+
+
+def refusal_of(made: Cluster, member: Member) -> str:
+    with made.channel(member) as channel:
+        try:
+            unary(channel, "KV/Range")(pb.RangeRequest(key=b"a", serializable=True), timeout=2)
+        except grpc.RpcError as error:
+            return error.details().partition(WAITING)[2]
+    return ""
+
+
+def empty_the_others(made: Cluster, survivor: Member, kind: str = "quorate") -> list[Member]:
+    others = [member for member in made.members if member is not survivor]
+    for member in others:
+        member.kill()
+        shutil.rmtree(member.data_dir)
+    for member in others:
+        member.kind = kind
+        member.start(wait=False)
+    for member in others:
+        member.wait_healthy()
+    return others
+
+
+def doctor(*members: Member):
+    endpoints = ",".join(member.endpoint for member in members)
+    return run(*QUORATE, "doctor", "-w", "json", "--command-timeout=2s", f"--endpoints={endpoints}")
+
+
+def assert_one_history(made: Cluster, history: str) -> None:
+    made.call(made.leader(), "KV/Put", pb.PutRequest(key=b"0"))
+    made.agree()
+    assert history
+    assert {history_of(member) for member in made.members} == {history}
+    assert not any("ignoring a peer" in Path(member.log_path).read_text() for member in made.members)
+
+
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_paused_survivor_stops_serving_and_the_new_majority_continues(role):
+    with cluster(["quorate"] * 3, FLAGS) as made:
+        survivor = made.leader() if role == "leader" else made.followers()[0]
+        made.puts(survivor, OLD)
+        with made.channel(survivor) as channel:
+            create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()
+            watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=40)
+            next(watch)
+            survivor.process.send_signal(signal.SIGSTOP)
+            others = empty_the_others(made, survivor)
+            made.puts(others[0], NEW[:5])
+            survivor.process.send_signal(signal.SIGCONT)
+            with pytest.raises(grpc.RpcError, match="another history"):
+                next(watch)
+        assert "at revision 21" in refusal_of(made, survivor)
+        assert survivor.get("/livez") == b"ok\n"
+        for path in ("/health", "/readyz"):
+            with pytest.raises(urllib.error.HTTPError) as caught:
+                survivor.get(path)
+            with caught.value as response:
+                assert b"another history" in response.read()
+        made.puts(others[0], NEW[5:])
+        assert keys_of(made, others[1]) == NEW
+
+
+def test_doctor_explains_the_survivor_and_recover_brings_its_data_back():
+    with cluster(["quorate"] * 3, SHORT_LOG) as made:
+        survivor = made.followers()[0]
+        made.puts(survivor, OLD)
+        history = history_of(survivor)
+        survivor.stop()
+        others = empty_the_others(made, survivor)
+        made.puts(others[0], NEW)
+        before = doctor(*others).stdout
+        assert "do not remove it" in before
+        assert "member remove" not in before
+
+        survivor.start(wait=False)
+        reason = until(lambda: refusal_of(made, survivor), 20)
+        assert reason in survivor.log_tail(1 << 20)
+        assert reason in doctor(survivor).stderr
+        found = {each["check"]: each["text"] for each in json.loads(doctor(*made.members).stdout)["findings"]}
+        assert reason in found["members-waiting"]
+        assert survivor.peer_url in found["histories-differ"]
+
+        for member in made.members:
+            member.stop()
+        assert run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes").returncode == 0
+        survivor.start()
+        made.members = [survivor]
+        try:
+            assert keys_of(made, made.join("quorate")) == OLD
+            assert {history_of(member) for member in made.members} == {history}
+        finally:
+            made.members += others
+
+
+def test_snapshot_from_emptied_upstream_members_leaves_a_copy_that_restores(tmp_path):
+    with cluster(["quorate"] * 3, SHORT_LOG) as made:
+        survivor = made.followers()[0]
+        made.puts(survivor, OLD)
+        survivor.stop()
+        made.puts(empty_the_others(made, survivor, "upstream")[0], NEW)
+        assert keys_of(made, survivor.start()) == NEW
+        assert history_of(survivor) == ""
+        copy = f"{survivor.data_dir}/member/before-snapshot.db"
+        assert copy in survivor.log_tail(1 << 20)
+        survivor.stop()
+        survivor.data_dir = f"{tmp_path}/restored"
+        run(*QUORATE_ETCDUTL, "snapshot", "restore", copy, "--skip-hash-check", f"--data-dir={survivor.data_dir}")
+        assert keys_of(made, survivor.start()) == OLD
+
+
+@pytest.mark.parametrize("flags", [FLAGS, SHORT_LOG], ids=["log", "snapshot"])
+def test_emptied_and_moved_members_catch_up(flags):
+    with cluster(["quorate"] * 3, flags) as made:
+        moved, emptied = made.leader(), made.followers()[0]
+        made.puts(moved, OLD)
+        history = history_of(moved)
+        emptied.stop()
+        shutil.rmtree(emptied.data_dir)
+        moved.stop()  # a new leader does not remember how far the emptied member was
+        moved.data_dir = shutil.move(moved.data_dir, f"{moved.data_dir}.moved")
+        moved.start()
+        emptied.initial_cluster_state = "existing"
+        assert keys_of(made, emptied.start()) == OLD
+        assert_one_history(made, history)
+        assert not Path(emptied.data_dir, "member/before-snapshot.db").exists()
+
+
+def test_history_survives_a_mixed_cluster_a_rollback_and_a_return():
+    with cluster(["quorate", "upstream", "upstream"], [*FLAGS, "--snapshot-count=8"]) as made:
+        first = made.members[0]
+        history = history_of(first)
+        for member, kind in [(first, "upstream"), *[(member, "quorate") for member in made.members]]:
+            made.puts(made.leader(), OLD)
+            made.agree()
+            member.stop()
+            member.kind = kind
+            member.start()
+        made.move_leader(first)
+        assert_one_history(made, history)
+
+
+def test_restore_starts_a_history_and_force_new_cluster_keeps_it(tmp_path):
+    with cluster(["quorate"] * 3, FLAGS) as made:
+        first, snapshot = made.members[0], f"{tmp_path}/snapshot.db"
+        made.puts(first, OLD)
+        made.ctl(first, "snapshot", "save", snapshot)
+        old = history_of(first)
+        for member in made.members:
+            member.kill()
+            stale = Path(member.data_dir, "member/history").read_bytes()
+            shutil.rmtree(member.data_dir)
+            flags = [f"--name={member.name}", f"--initial-cluster={member.initial_cluster}"]
+            flags += [f"--initial-advertise-peer-urls={member.peer_url}", f"--data-dir={member.data_dir}"]
+            assert run(*QUORATE_ETCDUTL, "snapshot", "restore", snapshot, *flags).returncode == 0
+            if member is first:
+                Path(member.data_dir, "member/history").write_bytes(stale)
+        made.start()
+        history = history_of(first)
+        assert history != old
+        assert_one_history(made, history)
+
+        while len(made.members) > 1:
+            made.members.pop().close()
+        first.kill()
+        first.flags.append("--force-new-cluster")
+        first.start()
+        assert keys_of(made, made.join("quorate")) == OLD
+        assert_one_history(made, history)
