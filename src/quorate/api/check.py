@@ -10,7 +10,7 @@ again.
 A stream with `hasleader: true` is closed with NO_LEADER after three election timeouts without a leader, so that the
 client fails over to a member on the majority side of a partition.
 
-A member whose cluster has another history (`server.history`) refuses all calls, and closes all streams.
+A member whose cluster has another history (`server.history`) refuses all calls.
 
 etcd first checks that the cluster version has the capability "v3rpc". That check is omitted: every version from 3.0 to
 3.7 has it, and a member does not run in a newer cluster.
@@ -64,10 +64,9 @@ class Guard:
         self.server = server
         self.unary_calls: dict[bytes, int] = {}
         self.stream_calls: dict[bytes, int] = {}
-        self._streams: dict[ServerCall, bool] = {}  # whether each needs a leader
+        self._needing_leader: dict[ServerCall, None] = {}
         self._sweep_at = _SWEEP_MIN
         server.no_leader_calls.append(self._close_leaderless)
-        server.history.on_refusal.append(self._close_all)
 
     def refuse(self, call: ServerCall, learner: int, raw: bytes, counts: dict[bytes, int]) -> RpcError | None:
         """Return the error that refuses a call, or None."""
@@ -93,13 +92,13 @@ class Guard:
         return errors.NOT_READY_GO if fails_over else refusal
 
     def refuse_stream(self, call: ServerCall, learner: int) -> RpcError | None:
-        """Return the error that refuses a stream, or None. An accepted stream is tracked."""
+        """Return the error that refuses a stream, or None. An accepted stream that needs a leader is tracked."""
         error = self.refuse(call, learner, b"", self.stream_calls)
-        if error is None:
-            if len(self._streams) >= self._sweep_at:
-                self._streams = {one: needs for one, needs in self._streams.items() if not one.ended}
-                self._sweep_at = max(_SWEEP_MIN, 2 * len(self._streams))
-            self._streams[call] = call.metadata(b"hasleader") == b"true"
+        if error is None and call.metadata(b"hasleader") == b"true":
+            if len(self._needing_leader) >= self._sweep_at:
+                self._needing_leader = {one: None for one in self._needing_leader if not one.ended}
+                self._sweep_at = max(_SWEEP_MIN, 2 * len(self._needing_leader))
+            self._needing_leader[call] = None
         return error
 
     def token_pending(self, call: ServerCall) -> bool:
@@ -119,18 +118,11 @@ class Guard:
         access.wait(access.token_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
 
     def _close_leaderless(self) -> None:
-        self._close([call for call, needs_leader in self._streams.items() if needs_leader], errors.NO_LEADER)
-
-    def _close_all(self) -> None:
-        refusal = self.server.history.refusal
-        assert refusal is not None
-        self._close(list(self._streams), refusal)
-
-    def _close(self, calls: list[ServerCall], error: RpcError) -> None:
+        calls = list(self._needing_leader)
+        self._needing_leader = {}
         for call in calls:
-            self._streams.pop(call, None)
             if not call.ended:
-                call.guarded(call.abort)(error)
+                call.guarded(call.abort)(errors.NO_LEADER)
 
 
 def _learner_may(learner: int, raw: bytes) -> bool:

@@ -65,9 +65,19 @@ class WatchService:
     def __init__(self, server: Server, progress_ns: int = DEFAULT_PROGRESS_NS) -> None:
         self.server = server
         self.progress_ns = max(progress_ns, MIN_PROGRESS_NS)
+        self.calls: dict[ServerCall, None] = {}  # the open ones
+        server.history.on_refusal.append(self._close_all)
 
     def register(self, router: Router, guard: Guard) -> None:
         add_bidi_stream(router, guard, "/etcdserverpb.Watch/Watch", self.watch)
+
+    def _close_all(self) -> None:
+        """Make clients fail over, because the member has stopped serving and will have no more events."""
+        refusal = self.server.history.refusal
+        assert refusal is not None
+        for call in list(self.calls):
+            if not call.ended:
+                call.guarded(call.abort)(refusal)
 
     def watch(self, call: ServerCall) -> None:
         _WatchCall(self, call)
@@ -143,6 +153,8 @@ class _WatchCall(WatchSink):
         spread = service.progress_ns // 10
         self._period_ns = service.progress_ns + (server.loop.random_bits(32) * spread >> 32)
         self._meter = WatchMeter(server, call, self._stream)
+        self._open_calls = service.calls
+        self._open_calls[call] = None
         if call.traffic is not None:
             call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
@@ -171,6 +183,7 @@ class _WatchCall(WatchSink):
 
     def _on_end(self) -> None:
         self._stream.close()
+        self._open_calls.pop(self._call, None)
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
         self._try_charge(-self._held)

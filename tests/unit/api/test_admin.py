@@ -284,7 +284,7 @@ def test_all_etcd_and_quorate_rpcs_are_registered(api):
         "v3lockpb.Lock": ["Lock", "Unlock"],
         "v3electionpb.Election": ["Campaign", "Proclaim", "Leader", "Observe", "Resign"],
         "grpc.health.v1.Health": ["Check", "List", "Watch"],
-        "quorate.Insight": ["Space", "RevisionAt", "TimesOf"],
+        "quorate.Insight": ["Space", "RevisionAt", "TimesOf", "History"],
         "quorate.Autopilot": ["AutopilotStatus"],
         "quorate.Audit": ["Search"],
         "quorate.Clients": ["List", "Slow"],

@@ -254,7 +254,7 @@ def unstarted(state: ClusterState) -> Found:
             needed = not member.isLearner and state.spare_voters() == 0
             remove = f"`etcdctl member remove {member.ID:x}`"
             advice = f"Start it, or run {remove}." if led else f"Start it. Removing it with {remove} requires a leader."
-            if member.name:  # from --initial-cluster; the others cannot know whether it ran before they were emptied
+            if led and member.name:  # listed in --initial-cluster, so it may have run before the others were emptied
                 advice = (
                     "Start it. If it has run before, the other members have lost their data and it may have the only "
                     "copy: back up its data directory first, and do not remove it."

@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from quorate.base.tls_errors import go_error_text
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
+from quorate.errors import WAITING
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import agrees, greet
 from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, quota_of
@@ -118,7 +119,8 @@ class Sampler:
         """Return the latest sample. It may be an error, or come from a different member than expected."""
         waited_s = time.monotonic() - self._asked_s
         limit_s = FIRST_SILENT_S if self._reading.loading else SILENT_S
-        if self._task is not None and not self._task.done() and waited_s > limit_s:
+        is_waiting = WAITING in self._reading.error  # the client retries such a member until the timeout
+        if self._task is not None and not self._task.done() and waited_s > limit_s and not is_waiting:
             return Reading(self.endpoint, f"no response for {waited_s:.0f} s")
         return self._reading
 
