@@ -184,8 +184,9 @@ def _next_steps(plan: Plan) -> str:
         use = f"Before clients can use it, resolve {_alarms(plan.best)} and run `etcdctl alarm disarm`."
     text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. {use}", "  1. ")
     text += _wrapped(
-        "Add the other members, one at a time. Each command adds a learner, prints the settings with which to start "
-        "it on an empty data directory, and promotes it. Add your usual TLS and user flags.",
+        "With --auto-membership, start the other members on empty data directories. Without it, add them one at a time "
+        "with the commands below and your usual TLS and user flags. Each adds a learner, prints the settings with "
+        "which to start it on an empty data directory, and promotes it.",
         "  2. ",
     )
     text += "".join(f"       {command}\n" for command in rejoin_commands(plan))
