@@ -13,7 +13,6 @@ from quorate import errors
 from quorate.auto_membership.calls import PATH, ask_all, serve_report
 from quorate.auto_membership.decisions import Action, Reports, decide_admission, is_ready, urls_to_confirm
 from quorate.auto_membership.report import RUNNING, Report
-from quorate.auto_membership.startup import CALLER
 from quorate.base.promotion_mark import wants_promotion
 from quorate.base.units import MILLISECOND
 from quorate.errors import RpcError
@@ -24,6 +23,7 @@ from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
 STEP_NS: Final = 250 * MILLISECOND
 JOINERS_MAX: Final = 32
+CALLER: Final = "auto_membership/admission.py"
 
 
 class Admission(HttpHandler):

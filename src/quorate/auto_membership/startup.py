@@ -36,7 +36,7 @@ CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it w
 ARCHIVE_RETRY_NS: Final = 10 * SECOND
 LOG_MIN_NS: Final = 1 * SECOND
 LOG_REPEAT_NS: Final = 30 * SECOND
-CALLER: Final = "etcdserver/auto_membership.go"
+CALLER: Final = "auto_membership/startup.py"
 
 
 class Backups(Protocol):

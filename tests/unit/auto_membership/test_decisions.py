@@ -1,4 +1,4 @@
-"""The rules of automatic membership that concern wrong settings and invalid input, which the simulator does not make."""
+"""The rules of automatic membership for wrong settings and invalid input, which the simulator does not produce."""
 
 from dataclasses import replace
 
