@@ -36,6 +36,11 @@ class FakeServer:
     learner: bool = False
     local: RpcError | None = None
     quorum: RpcError | None = None
+    refusal: RpcError | None = None
+
+    @property
+    def history(self) -> FakeServer:
+        return self
 
     @property
     def raft(self) -> FakeServer:
