@@ -131,6 +131,14 @@ def restored(bump: int = 0) -> SimDisk:
     return disk
 
 
+def test_restored_member_that_lost_its_database_does_not_replay_the_wal_alone() -> None:
+    disk = restored()
+    disk.remove_tree("d/member/snap")
+    for _ in range(2):  # the first attempt creates an empty database
+        with pytest.raises(StartError, match="is missing or empty, but the WAL in d/member/wal depends on it"):
+            Node(disk)
+
+
 @pytest.mark.parametrize("cluster", [f"m1={PEER}", f"m1={PEER},m2=http://b:2380,m3=http://c:2380"], ids=["1", "3"])
 @pytest.mark.parametrize("snapshot_count", [5, 10_000])
 @pytest.mark.parametrize("old_wal_dir", [False, True])

@@ -297,6 +297,12 @@ class Bootstrap:
             refuse_old_wal(self.backend, index, records, config.wal_dir)
         membership = Membership({}, set(), None)
         if snapshot is None:
+            if index == 0 and any(record.index for record in records):
+                # Replaying the WAL is not enough: it lacks the keys that came from a restore or a leader's snapshot.
+                raise StartError(
+                    f"database file ({self.db_path}) is missing or empty, but the WAL in {config.wal_dir} depends on "
+                    "it; check --data-dir, or if the database is lost, move the WAL away and replace this member"
+                )
             self.log.info(_CALLER, "No snapshot found. Recovering WAL from scratch!")
         else:
             fields: dict[str, object] = {"snapshot-index": snapshot.index, "walSnaps-count": len(records)}
