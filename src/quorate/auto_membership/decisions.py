@@ -108,9 +108,10 @@ def _join(own: Report, running: list[Report]) -> Decision:
     if leader is not None:
         reason = f"has not admitted this member yet: {leader.note}" if leader.note else "is admitting this member"
     elif all(report.member_id for report in running):
+        survivors = ", ".join(sorted({each.name for each in running}))
         reason = (
-            "has no leader that responds; start its other members, or if a majority has lost its data, stop a "
-            f"surviving member ({', '.join(sorted({each.name for each in running}))}) and run `quorate recover` on it"
+            "has no leader that responds; start its other members, or if a majority has lost its data, stop all "
+            f"survivors ({survivors}) and run `quorate recover`, with a --report of each if there are several"
         )
     else:
         reason = "has no leader with --auto-membership; set it on all members, or run `quorate member replace`"
@@ -131,7 +132,7 @@ def _response(urls: Iterable[str], reports: Reports) -> Report:
 def _not_empty(name: str, report: Report) -> str:
     if report.phase == SILENT:
         return f"{name} does not respond ({report.note})"
-    return "" if report.phase == EMPTY else f"{name} has data ({report.phase})"
+    return "" if report.phase == EMPTY else report.note or f"{name} has data ({report.phase})"
 
 
 def _mismatch(own: Report, name: str, report: Report) -> str:
@@ -148,8 +149,9 @@ def _found(own: Report, listed: Listed, founders: list[Report], unlisted: list[R
     """Decide for a member whose peers are all empty."""
     if not own.archive_checked:
         return Decision(Action.CHECK_ARCHIVE, "all members are empty; checking --backup-url for backups")
-    if unchecked := [report.name for report in founders if not report.archive_checked]:
-        return Decision(Action.WAIT, f"all members are empty, but {', '.join(unchecked)} has not read --backup-url")
+    for report in founders:
+        if not report.archive_checked:
+            return Decision(Action.WAIT, report.note or f"all members are empty; {report.name} is reading --backup-url")
     newest = max(founders, key=lambda report: (report.backup, report.may_restore))
     if newest.backup and not newest.may_restore:
         advice = "set --backup-restore-if-empty to restore it, or use another --backup-url to start empty"
@@ -205,7 +207,8 @@ def decide_admission(joiner: Report, members: list[Member], max_learners: int, r
     answers = {(each.phase, each.member_id) for url, each in reports.items() if url in urls and each.phase != SILENT}
     if answers == {(EMPTY, joiner.member_id)}:
         return Decision(Action.ADD) if old is None else Decision(Action.REMOVE, member_id=old.id)
-    problem = "leads to another member" if answers else f"does not respond ({_response(urls, reports).note})"
+    silence = f"does not respond ({_response(urls, reports).note})"
+    problem = "leads to another member; check --name" if answers else silence
     reason = f"from the leader, {','.join(urls)} {problem}"
     if old is not None and not _shares_url(old, joiner):
         reason += f"; if the member named {old.name} there is gone, run `etcdctl member remove {hex_id(old.id)}`"

@@ -34,7 +34,7 @@ class Report:
     """An empty member reports the cluster that it has seen running, if any."""
 
     note: str = ""
-    """Why a peer is silent, or why a leader has not admitted the caller."""
+    """Why a peer is silent, how its restore is going, or why a leader has not admitted the caller."""
 
     # Of an empty member:
     initial_cluster: str = ""

@@ -70,7 +70,6 @@ class Startup(HttpHandler):
         self._stopped = False
         self._began_ns = loop.monotonic_ns()
         self._logged = ("", self._began_ns)
-        self._archive_error = ""
         self._archive_due_ns = 0
         self._force_flag = options.force_new_cluster
         self._own = Report(STARTING, config.name, sorted(options.peer_urls))
@@ -81,7 +80,8 @@ class Startup(HttpHandler):
                 self._begin_empty()
         elif self._state.removed:
             self._own.phase = REMOVED
-            self.reason = f"it was removed from its cluster; to join again, stop it and empty {config.data_dir}"
+            files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
+            self.reason = f"it was removed from its cluster; to join again, stop it and move {files} aside"
         elif self._force_flag and self._state.force_flag_seen:
             self._ignore_force("the previous start had it too; to use it again, start once without it")
 
@@ -91,6 +91,9 @@ class Startup(HttpHandler):
         if not self._state.member_id:
             self._save(State(self._random_id(), self._state.cluster_id))
         own.phase = EMPTY
+        if own.peer_urls != sorted(listed[own.name]):  # not an error, because both may resolve to one address
+            text = "--initial-cluster and --initial-advertise-peer-urls differ for this member; using the former"
+            self._log.warn(CALLER, text, name=own.name, listed=listed[own.name], advertised=own.peer_urls)
         own.peer_urls = sorted(listed[own.name])
         own.initial_cluster = format_initial_cluster(listed)
         own.archive_checked = self._backups is None
@@ -235,14 +238,14 @@ class Startup(HttpHandler):
     def _check_archive(self, reason: str) -> None:
         def found(backup: str, error: str) -> None:
             if error:
-                self._archive_failed(f"--backup-url cannot be read: {error}")
+                self._archive_failed(f"cannot read --backup-url: {error}")
             else:
-                self._own.backup, self._own.archive_checked = backup, True
+                self._own.backup, self._own.archive_checked, self._own.note = backup, True, ""
                 self._ask()
 
         assert self._backups is not None
         if self._loop.monotonic_ns() < self._archive_due_ns:
-            self._wait(self._archive_error)
+            self._wait(self._own.note)
         else:
             self.reason = reason
             self._backups.find(found)
@@ -256,15 +259,15 @@ class Startup(HttpHandler):
             else:
                 save_state(self._disk, self._config.data_dir, self._state)  # a restore replaces the directory
                 self._own.phase = EMPTY
-                self._archive_failed(f"the restore failed: {error}")
+                self._archive_failed(f"failed to restore the backup: {error}")
 
         assert self._backups is not None
         self._own.phase = STARTING
-        self.reason = decision.reason
+        self.reason = self._own.note = decision.reason
         self._backups.restore(hex_id(self._random_id()), restored)
 
     def _archive_failed(self, error: str) -> None:
         self._own.archive_checked = False
-        self._archive_error = f"all members are empty, and {error}"
+        self._own.note = f"all members are empty, and {self._own.name} {error}"
         self._archive_due_ns = self._loop.monotonic_ns() + ARCHIVE_RETRY_NS
-        self._wait(self._archive_error)
+        self._wait(self._own.note)

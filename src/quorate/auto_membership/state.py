@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Final
 
 from quorate.auto_membership.report import decode, encode
 from quorate.base.start_error import StartError
 from quorate.interfaces import Disk
 from quorate.membership.member import Member
-from quorate.server.boot.dirs import make_path_durable
-
-STATE_FILE: Final = "auto-membership"
+from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
 
 
 @dataclass
@@ -35,7 +32,7 @@ class State:
 
 def load_state(disk: Disk, data_dir: str) -> State:
     """Return the stored state, or the default if there is none. Raises StartError or OSError."""
-    path = f"{data_dir}/member/{STATE_FILE}"
+    path = f"{data_dir}/member/{MEMBERSHIP_STATE}"
     try:
         return decode(State, disk.read(path)) if disk.exists(path) else State()
     except ValueError as error:
@@ -44,7 +41,7 @@ def load_state(disk: Disk, data_dir: str) -> State:
 
 def save_state(disk: Disk, data_dir: str, state: State) -> None:
     """Replace the stored state atomically and durably. Raises OSError."""
-    path = f"{data_dir}/member/{STATE_FILE}"
+    path = f"{data_dir}/member/{MEMBERSHIP_STATE}"
     disk.make_dirs(f"{data_dir}/member")
     with closing(disk.open(f"{path}.tmp", create=True)) as file:
         file.truncate(0)

@@ -65,6 +65,21 @@ def read_everywhere(cluster):
     return responses[0].header
 
 
+def remove(cluster, member, through):
+    with BlockingClient(through.endpoint) as client:
+        client.member_remove(int(cluster.id_of(member), 16))
+    wait_for_reason(member, "it was removed from its cluster")
+
+
+def recover(cluster, survivor, *flags):
+    survivor.kill()
+    done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes", *flags)
+    assert done.returncode == 0, done.stderr
+    survivor.start()
+    voter_ids(cluster)
+    read_everywhere(cluster)
+
+
 def test_founders_wait_for_all_members_and_a_lost_volume_is_replaced_with_auth_enabled():
     with automatic("--bcrypt-cost=4") as cluster:
         first, second, third = cluster.members
@@ -96,12 +111,7 @@ def test_emptied_majority_waits_and_joins_the_recovered_survivor():
         wait_for_reason(first, "waiting: m3 does not respond")
         survivor.start(wait=False)
         wait_for_reason(first, "(m3) and run `quorate recover`")
-        survivor.kill()
-        done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", "--yes")
-        assert done.returncode == 0, done.stderr
-        survivor.start()
-        voter_ids(cluster)
-        read_everywhere(cluster)
+        recover(cluster, survivor)
 
 
 def test_cluster_grows_and_its_emptied_founder_rejoins_with_its_list_of_one():
@@ -120,13 +130,21 @@ def test_cluster_grows_and_its_emptied_founder_rejoins_with_its_list_of_one():
 def test_removed_member_stays_out_until_it_is_emptied():
     with automatic() as cluster:
         removed, other = cluster.start().followers()
-        with BlockingClient(other.endpoint) as client:
-            client.member_remove(int(cluster.id_of(removed), 16))
-        wait_for_reason(removed, "it was removed from its cluster")
+        remove(cluster, removed, other)
         assert removed.stop() == -15
         wait_for_reason(removed.start(wait=False), "it was removed from its cluster")
         lose_volumes(removed)
         voter_ids(cluster)
+
+
+def test_removed_member_with_the_last_copy_serves_after_recovery():
+    with automatic() as cluster:
+        removed, other = cluster.start().followers()
+        cluster.puts(removed, ["data"])
+        remove(cluster, removed, other)
+        lose_volumes(*(each for each in cluster.members if each is not removed))
+        wait_for_reason(other, f"{removed.name} has data (removed)")
+        recover(cluster, removed, f"--peer-urls={removed.peer_url}")
 
 
 def test_force_new_cluster_is_ignored_while_there_is_a_quorum():
@@ -156,6 +174,14 @@ def test_emptied_cluster_refuses_to_start_without_its_backup_and_restores_it(tmp
         after = read_everywhere(cluster)
         assert after.revision > before.revision
         assert after.cluster_id != before.cluster_id
+
+
+def test_empty_members_wait_for_a_missing_archive_directory(tmp_path):
+    with automatic(f"--backup-url={tmp_path}/unmounted") as cluster:
+        for member in cluster.members:
+            member.start(wait=False)
+        wait_for_reason(cluster.members[0], "does not exist; mount its volume")
+        assert not (tmp_path / "unmounted").exists()
 
 
 @pytest.mark.oracle

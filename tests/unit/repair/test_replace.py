@@ -69,6 +69,13 @@ def test_plan_contains_only_the_steps_not_yet_done(
     assert (plan.remove and plan.remove.label, plan.present is None, plan.is_done) == (removed, adds, False)
 
 
+def test_learner_that_is_joining_automatically_is_kept() -> None:
+    view = FakeSession("up up unstarted").state
+    view.nodes[2].member.name = "m3"
+    plan = make_plan(view, Request("m3"))
+    assert (plan.remove, plan.present) == (None, view.nodes[2])
+
+
 @pytest.mark.parametrize(
     ("states", "target", "urls", "message"),
     [

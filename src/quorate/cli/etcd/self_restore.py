@@ -19,7 +19,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from quorate.auto_membership.state import STATE_FILE
 from quorate.base.fsync import sync_dir
 from quorate.base.units import human_bytes
 from quorate.cli.etcd.backup import STAGING
@@ -39,7 +38,7 @@ from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
-from quorate.server.boot.dirs import RESTORING, make_path_durable
+from quorate.server.boot.dirs import MEMBERSHIP_STATE, RESTORING, make_path_durable
 from quorate.storage.wal import has_segments
 
 PROGRESS_S: Final = 5.0
@@ -58,19 +57,17 @@ class _Progress:
             _LOG.info(CALLER, "restoring", stage=stage, done=human_bytes(done), total=human_bytes(total))
 
 
-def _histories(store: Store, must_exist: bool) -> list[str]:
-    if not isinstance(store, DirectoryStore) or os.path.isdir(store.url):
-        return history_names(store)
-    if must_exist:
+def _histories(store: Store) -> list[str]:
+    if isinstance(store, DirectoryStore) and not os.path.isdir(store.url):
         raise ArchiveError(
             f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"
         )
-    return []
+    return history_names(store)
 
 
-def _log_newest(store: Store, must_exist: bool) -> None:
+def _log_newest(store: Store) -> None:
     """Log the position of the newest backup, in a form that sorts by age."""
-    if names := _histories(store, must_exist):
+    if names := _histories(store):
         newest = f"{read_tip(store, names[-1]).revision:020}/{names[-1]}"  # every restore raises the revision
         _LOG.info(CALLER, "the archive holds a backup", archive=store.url, newest=newest)
 
@@ -81,11 +78,11 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     _clean_up(options)
     if has_segments(OsDisk(), paths.wal) or os.path.exists(f"{options.data_dir}/{RESTORING}"):
         return  # the member starts, or explains what is wrong with its files
-    names = _histories(store, must_exist=True)
+    names = _histories(store)
     if not names:
         _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
         return
-    if any(not name.startswith(STATE_FILE) for _, _, files in os.walk(paths.member) for name in files):
+    if any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(paths.member) for name in files):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     tip = read_tip(store, names[-1])
     if tip.snapshot.endswith(ENCRYPTED) and not identity:
@@ -162,7 +159,7 @@ def main() -> None:
         if config["task"] == "clean":
             _clean_up(options)
         elif config["task"] == "find":
-            _log_newest(open_store(config["url"]), config["must_exist"])
+            _log_newest(open_store(config["url"]))
         else:
             restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
     except (ArchiveError, BackupError, CorruptError, OSError) as error:

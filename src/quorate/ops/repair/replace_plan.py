@@ -97,7 +97,7 @@ def _plan_replacement(request: Request, node: Node) -> Plan:
         if not node.healthy:
             raise RunningError(node, f", but its health could not be confirmed ({node.error})")
         plan.present, plan.is_done = node, True
-    elif not by_id and not node.is_voter and is_same and (node.is_running or not node.member.name):
+    elif not by_id and not node.is_voter and is_same and (node.is_running or not node.member.clientURLs):
         if request.stays_learner and wants_promotion(node.id):  # the mark is part of the ID, so it cannot be cleared
             reason = "was added without --learner, so a leader with --autopilot will promote it"
             if node.is_running:

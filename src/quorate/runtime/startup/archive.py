@@ -29,7 +29,6 @@ def spawn_restore(
     config = {
         "task": task,
         "url": settings.backup_url,
-        "must_exist": settings.backup_restore_if_empty,
         "identity": settings.backup_identity,
         "work_dir": settings.backup_work_dir,
         "options": {

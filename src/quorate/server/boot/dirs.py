@@ -16,6 +16,9 @@ RESTORING: Final = "member.tmp"
 ORIGIN: Final = "restored-from"
 """The file in `member` that names the backup history from which the member was restored, if it was."""
 
+MEMBERSHIP_STATE: Final = "auto-membership"
+"""The file in `member` in which --auto-membership keeps its decisions."""
+
 # The errors of fsync on a directory without write access, or on a file system that cannot fsync directories.
 _NOT_SYNCABLE: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EINVAL, errno.EOPNOTSUPP)
 

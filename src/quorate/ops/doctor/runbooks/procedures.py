@@ -72,8 +72,8 @@ RECOVER_QUORUM = Procedure(
           is the better choice, the command changes nothing, and prints the command to run on that machine.
           $ stop_member
           $ quorate recover --data-dir="$DATA_DIR" --report=etcd2.json && start_member
-        - Restart the other members without their data, each on its own machine. With `--auto-membership` they join, as
-          do empty members that are already waiting. Without it, follow step 3 of "Replace a member" instead, for one
+        - Restart the other members without their data, including any `--wal-dir`. With `--auto-membership` they join,
+          as do empty members that are already waiting. Without it, follow step 3 of "Replace a member" instead, for one
           member at a time. Two voters tolerate no failure, so add the third member soon.
           {_REJOIN}
         - When the cluster is healthy, delete the copy, `$DATA_DIR/member/before-recover-*`.

@@ -28,6 +28,7 @@ from quorate.ops.offline.recover.replay import replay
 from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect
 from quorate.ops.offline.restore import bump_revision
 from quorate.raft.types import ConfState, HardState, Snapshot
+from quorate.server.boot.dirs import MEMBERSHIP_STATE
 from quorate.storage import schema, snapfile
 from quorate.storage.bolt.tx import WriteTx
 from quorate.storage.wal_reader import RecordReader, list_segments
@@ -209,6 +210,9 @@ def _install(disk: Disk, paths: Paths, scratch: Paths, snapshot: Snapshot, set_o
         set_owner(f"{scratch.snap}/{old}")
         disk.rename(f"{scratch.snap}/{old}", f"{paths.snap}/{new}")
     disk.sync_dir(paths.snap)
+    with suppress(FileNotFoundError):
+        disk.remove(f"{paths.member}/{MEMBERSHIP_STATE}")  # it would keep a removed member from starting
+        disk.sync_dir(paths.member)
     _commit(disk, paths.wal, snapshot, set_owner)
     # The lock belongs to the old `db`, so that file is replaced last.
     for segment in segments:
