@@ -92,9 +92,9 @@ minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; ne
 
 ##@ Inject faults
 
-sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on
+sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on; SCENARIO=disk-loss
 	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES)) \
-	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT))
+	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(SCENARIO),--scenario $(SCENARIO))
 
 STEPS ?= 100
 crash: build .venv/.dev ## Kill, pause, partition and replace members under load: STEPS=n, SEED=n

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count, islice
 
+from quorate.sim.disk_loss.plan import FAULTS, LossPlan
+from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.plan import NEMESES, Plan
 from quorate.sim.run import Run, describe
 
@@ -41,39 +43,43 @@ class Runner:
     faults: list[str]
     without: list[str]
     autopilot: str = "mixed"
+    scenario: str = "general"
 
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
-        plan = Plan(seed, self.members)
+        plan = (LossPlan if self.scenario == "disk-loss" else Plan)(seed, self.members)
         if self.faults:
             plan.faults = list(self.faults)
         plan.faults = [name for name in plan.faults if name not in self.without]
         if "bad-cache" in self.without:
             plan.cut_after_failure = True
-        if self.autopilot == "on" or (self.autopilot == "mixed" and seed % _AUTOPILOT_EVERY == 0):
+        mixed = self.autopilot == "mixed" and self.scenario == "general"
+        if self.autopilot == "on" or (mixed and seed % _AUTOPILOT_EVERY == 0):
             plan.use_autopilot()
         return plan
 
     def __call__(self, seed: int) -> Outcome:
         plan = self.plan(seed)
-        world = Run(plan)
+        world = LossRun(plan) if isinstance(plan, LossPlan) else Run(plan)
+        faults = world.injected if isinstance(world, LossRun) else world.nemesis.counts
         try:
             world.run()
         except Exception as error:
             lines = [
                 f"seed {seed} FAILED: {type(error).__name__}: {str(error)[:2000]}",
                 f"  {plan.describe()}",
-                f"  faults so far: {world.nemesis.counts}",
+                f"  faults so far: {faults}",
                 *["  " + line[:300] for line in list(world.lines)[-_LAST_LINES:]],
                 *[line[:300] for line in traceback.format_exc(limit=-8).splitlines()],
                 f"to reproduce: python -m quorate.sim --seed {seed}{self._options()}",
             ]
             return Outcome(seed, True, "\n".join(lines), world.counts())
-        text = f"seed {seed}: {plan.describe()}\nseed {seed} passed: {world.summary()}, faults {world.nemesis.counts}"
+        text = f"seed {seed}: {plan.describe()}\nseed {seed} passed: {world.summary()}, faults {faults}"
         return Outcome(seed, False, text, world.counts())
 
     def _options(self) -> str:
-        options = f" --members {self.members}" if self.members else ""
+        options = f" --scenario {self.scenario}" if self.scenario != "general" else ""
+        options += f" --members {self.members}" if self.members else ""
         options += f" --faults {','.join(self.faults)}" if self.faults else ""
         options += f" --autopilot {self.autopilot}" if self.autopilot != "mixed" else ""
         return options + (f" --without {','.join(self.without)}" if self.without else "")
@@ -98,7 +104,15 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--minutes", type=float, help="run seeds for this long, starting at --seed (default 1)")
     parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
-        "--faults", default="", help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}"
+        "--scenario",
+        choices=("general", "disk-loss"),
+        default="general",
+        help="disk-loss empties disks, with and without --auto-membership (default: general)",
+    )
+    parser.add_argument(
+        "--faults",
+        default="",
+        help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}; for disk-loss: {', '.join(FAULTS)}",
     )
     parser.add_argument(
         "--without",
@@ -117,7 +131,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--keep-going", action="store_true", help="continue after a seed fails")
     options = parser.parse_args(arguments)
     faults, without = ([name for name in text.split(",") if name] for text in (options.faults, options.without))
-    runner = Runner(options.members, faults, without, options.autopilot)
+    runner = Runner(options.members, faults, without, options.autopilot, options.scenario)
     if not options.seeds and not options.minutes:
         outcome = runner(options.seed or 1)
         print(outcome.text)

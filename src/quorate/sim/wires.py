@@ -26,7 +26,7 @@ from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.web import FunctionHandler, HttpReply, HttpRequest
+from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
 _RETRANSMIT_NS: Final = 200 * MILLISECOND  # retransmission delay
 _DIAL_NS: Final = 2 * SECOND
@@ -136,7 +136,7 @@ class End:
 class Port(Dialer):
     """A process's sockets to other members, dialled and accepted."""
 
-    def __init__(self, world: World, node: Node, handler: Callable[[], PeerHandler]) -> None:
+    def __init__(self, world: World, node: Node, handler: Callable[[], HttpHandler]) -> None:
         self.world = world
         self.node = node
         self.loop = node.loop
@@ -179,13 +179,19 @@ class Port(Dialer):
         trip_ns = 2 * world.network.faults.delay_ns
 
         def connected() -> None:
-            port = _port_at(world, url)
+            port = self.port_at(url)
             if port is None:
                 refused("connection refused")
             elif not dialled.closed:
                 port.loop.call(lambda: port.accept(self, dialled))
 
         clock.at(self.loop.monotonic_ns() + trip_ns, connected)
+
+    def port_at(self, url: str) -> Port | None:
+        """Return the port that accepts connections at a URL."""
+        node = self.world.listener(url)
+        transport = None if node is None or node.components is None else node.components.transport
+        return transport.port if isinstance(transport, WireTransport) else None
 
     def accept(self, caller: Port, dialled: Dialled) -> None:
         name = caller.node.name
@@ -202,12 +208,6 @@ class Port(Dialer):
             if not silently:
                 end.other.cut()
         self.ends.clear()
-
-
-def _port_at(world: World, url: str) -> Port | None:
-    node = world.listener(url)
-    transport = None if node is None or node.components is None else node.components.transport
-    return transport.port if isinstance(transport, WireTransport) else None
 
 
 def _failed(path: bytes, error: Exception) -> None:
@@ -229,7 +229,7 @@ class WireTransport(Network):
     def start(self, server: Server) -> None:
         """Begin to talk and to listen."""
         node = self.node
-        web = PeerWeb(node.loop, self.identity, server, FunctionHandler(_probed))
+        web = PeerWeb(node.loop, self.identity, server, FunctionHandler(answer_probe))
         self._handler = PeerHandler(node.loop, node.disk, node.lines, self, "d/member/snap", web)
         super().start(server)
 
@@ -243,5 +243,6 @@ class WireTransport(Network):
         super().send(messages)
 
 
-def _probed(request: HttpRequest, reply: HttpReply) -> None:
+def answer_probe(request: HttpRequest, reply: HttpReply) -> None:
+    """Answer the requests that the peer handlers pass on."""
     reply.respond(200 if b"probing" in request.target else 404, [], b"")

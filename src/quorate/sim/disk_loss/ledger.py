@@ -1,0 +1,127 @@
+"""What each disk has held, and the safety checks. Nothing here relies on the reports or history IDs of the members.
+
+Every write creates a new key, so a member's data is a list of keys in the order of their revisions. The first key
+identifies the history.
+
+Without --auto-membership, an emptied member votes under its old ID, so one history can fork, as in etcd. A member
+cannot always detect that. Forks are therefore counted there, and are violations only with the setting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from quorate.mvcc.watch.watcher import FROM_KEY
+from quorate.proto.kv_pb2 import KeyValue
+from quorate.raft.types import NO_LIMIT
+from quorate.server.core import Server
+from quorate.sim.environment import Violation
+
+
+@dataclass(eq=False)
+class Volume:
+    """One disk, from its creation until it is emptied."""
+
+    name: str
+    lost: bool = False
+    member_id: int = 0  # 0 until a server has run on it
+    cluster_id: int = 0
+    restored: bool = False
+    keys: list[bytes] = field(default_factory=list)
+
+    # What was last checked in the current process:
+    revision: int = 0
+    committed: int = 0
+    leading_term: int = 0
+
+    @property
+    def has_data(self) -> bool:
+        return self.restored or self.member_id != 0
+
+
+def keys_of(server: Server) -> list[bytes]:
+    """Return a member's keys in the order of their creation."""
+    found = map(KeyValue.FromString, server.store.range(b"\0", FROM_KEY, 0, 0, False).kvs)
+    return [kv.key for kv in sorted(found, key=lambda kv: kv.create_revision)]
+
+
+class Ledger:
+    """Observes all members. Its methods raise Violation. `reach` counts a situation."""
+
+    def __init__(self, auto: bool, reach: Callable[[str], None]) -> None:
+        self.acknowledged: set[bytes] = set()
+        self.dismissed: set[int] = set()  # the member IDs that the operator has asked to remove
+        self.diverged = False  # some members with one cluster ID have had contradicting Raft logs
+        self.volumes: dict[int, Volume] = {}  # the first disk of each member ID
+        self._auto = auto
+        self._reach = reach
+        self._entries: dict[int, dict[int, tuple[int, bytes]]] = {}  # committed terms and data, by cluster and index
+        self._first_keys: dict[bytes, bytes] = {}  # the history of each key
+
+    def started(self, volume: Volume, server: Server) -> None:
+        """Check the IDs with which a server starts."""
+        ids = server.member_id, server.cluster_id
+        if volume.member_id and (volume.member_id, volume.cluster_id) != ids:
+            raise Violation(f"{volume.name} has data, but started with other IDs")
+        first = self.volumes.setdefault(server.member_id, volume)
+        if self._auto and first is not volume:
+            raise Violation(f"member ID {server.member_id:x} names two disks, {first.name} and {volume.name}")
+        volume.member_id, volume.cluster_id = ids
+        volume.revision = volume.committed = volume.leading_term = 0
+
+    def recovered(self, volume: Volume) -> None:
+        """Accept that a cluster continues with the data of one survivor."""
+        self._entries.pop(volume.cluster_id, None)
+        self.acknowledged.intersection_update(volume.keys)
+        self.dismissed.update(self.volumes.keys() - {volume.member_id})
+
+    def look(self, volume: Volume, server: Server) -> None:
+        """Check a member after one of its events."""
+        if server.raft.committed_index != volume.committed:
+            self._check_entries(volume, server)
+        if server.raft.leading and server.raft.term != volume.leading_term:
+            self._check_leader(volume, server)
+        if server.store.current_rev != volume.revision:
+            self._check_keys(volume, server)
+        if server.history.foreign and not self.diverged:
+            raise Violation(f"{volume.name} refuses a healthy member: {server.history.foreign}")
+
+    def _check_entries(self, volume: Volume, server: Server) -> None:
+        log, known = server.node.raft.log, self._entries.setdefault(server.cluster_id, {})
+        first, volume.committed = max(volume.committed + 1, log.first_index()), server.raft.committed_index
+        for entry in log.slice(first, volume.committed + 1, NO_LIMIT) if first <= volume.committed else ():
+            content = entry.term, entry.data or b""
+            if known.setdefault(entry.index, content) != content:
+                self._diverge(f"one cluster ID names two clusters: {volume.name} committed another entry {entry.index}")
+        for member_id in server.cluster.removed - self.dismissed:
+            if member_id in self.volumes and not self.volumes[member_id].lost:
+                raise Violation(f"{volume.name} removed the healthy member {self.volumes[member_id].name}")
+
+    def _check_leader(self, volume: Volume, server: Server) -> None:
+        volume.leading_term = server.raft.term
+        log = server.node.raft.log
+        for index, (term, _) in self._entries.get(server.cluster_id, {}).items():
+            if term < server.raft.term and index >= log.first_index() and log.term(index) != term:
+                self._diverge(f"{volume.name} leads without the committed entry {index}")
+
+    def _diverge(self, text: str) -> None:
+        if self._auto:
+            raise Violation(text)
+        if not self.diverged:
+            self._reach("runs with diverged logs")
+        self.diverged = True
+
+    def _check_keys(self, volume: Volume, server: Server) -> None:
+        keys, old = keys_of(server), volume.keys
+        replaying = server.store.current_rev > volume.revision and keys == old[: len(keys)]
+        volume.revision = server.store.current_rev
+        if replaying:
+            return
+        if any(self._first_keys.setdefault(key, keys[0]) != keys[0] for key in keys):
+            raise Violation(f"{volume.name} has mixed the keys of two histories")
+        if keys[: len(old)] != old:
+            if not self.diverged or keys[:1] != old[:1]:
+                raise Violation(f"the data of {volume.name} was overwritten by another history")
+            self._reach("overwrites by a fork of the same history")
+        volume.keys = keys

@@ -1,0 +1,44 @@
+"""The settings that a seed of the disk-loss scenario determines before the run."""
+
+from __future__ import annotations
+
+import random
+from typing import Final
+
+from quorate.base.units import MILLISECOND
+from quorate.sim.plan import Plan
+
+FAULTS: Final = (
+    "empty-one", "empty-some", "empty-all", "empty-others", "crash", "crash-inside", "pause", "partition", "late-dns",
+    "grow", "remove", "force-flag", "repair",
+)  # fmt: skip
+"""The kinds of faults, which `run` implements."""
+
+_MANUAL_EVERY: Final = 3
+
+
+class LossPlan(Plan):
+    """The decisions of one seed. Every third seed runs without --auto-membership."""
+
+    def __init__(self, seed: int, members: int = 0) -> None:
+        rng = random.Random(f"{seed}/disk-loss")
+        super().__init__(seed, members or rng.choice((1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
+        self.auto = seed % _MANUAL_EVERY != 0
+        self.faults = [name for name in FAULTS if rng.random() < (0.7 if name == "empty-one" else 0.4)]
+        self.steps = rng.randrange(2, 8)
+        self.archive = self.auto and rng.random() < 0.5
+        self.may_restore = rng.random() < 0.75
+        # The timeouts of membership are seconds long, and slow ticks make that time cheap to simulate.
+        self.tick_ns, self.election_ticks = 400 * MILLISECOND, 5
+        self.strict_reconfig = rng.random() < 0.8
+        self.snapshot_count = rng.choice((5, 20, 10_000))
+        self.catchup_entries = rng.choice((2, 5, 5_000))
+        self.batch_interval_ns = rng.choice((100, 2_000, 5_000)) * MILLISECOND
+        self.segment_bytes = 16 << 10
+
+    def describe(self) -> str:
+        archive = (", archive to restore" if self.may_restore else ", archive") if self.archive else ""
+        return (
+            f"{self.members} members {'with' if self.auto else 'without'} --auto-membership{archive}, "
+            f"{self.steps} faults of {','.join(self.faults)}, snapshot {self.snapshot_count}/{self.catchup_entries}"
+        )
