@@ -183,7 +183,7 @@ class Port(Dialer):
             if port is None:
                 refused("connection refused")
             elif not dialled.closed:
-                port.loop.call(lambda: port.accept(self, dialled))
+                port.incoming(self, dialled)
 
         clock.at(self.loop.monotonic_ns() + trip_ns, connected)
 
@@ -192,6 +192,10 @@ class Port(Dialer):
         node = self.world.listener(url)
         transport = None if node is None or node.components is None else node.components.transport
         return transport.port if isinstance(transport, WireTransport) else None
+
+    def incoming(self, caller: Port, dialled: Dialled) -> None:
+        """Accept a connection when the process is free."""
+        self.loop.call(lambda: self.accept(caller, dialled))
 
     def accept(self, caller: Port, dialled: Dialled) -> None:
         name = caller.node.name

@@ -38,6 +38,10 @@ class _Port(Port):
     def port_at(self, url: str) -> Port | None:
         return self.world.ports.get(url)
 
+    def incoming(self, caller: Port, dialled: Dialled) -> None:
+        """Accept at once, as the kernel does, so that the caller's timeout runs even if this process never resumes."""
+        self.accept(caller, dialled)
+
     def dial(self, url: str, dialled: Dialled) -> None:
         if self.world.resolves(url):
             super().dial(url, dialled)

@@ -10,7 +10,7 @@ from quorate.sim.plan import Plan
 
 FAULTS: Final = (
     "empty-one", "empty-some", "empty-all", "empty-others", "crash", "crash-inside", "pause", "partition", "late-dns",
-    "grow", "remove", "force-flag", "repair",
+    "grow", "remove", "force-flag", "interrupt", "repair",
 )  # fmt: skip
 """The kinds of faults, which `run` implements."""
 

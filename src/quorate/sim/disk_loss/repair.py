@@ -14,6 +14,7 @@ from quorate.ops.offline.recover.install import Options, recover
 from quorate.ops.offline.recover.plan import make_plan
 from quorate.ops.offline.recover.survivor import inspect
 from quorate.sim.disk_loss.archive import BUMP
+from quorate.sim.disk_loss.ledger import keys_of
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
@@ -81,12 +82,16 @@ class Repair:
     def _recover(self, best: Machine) -> None:
         site = self._site
         site.say(f"the operator recovers {best.name}")
+        by_flag = not best.force_flag and self._rng.random() < 0.5
         for machine in self._machines:
-            if machine is not best and machine.volume.has_data:
+            if machine is not best and machine.volume.has_data and (by_flag or self._rng.random() < 0.5):
                 machine.empty()
+        if by_flag:
+            # As in etcd, the flag drops the entries whose commit the member has forgotten in a power cut.
+            best.volume.keys = keys_of(best.member()[0])
         best.kill()
         site.ledger.recovered(best.volume)
-        if best.force_flag or self._rng.random() < 0.5:
+        if not by_flag:
             site.reach("recoveries by quorate recover")
             recover(best.disk, make_plan([inspect(best.disk, best.name, "d")]), Options(BUMP, []))
         else:

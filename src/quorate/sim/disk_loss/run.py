@@ -159,6 +159,15 @@ class LossRun(Site):
         self._empty([machine for machine in self.machines if machine is not survivor])
         self._sleep(self._rng.randrange(_OUTAGE_NS))
 
+    def _interrupt(self) -> None:
+        """Cause a join, a bootstrap or a restore, and cut the power or empty a disk in the middle of it."""
+        rng = self._rng
+        machines = rng.choice((self.machines, [self._one()]))
+        self._empty(machines)
+        rng.choice(machines).cut_in_boot = rng.random() < 0.5
+        self.wait(_OUTAGE_NS, lambda: bool(self._in_transition()))
+        rng.choice((self._empty_one, self._empty_one, self._crash, self._crash_inside, self._partition))()
+
     def _crash(self) -> None:
         for machine in self._some():
             self.reach("crashes")
