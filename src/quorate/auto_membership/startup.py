@@ -26,6 +26,7 @@ from quorate.peer.versions import PEER_URLS, value_of
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
 from quorate.server.boot.initial_cluster import check_initial
+from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
@@ -76,7 +77,7 @@ class Startup(HttpHandler):
         self._state = load_state(disk, config.data_dir)
         if not has_data(loop, disk, config):
             options.force_new_cluster = False
-            if not self._state.members:
+            if not self._state.is_decided:
                 self._begin_empty()
         elif self._state.removed:
             self._own.phase = REMOVED
@@ -127,14 +128,18 @@ class Startup(HttpHandler):
         """Put the decided first start, if there is one, into the bootstrap options."""
         state, options = self._state, self._options
         options.new_cluster = state.founding
-        if state.members:
+        if state.is_decided:
             options.assigned = Cluster(self._log, self._config.max_learners)
             options.assigned.set_id(state.member_id, state.cluster_id)
             options.assigned.members = {member.id: member for member in state.members}
 
-    def started(self, cluster_id: int) -> None:
+    def started(self, components: ServerComponents) -> None:
         """Record that the WAL now holds the member's ID. This must precede its first Raft message."""
-        self._save(State(cluster_id=cluster_id, force_flag_seen=self._force_flag))
+        cluster = components.cluster
+        # Until its own log lists it, a member may know no peer that could tell it of its removal.
+        peers = [] if components.member_id in cluster.members else self._state.members
+        components.first_peers.update({member.id: member.peer_urls for member in peers})
+        self._save(State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag))
 
     def removed(self) -> None:
         """Record that the cluster has removed this member."""

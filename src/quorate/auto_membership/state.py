@@ -29,6 +29,11 @@ class State:
 
     removed: bool = False
 
+    @property
+    def is_decided(self) -> bool:
+        """Whether a first start is decided but not finished. After that, `members` only provides peers to dial."""
+        return bool(self.member_id and self.members)
+
 
 def load_state(disk: Disk, data_dir: str) -> State:
     """Return the stored state, or the default if there is none. Raises StartError or OSError."""

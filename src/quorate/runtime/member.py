@@ -147,7 +147,7 @@ class Member:
             components = boot(self.settings, self.loop, self._disk, self.log, self._security, options)
             failed.callback(components.close)
             if self._startup is not None:
-                self._startup.started(components.cluster.cluster_id)
+                self._startup.started(components)
             network = self._connect_peers(components)
             server = Server(components)
             failed.pop_all()

@@ -150,7 +150,7 @@ class Machine(Node):
             self.kill()
             return
         if startup is not None:
-            startup.started(components.cluster.cluster_id)
+            startup.started(components)
         self._serve(components)
 
     def _check_decision(self) -> None:
