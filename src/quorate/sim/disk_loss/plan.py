@@ -6,11 +6,12 @@ import random
 from typing import Final
 
 from quorate.base.units import MILLISECOND
+from quorate.sim.network import LinkFaults
 from quorate.sim.plan import Plan
 
 FAULTS: Final = (
     "empty-one", "empty-some", "empty-all", "empty-others", "crash", "crash-inside", "pause", "partition", "late-dns",
-    "grow", "remove", "force-flag", "interrupt", "repair",
+    "grow", "remove", "force-flag", "interrupt", "stale-request", "repair",
 )  # fmt: skip
 """The kinds of faults, which `run` implements."""
 
@@ -35,6 +36,8 @@ class LossPlan(Plan):
         self.catchup_entries = rng.choice((2, 5, 5_000))
         self.batch_interval_ns = rng.choice((100, 2_000, 5_000)) * MILLISECOND
         self.segment_bytes = 16 << 10
+        if rng.random() < 0.3:  # reports are then out of date when they arrive
+            self.links = LinkFaults(30 * MILLISECOND, 100 * MILLISECOND)
 
     def describe(self) -> str:
         archive = (", archive to restore" if self.may_restore else ", archive") if self.archive else ""

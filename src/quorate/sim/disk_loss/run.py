@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from quorate.auto_membership.calls import ask_all
+from quorate.auto_membership.report import EMPTY, Report
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import PutRequest
@@ -225,6 +227,14 @@ class LossRun(Site):
             self.ledger.dismissed.add(member_id)
             self.say(f"the operator removes {member_id:x}")
             leader.loop.call(partial(server.members.remove, member_id, lambda _error: None))
+
+    def _stale_request(self) -> None:
+        """Send the leader a request to join from a disk that is no longer at the member's peer URL."""
+        for leader in self._leaders() if self.plan.auto else ():
+            self.reach("stale requests to join")
+            sender, member_id = self._one(), self._rng.getrandbits(64)
+            report = Report(EMPTY, sender.name, [sender.url], member_id, leader.volume.cluster_id, joining=True)
+            ask_all(leader.loop, self.ports[leader.url], [leader.url], report, lambda _reports: None)
 
     def _force_flag(self) -> None:
         """Restart members of a healthy cluster with --force-new-cluster. They keep the flag through later faults."""
