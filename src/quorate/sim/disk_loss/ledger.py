@@ -29,6 +29,7 @@ class Volume:
     cluster_id: int = 0
     restored: bool = False
     keys: list[bytes] = field(default_factory=list)
+    entries: dict[int, tuple[int, bytes]] = field(default_factory=dict)  # committed terms and data, by index
 
     # What was last checked in the current process:
     revision: int = 0
@@ -38,6 +39,10 @@ class Volume:
     @property
     def has_data(self) -> bool:
         return self.restored or self.member_id != 0
+
+    def agrees_with(self, other: Volume) -> bool:
+        """Return whether both disks have the same keys, and no committed entries that differ."""
+        return self.keys == other.keys and all(other.entries.get(at, own) == own for at, own in self.entries.items())
 
 
 def keys_of(server: Server) -> list[bytes]:
@@ -91,7 +96,7 @@ class Ledger:
         log, known = server.node.raft.log, self._entries.setdefault(server.cluster_id, {})
         first, volume.committed = max(volume.committed + 1, log.first_index()), server.raft.committed_index
         for entry in log.slice(first, volume.committed + 1, NO_LIMIT) if first <= volume.committed else ():
-            content = entry.term, entry.data or b""
+            content = volume.entries[entry.index] = entry.term, entry.data or b""
             if known.setdefault(entry.index, content) != content:
                 self._diverge(f"one cluster ID names two clusters: {volume.name} committed another entry {entry.index}")
         for member_id in server.cluster.removed - self.dismissed:

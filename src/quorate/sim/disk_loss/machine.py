@@ -157,7 +157,8 @@ class Machine(Node):
         site, options = self.site, self.options
         if self.left:
             raise Violation(f"{self.volume.name} started again after its removal")
-        if options.force_new_cluster and not self.may_force:
+        alone = self.volume.restored and not self.volume.member_id
+        if options.force_new_cluster and not self.may_force and not alone:
             raise Violation(f"{self.volume.name} obeyed a leftover --force-new-cluster")
         if self.force_flag and not options.force_new_cluster:
             site.reach("force flags ignored")

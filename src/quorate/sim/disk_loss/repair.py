@@ -96,7 +96,8 @@ class Repair:
             recover(best.disk, make_plan([inspect(best.disk, best.name, "d")]), Options(BUMP, []))
         else:
             site.reach("recoveries by force flag")
-            best.force_flag = best.may_force = True  # and the flag is never removed
+            best.force_flag = True  # and the flag is never removed
+        best.may_force = True  # after `quorate recover`, a leftover flag has no other member to remove
         best.start()
         site.wait(30 * SECOND, lambda: best.server is not None and best.server.members.published)
 

@@ -280,6 +280,6 @@ class LossRun(Site):
             if server.history.refusal is not None:
                 self.reach("members that refused another history")
                 voters = {member.id for member in server.cluster.voters()}
-                same = {other.member_id for other, _ in running if other.keys == volume.keys}
+                same = {other.member_id for other, _ in running if other.agrees_with(volume)}
                 if volume.keys and 2 * len(same & voters) > len(voters):
                     raise Violation(f"the healthy member {volume.name} refuses to serve")
