@@ -223,7 +223,7 @@ class Startup(HttpHandler):
     def _start(self, decision: Decision) -> None:
         founding = decision.action is Action.FOUND
         members = [replace(member, client_urls=[]) for member in decision.members]  # as in every founder's entries
-        self._save(State(decision.member_id, decision.cluster_id, members, founding))
+        self._save(State(decision.member_id, decision.cluster_id, members, founding, self._force_flag))
         self._own.phase = STARTING
         text = "forming a new cluster, because all members were empty" if founding else "joining the cluster"
         self._log.info(CALLER, text, cluster_id=hex_id(decision.cluster_id), local_member_id=hex_id(decision.member_id))
