@@ -175,8 +175,8 @@ class PeerHandler(HttpHandler):
             reply.error(404, "invalid from", more)
             return
         network = self._network
-        knows_histories = value_of(request.headers, HISTORY) != b""
-        if knows_histories:
+        history_header = value_of(request.headers, HISTORY)
+        if history_header:
             more.append((HISTORY, network.identity.history))
         if member_id in network.server.cluster.removed:
             fields = {"remote-peer-id-from": name, "local-member-id": hex_id(network.identity.member_id)}
@@ -192,7 +192,7 @@ class PeerHandler(HttpHandler):
             reply.error(412, "to field mismatch", more)
             return
         reply.start(200, more)
-        peer.knows_histories = knows_histories
+        peer.history_header = history_header
         peer.attach(kind, reply)
 
     # -- POST /raft/snapshot

@@ -38,7 +38,7 @@ from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Field, WholeReply,
 from quorate.peer.peer import Peer, PeerOwner, PeerStats
 from quorate.peer.pool import ConnectionPool
 from quorate.peer.snapsend import REMOVED, SnapshotSend
-from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY, Identity
+from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY, UNKNOWN_HISTORY, Identity
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
 from quorate.raft.types import MSG_APP_RESP, MSG_HEARTBEAT, MSG_SNAP, Message, Snapshot
@@ -142,6 +142,9 @@ class Network(PeerOwner):
         now_ns = self.loop.monotonic_ns()
         for peer in list(self.peers.values()):
             peer.tick(now_ns)
+        if not self.server.history.id:
+            active = [each for each in self.peers.values() if each.active_since_ns]
+            self.server.history.check_unrecorded([each.id for each in active if each.history_header == UNKNOWN_HISTORY])
         if now_ns - self._probe_ns >= PROBE_NS:
             self._probe_ns = now_ns
             for peer in list(self.peers.values()):
@@ -152,7 +155,7 @@ class Network(PeerOwner):
     def _announce_history(self) -> None:
         self.identity.set_history(self.server.history.id)
         for peer in self.peers.values():
-            if peer.knows_histories:
+            if peer.history_header:
                 peer.apps.announce(self.identity.history)
                 peer.messages.announce(self.identity.history)
 

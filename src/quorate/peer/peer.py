@@ -95,7 +95,7 @@ class Peer(Owner):
         self.stats = stats
         self.version: Version | None = None  # as last reported on a stream
         self.active_since_ns = 0
-        self.knows_histories = False  # its last stream request had the history header
+        self.history_header = b""  # of its last stream request; upstream etcd sends none
         self._loop = loop = owner.loop
         self._log = owner.log
         self._identity = identity = owner.identity

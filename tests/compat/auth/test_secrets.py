@@ -183,7 +183,7 @@ def test_data_directory_permissions_match_upstream(mask):
             seen[kind, "warnings"] = re.findall(pattern, Path(member.log_path).read_text())
         finally:
             member.close()
-    assert seen["quorate"] == seen["upstream"]
+    assert seen["quorate"] == seen["upstream"] | {"/member/snap/history": "-rw-------"}
     assert seen["quorate"]["/member"] == "drwx------"
     assert seen["quorate"]["/member/snap/db"] == "-rw-------"
     assert len(seen["quorate", "warnings"]) >= 2

@@ -13,6 +13,7 @@ import pytest
 
 from quorate.errors import WAITING
 from quorate.proto import rpc_pb2 as pb
+from quorate.server.history.evidence import UNRECORDED
 from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster
 from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, Member, run
 from tests.support.rpc import unary
@@ -27,7 +28,7 @@ NEW = [f"new{number:02}" for number in range(60)]
 
 
 def history_of(member: Member) -> str:
-    path = Path(member.data_dir, "member/history")
+    path = Path(member.data_dir, "member/snap/history")
     return "".join(path.read_text().split()[2:3]) if path.exists() else ""
 
 
@@ -128,15 +129,35 @@ def test_doctor_explains_the_survivor_and_recover_brings_its_data_back():
             made.members += others
 
 
-def test_snapshot_from_emptied_upstream_members_leaves_a_copy_that_restores(tmp_path):
+def test_migrated_cluster_without_its_first_entry_is_protected_too():
+    with cluster(["upstream"] * 3, SHORT_LOG) as made:
+        survivor = made.members[0]
+        made.puts(survivor, OLD)
+        made.agree()
+        for member in made.members:
+            member.stop()
+            member.kind = "quorate"
+            member.start()
+        until(lambda: {history_of(member) for member in made.members} == {UNRECORDED}, 60)
+        survivor.kill()
+        made.puts(empty_the_others(made, survivor)[0], NEW)
+        survivor.start(wait=False)
+        assert "at revision 21" in until(lambda: refusal_of(made, survivor), 20)
+
+
+@pytest.mark.parametrize(("keys", "name"), [(NEW, "before-snapshot.db"), (NEW[:5], "before-rollback.db")])
+def test_snapshot_from_emptied_upstream_members_leaves_a_copy_that_restores(tmp_path, keys, name):
     with cluster(["quorate"] * 3, SHORT_LOG) as made:
         survivor = made.followers()[0]
         made.puts(survivor, OLD)
         survivor.stop()
-        made.puts(empty_the_others(made, survivor, "upstream")[0], NEW)
-        assert keys_of(made, survivor.start()) == NEW
+        other = empty_the_others(made, survivor, "upstream")[0]
+        made.puts(other, keys)
+        for _ in NEW[len(keys) :]:  # entries that do not raise the revision
+            made.call(other, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"absent"))
+        assert keys_of(made, survivor.start()) == keys
         assert history_of(survivor) == ""
-        copy = f"{survivor.data_dir}/member/before-snapshot.db"
+        copy = f"{survivor.data_dir}/member/{name}"
         assert copy in survivor.log_tail(1 << 20)
         survivor.stop()
         survivor.data_dir = f"{tmp_path}/restored"
@@ -183,13 +204,13 @@ def test_restore_starts_a_history_and_force_new_cluster_keeps_it(tmp_path):
         old = history_of(first)
         for member in made.members:
             member.kill()
-            stale = Path(member.data_dir, "member/history").read_bytes()
+            stale = Path(member.data_dir, "member/snap/history").read_bytes()
             shutil.rmtree(member.data_dir)
             flags = [f"--name={member.name}", f"--initial-cluster={member.initial_cluster}"]
             flags += [f"--initial-advertise-peer-urls={member.peer_url}", f"--data-dir={member.data_dir}"]
             assert run(*QUORATE_ETCDUTL, "snapshot", "restore", snapshot, *flags).returncode == 0
             if member is first:
-                Path(member.data_dir, "member/history").write_bytes(stale)
+                Path(member.data_dir, "member/snap/history").write_bytes(stale)
         made.start()
         history = history_of(first)
         assert history != old

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_HEARTBEAT, Entry, Message
-from quorate.server.history.evidence import contradicted_index, must_stop_serving, snapshot_doubt
+from quorate.server.history.evidence import UNRECORDED, contradicted_index, must_stop_serving, snapshot_doubt
 from quorate.server.history.id_file import IdFile
 from quorate.sim.disk import SimDisk
 from tests.unit.peer.test_network import NAMES, PeerCluster
@@ -96,6 +96,17 @@ def test_old_database_is_kept_only_after_a_sign_and_if_there_is_room(case: str) 
     catch_up_by_snapshot(cluster, leader, follower)
     kept = disk.read(COPY) if disk.exists(COPY) else b""
     assert (b"old-key" in kept, b"new-key" in kept) == (case == "no id", False)
+
+
+@pytest.mark.parametrize("third", ["no id", "has the id", "down"])
+def test_history_counts_as_unrecorded_only_if_every_member_reports_no_id(third: str) -> None:
+    cluster, leader, follower = settled()
+    for name in set(NAMES) - ({follower} if third == "has the id" else set()):
+        cluster.servers[name].history.after_snapshot("")
+    if third == "down":
+        cluster.partitioned.add(follower)
+    cluster.loop.advance(30 * SECOND)
+    assert cluster.servers[leader].history.id == (UNRECORDED if third == "no id" else "")
 
 
 def test_without_ids_only_a_lower_revision_is_a_sign() -> None:

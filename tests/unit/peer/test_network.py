@@ -854,7 +854,7 @@ def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: PeerClu
     assert text.startswith(b"failed to save KV snapshot (")
     cluster.loop.advance(SECOND)
     assert cluster.loop.dead is None
-    assert not [name for name in cluster.disks["m1"].list_dir("d/member/snap") if name != "db"]
+    assert cluster.disks["m1"].list_dir("d/member/snap") == ["db", "history"]
 
 
 def test_large_snapshot_header_in_small_chunks_is_read_in_linear_time(cluster: PeerCluster) -> None:

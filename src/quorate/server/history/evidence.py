@@ -2,7 +2,8 @@
 
 etcd derives its IDs from flags, so members that lose their disks can form a second cluster with the IDs of the first.
 A history ID tells the two apart. It names the first committed normal entry that has data, whose request ID contains
-the time. An empty string stands for an unknown ID.
+the time. An empty string stands for an unknown ID. If all members have compacted that entry without computing the ID,
+as in a cluster that was migrated from upstream etcd, they take UNRECORDED, which differs from every new history's ID.
 
     evidence                                                   weight    consequence
     ---------------------------------------------------------  --------  ---------------------------------------
@@ -23,6 +24,7 @@ from quorate.raft.log import Log
 from quorate.raft.types import ENTRY_NORMAL, Entry, Message
 
 BOOTSTRAP_TERM: Final = 1  # of the entries that a bootstrap or a restore writes; elected leaders have later terms
+UNRECORDED: Final = "0-0000000000000000"
 
 _ID: Final = re.compile(rb"[0-9]{1,18}-[0-9a-f]{16}")
 

@@ -16,12 +16,20 @@ from typing import Final
 from quorate.errors import UNAVAILABLE, WAITING, RpcError
 from quorate.membership.member import hex_id
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, NO_LIMIT, Message
-from quorate.server.history.evidence import BOOTSTRAP_TERM, contradicted_index, differ, id_of, must_stop_serving
+from quorate.server.history.evidence import (
+    BOOTSTRAP_TERM,
+    UNRECORDED,
+    contradicted_index,
+    differ,
+    id_of,
+    must_stop_serving,
+)
 from quorate.server.history.id_file import IdFile
 from quorate.server.shared.components import ServerComponents
 
 LEADING_ELECTIONS: Final = 4  # a leader without quorum steps down within two election timeouts
 LOG_AGAIN_ELECTIONS: Final = 60
+UNRECORDED_ELECTIONS: Final = 10  # ample time for a member that has caught up to compute and report an ID
 PEERS_MAX: Final = 256  # any sender can claim to be a member
 
 _CALLER: Final = "server/history/guard.py"
@@ -38,7 +46,7 @@ class HistoryGuard:
         self._log = components.log
         self._raft = components.node.raft
         cluster_id = components.cluster.cluster_id
-        self._file = IdFile(components.disk, components.config.member_dir, cluster_id, components.member_id)
+        self._file = IdFile(components.disk, components.config.snap_dir, cluster_id, components.member_id)
         self.id = self._file.read()
         self.foreign: dict[int, str] = {}  # the peers of another history, each with the proof
         self.refusal: RpcError | None = None  # the response to all calls, while this member does not serve
@@ -49,6 +57,7 @@ class HistoryGuard:
         self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
         self._leading_ticks = 0  # for how long such heartbeats have kept arriving
         self._refusing_ticks = 0
+        self._unanimous_since = (0, 0)  # the tick, and the commit index then, since which no member has had an ID
         self._searched = self._raft.log.first_index() - 1
         self.searching = self._raft.log.term(self._searched) <= BOOTSTRAP_TERM  # the log will provide the ID
         if self.searching:
@@ -66,6 +75,24 @@ class HistoryGuard:
         self.searching = not found
         self._set_id(found)
 
+    def check_unrecorded(self, without_id: list[int]) -> None:
+        """Take the ID UNRECORDED if this member leads, and all others have caught up and report that they have no ID.
+
+        A member that is down or runs upstream etcd prevents this, because it may return with the real ID.
+        """
+        components, raft = self._components, self._raft
+        others = [each for each in components.cluster.members if each != components.member_id]
+        unanimous = all(each in without_id and not self._peer_ids.get(each) for each in others)
+        tick, index = self._unanimous_since
+        if not index or self.searching or raft.lead != components.member_id or not unanimous:
+            self._unanimous_since = (components.ticks.now, raft.log.committed)
+            return
+        progress = components.node.status().progress
+        if not all(each in progress and progress[each].match >= index for each in others):
+            self._unanimous_since = (components.ticks.now, index)
+        elif components.ticks.now >= tick + UNRECORDED_ELECTIONS * components.config.election_ticks:
+            self._set_id(UNRECORDED)
+
     def before_snapshot(self, sender: str) -> None:
         """Prepare for a snapshot to become durable. A crash must not leave one history's data with another's ID."""
         keep = self.searching or sender == self.id  # a member that is searching ignores its file after a crash
@@ -80,6 +107,7 @@ class HistoryGuard:
         if history == self.id:
             return
         self.id = history
+        self._unanimous_since = (0, 0)
         try:
             self._file.write(history)
         except OSError as error:
@@ -132,6 +160,8 @@ class HistoryGuard:
             return self._admits_append(message)
         if kind == MSG_SNAP and message.term >= self._raft.term:
             self.snapshot_id = self._peer_ids.get(message.frm, "")
+        elif not self.id and not self.searching and self._peer_ids.get(self._raft.lead) == UNRECORDED:
+            self._set_id(UNRECORDED)  # an idle leader sends no append to learn it from
         return True
 
     def _admits_append(self, message: Message) -> bool:

@@ -1,26 +1,25 @@
-"""The file `member/history`: one line with the cluster ID, the member ID, the history ID and a checksum.
+"""The file `member/snap/history`: one line with the cluster ID, the member ID, the history ID and a checksum.
 
-Upstream etcd ignores the file. If it is missing, corrupt or another member's, the history ID is unknown.
+It is beside the database, so that a restore which replaces only `snap` and `wal` removes it. Upstream etcd ignores it.
+If it is missing, corrupt or another member's, the history ID is unknown.
 """
 
 from __future__ import annotations
 
 import zlib
-from typing import Final
 
 from quorate.interfaces import Disk
 from quorate.server.history.evidence import parse_id
-
-NAME: Final = "history"
+from quorate.storage.snapfile import HISTORY_FILE
 
 
 class IdFile:
     """One member's file. It is written about once in the life of a data directory, so the methods block."""
 
-    def __init__(self, disk: Disk, member_dir: str, cluster_id: int, member_id: int) -> None:
-        self.path = f"{member_dir}/{NAME}"
+    def __init__(self, disk: Disk, snap_dir: str, cluster_id: int, member_id: int) -> None:
+        self.path = f"{snap_dir}/{HISTORY_FILE}"
         self._disk = disk
-        self._directory = member_dir
+        self._directory = snap_dir
         self._owner = f"{cluster_id:x} {member_id:x}".encode()
 
     def read(self) -> str:

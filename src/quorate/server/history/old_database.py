@@ -13,13 +13,14 @@ from typing import Final
 from quorate.errors import CorruptError
 from quorate.interfaces import File
 from quorate.mvcc.compaction import read_meta_revision
-from quorate.server.history.evidence import snapshot_doubt
+from quorate.server.history.evidence import UNRECORDED, snapshot_doubt
 from quorate.server.shared.components import ServerComponents
 from quorate.storage.received import ReceivedDb
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
 NAME: Final = "before-snapshot.db"
+ROLLBACK_NAME: Final = "before-rollback.db"  # for a lower revision, so that a routine copy cannot take its place
 SPARE_BYTES: Final = 256 << 20  # the copy leaves this much for the WAL, and the database's size for a defragmentation
 CHUNK_BYTES: Final = 1 << 20
 
@@ -45,7 +46,7 @@ class OldDatabase:
 
     def check(self, own: str, sender: str) -> None:
         """Start, given the history IDs of this member and of the snapshot's sender."""
-        if self._components.store.current_rev <= 1 or (own and own == sender):
+        if self._components.store.current_rev <= 1 or (own == sender and own not in ("", UNRECORDED)):
             self._then()
         else:
             self._loop.work(self._received.open, partial(self._opened, own, sender))
@@ -61,6 +62,8 @@ class OldDatabase:
             return
         self._received.close()
         self._doubt = snapshot_doubt(own, sender, self._components.store.current_rev, revision)
+        if revision < self._components.store.current_rev:
+            self._path = f"{self._directory}/{ROLLBACK_NAME}"
         if self._doubt:
             self._components.backend.read_view(self._copy)
         else:

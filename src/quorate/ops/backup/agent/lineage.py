@@ -35,6 +35,7 @@ from quorate.ops.backup.objects import (
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.history import ask_history
+from quorate.server.history.evidence import UNRECORDED
 
 WITNESS_TIMEOUT_S: Final = 300.0
 _NO_KEY: Final = b"\0"
@@ -100,7 +101,7 @@ async def divergence(client: Client, position: Position, history: str, head: Hea
         return f"the cluster's Raft log does not continue the archived one, {other}"
     if head.witness and await read_witness(client, history, head.revision) not in ("", head.witness):
         return f"it has other changes at revision {head.revision} than the cluster, {other}"
-    if head.history_id and position.history_id not in ("", head.history_id):
+    if head.history_id and position.history_id not in ("", UNRECORDED, head.history_id):
         return f"it has the history ID {head.history_id}, and the cluster has {position.history_id}, {other}"
     return ""
 
