@@ -26,4 +26,5 @@ Reading order:
 - `faults`, `operators`, `convergence`: fault injection, membership changes, and convergence checks
 - `check_kv`, `check_watch`, `check_lease`, `check_end`: the checks of a finished run
 - `run`, `__main__`: the phases of one seed, and the command line
+- `disk_loss`: a second scenario, in which members lose their disks
 """

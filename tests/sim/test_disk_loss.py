@@ -1,0 +1,86 @@
+"""Short runs of the disk-loss scenario, and its regressions. `make sim SCENARIO=disk-loss` runs more seeds."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from quorate.auto_membership.startup import Startup
+from quorate.base.units import SECOND
+from quorate.sim.disk import PowerCut
+from quorate.sim.disk_loss.machine import Machine
+from quorate.sim.disk_loss.plan import LossPlan
+from quorate.sim.disk_loss.run import LossRun
+
+
+def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
+    plan = LossPlan(seed, members)
+    plan.faults, plan.steps = faults, 2
+    run = LossRun(plan)
+    run.run()
+    return run
+
+
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_random_faults_violate_no_invariant(seed: int) -> None:
+    LossRun(LossPlan(seed)).run()
+
+
+@pytest.mark.parametrize(
+    ("fault", "first_seed", "situation"),
+    [
+        ("empty-one", 1, "joins"),
+        ("empty-all", 1, "restores finished"),
+        ("empty-others", 3, "members that refused another history"),
+        ("grow", 1, "joins"),
+        ("remove", 1, "removed members that stayed out"),
+        ("force-flag", 1, "force flags ignored"),
+    ],
+)
+def test_fault_reaches_its_situation(fault: str, first_seed: int, situation: str) -> None:
+    assert any(finished_run(seed, 3, [fault]).reached[situation] for seed in range(first_seed, 90, 3))
+
+
+def test_seed_is_deterministic_regardless_of_pythonhashseed() -> None:
+    command = [sys.executable, "-m", "quorate.sim", "--scenario", "disk-loss", "--seed", "2"]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    first, second = (subprocess.check_output(command, env={**environment, "PYTHONHASHSEED": each}) for each in "12")
+    assert first == second
+    assert b"passed: trace" in first
+
+
+def test_learner_that_restarts_before_its_first_entry_learns_of_its_removal() -> None:
+    run = finished_run(1, 1, [])
+    leader, joiner = run.machines[0].member()[0], Machine(run, "n2")
+    joiner.start()
+    deadline_ns = run.clock.now_ns + 20 * SECOND
+    while joiner.server is None and run.clock.now_ns < deadline_ns:
+        run.clock.step()
+    joiner.kill()
+    run.ledger.dismissed.add(joiner.volume.member_id)
+    leader.members.remove(joiner.volume.member_id, lambda _error: None)
+    run.clock.run_until(run.clock.now_ns + 10 * SECOND)
+    joiner.start()
+    run.wait(20 * SECOND, lambda: joiner.left)
+    assert joiner.left
+
+
+def test_leftover_force_flag_is_ignored_after_an_interrupted_first_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    run = finished_run(1, 3, [])
+    joiner = run.machines[0]
+
+    def cut_power_and_network(*_arguments: object) -> None:
+        monkeypatch.undo()
+        run.network.isolate(joiner.name, list(run.nodes))
+        raise PowerCut("the first start")
+
+    monkeypatch.setattr(Startup, "started", cut_power_and_network)
+    joiner.force_flag = True
+    joiner.empty()
+    run.wait(60 * SECOND, lambda: joiner.server is not None)
+    assert run.network.cut
+    assert joiner.server is not None
+    assert not joiner.options.force_new_cluster
