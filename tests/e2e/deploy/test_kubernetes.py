@@ -61,8 +61,9 @@ class Kubelet:
         drop_privileges = (
             f"setpriv --reuid={user} --regid={user} --clear-groups --inh-caps=-all --bounding-set=-all".split()
         )
-        path = ["env", "PATH=/opt/quorate/bin:/usr/bin:/bin"]
-        words = self._machine.command([*drop_privileges, *path, *self.container["command"]])
+        variables = [f"{each['name']}={each['value']}" for each in self.container["env"]]
+        env = ["env", "PATH=/opt/quorate/bin:/usr/bin:/bin", *variables]
+        words = self._machine.command([*drop_privileges, *env, *self.container["command"]])
         with open(self._machine.home / "pod.log", "ab") as log:
             self._process = subprocess.Popen(words, cwd="/", stdout=log, stderr=log)
         return True

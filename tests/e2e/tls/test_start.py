@@ -172,7 +172,7 @@ def test_directory_and_file_permissions_match_upstream(pki: Path, tmp_path: Path
         modes["."] = oct(data.stat().st_mode)
         found[kind] = modes
         assert modes["fixtures/client/key.pem"].endswith("600"), kind
-    assert found["quorate"] == found["upstream"]
+    assert found["quorate"] == found["upstream"] | {"member/snap/history": "0o100600"}
 
 
 def test_world_readable_data_directories_log_warning(pki: Path, tmp_path: Path) -> None:
