@@ -27,12 +27,14 @@ def test_every_member_accepts_tokens_of_others_and_enforces_permissions(kinds: l
     with cluster(kinds, FLAGS) as members:
         clients = [Client(member) for member in members.running()]
         set_up(clients[0])
+        for client in clients[1:]:  # as in etcd, a member ignores tokens until it has applied `auth enable`
+            until(lambda c=client: c.call("KV/Range", pb.RangeRequest(key=b"a")) == "etcdserver: user name is empty")
         for number in range(6):
             issuer, *others = clients[number % 3 :] + clients[: number % 3]
             issuer.log_in("alice", "alice")
             for other in others:
-                # Use the new token on another member immediately. That member may not yet have applied the Raft entries
-                # that enabled authentication and issued the token.
+                # Use the new token on another member immediately. That member may not yet have applied the Raft entry
+                # that issued the token.
                 other.token = issuer.token
                 response = other.put(b"a%d" % number)
                 for _ in range(100 if "upstream" in kinds else 0):
