@@ -129,7 +129,7 @@ def test_doctor_explains_the_survivor_and_recover_brings_its_data_back():
             made.members += others
 
 
-def test_migrated_cluster_without_its_first_entry_is_protected_too():
+def test_migrated_cluster_without_its_first_entry_is_protected_too(tmp_path):
     with cluster(["upstream"] * 3, SHORT_LOG) as made:
         survivor = made.members[0]
         made.puts(survivor, OLD)
@@ -137,8 +137,10 @@ def test_migrated_cluster_without_its_first_entry_is_protected_too():
         for member in made.members:
             member.stop()
             member.kind = "quorate"
+            member.flags.append(f"--backup-url={tmp_path}")
             member.start()
         until(lambda: {history_of(member) for member in made.members} == {UNRECORDED}, 60)
+        until(lambda: any(UNRECORDED in head.read_text() for head in tmp_path.glob("*/writers/*.json")), 60)
         survivor.kill()
         made.puts(empty_the_others(made, survivor)[0], NEW)
         survivor.start(wait=False)

@@ -18,12 +18,15 @@ from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster, now_us
 from quorate.ops.probe.access import Access
+from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.scrape import scrape
 from quorate.proto import rpc_pb2 as pb
+from quorate.server.history.evidence import UNRECORDED
 
 LOOKUPS: Final = 16  # concurrent LeaseTimeToLive calls
 LEASES_PER_S: Final = 20_000  # with more leases, they are listed less often than once a second
+HISTORY_POLL_S: Final = 5.0
 RETRY_S: Final = 0.2
 DENIED: Final = "denied"  # stands for the state of users and roles while the agent may not read it
 _NO_KEY: Final = b"\0"
@@ -46,6 +49,7 @@ class Observer:
         self._leases: set[int] = set()
         self._listed_revision = writer.revision
         self._list_at_s = 0.0
+        self._history_at_s = time.monotonic() + HISTORY_POLL_S
         self._in_sync = False  # whether the archive has no lease that `_leases` lacks
         self._lookups: dict[int, tuple[int, int]] = {}  # for each new lease, the time and revision that showed it
         self._has_lookups = asyncio.Event()
@@ -92,6 +96,11 @@ class Observer:
             await self._poll_leases()
         if status.raftIndex != self._auth_index:
             await self._poll_auth(status)
+        if not self._writer.head.history_id and time.monotonic() >= self._history_at_s:
+            self._history_at_s = time.monotonic() + HISTORY_POLL_S
+            # A migrated cluster takes this ID while it runs. Any other is recorded only after `lineage` has checked it.
+            if (await ask_history(self._client)).id == UNRECORDED:
+                self._writer.head.history_id = UNRECORDED
 
     async def _poll_compaction(self) -> int:
         """Return the current revision. A read at the known compact revision fails if there was another compaction."""
