@@ -107,7 +107,7 @@ class Ledger:
         volume.leading_term = server.raft.term
         log = server.node.raft.log
         for index, (term, _) in self._entries.get(server.cluster_id, {}).items():
-            if term < server.raft.term and index >= log.first_index() and log.term(index) != term:
+            if term <= server.raft.term and index >= log.first_index() and log.term(index) != term:
                 self._diverge(f"{volume.name} leads without the committed entry {index}")
 
     def _diverge(self, text: str) -> None:

@@ -93,7 +93,8 @@ class Repair:
         site.ledger.recovered(best.volume)
         if not by_flag:
             site.reach("recoveries by quorate recover")
-            recover(best.disk, make_plan([inspect(best.disk, best.name, "d")]), Options(BUMP, []))
+            options = Options(BUMP, best.options.peer_urls)  # the command requires them if the log ends with a removal
+            recover(best.disk, make_plan([inspect(best.disk, best.name, "d")]), options)
         else:
             site.reach("recoveries by force flag")
             best.force_flag = True  # and the flag is never removed
