@@ -59,6 +59,8 @@ def test_every_member_accepts_tokens_of_others_and_enforces_permissions(kinds: l
         clients[2].log_in("root", "root")
         clients[2].call("Auth/AuthDisable", pb.AuthDisableRequest())
         for client in clients:
+            client.token = ""  # an anonymous read succeeds once the member has applied `auth disable`
+            until(lambda c=client: isinstance(c.call("KV/Range", read), pb.RangeResponse))
             client.channel.close()
         members.agree()
 
