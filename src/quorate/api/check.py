@@ -87,9 +87,8 @@ class Guard:
         refusal = self.server.history.refusal
         if refusal is None:
             return errors.NO_LEADER if call.metadata(b"hasleader") == b"true" else None
-        # etcd's Go client needs a fixed text to fail over. Calls about this member, such as Status, do not fail over.
-        fails_over = learner != LEARNER_ALWAYS and call.metadata(b"client-api-version") is not None
-        return errors.NOT_READY_GO if fails_over else refusal
+        # Calls about this member, such as Status, do not fail over.
+        return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
 
     def refuse_stream(self, call: ServerCall, learner: int) -> RpcError | None:
         """Return the error that refuses a stream, or None. An accepted stream that needs a leader is tracked."""
@@ -123,6 +122,11 @@ class Guard:
         for call in calls:
             if not call.ended:
                 call.guarded(call.abort)(errors.NO_LEADER)
+
+
+def failover_error(call: ServerCall, error: RpcError) -> RpcError:
+    """Return `error`, or for etcd's Go client the only error after which it tries another endpoint."""
+    return error if call.metadata(b"client-api-version") is None else errors.NOT_READY_GO
 
 
 def _learner_may(learner: int, raw: bytes) -> bool:

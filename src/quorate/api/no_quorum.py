@@ -18,7 +18,8 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from quorate.errors import NOT_READY, NOT_READY_GO
+from quorate.api.check import failover_error
+from quorate.errors import NOT_READY
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
 from quorate.server.kv.txn import is_serializable
@@ -128,7 +129,7 @@ class _Restricted:
 
 def _refuse(call: ServerCall) -> None:
     """Refuse with an error that clients retry. After etcd's plain "no leader", the Go client ends its watches."""
-    call.fail(NOT_READY if call.metadata(b"client-api-version") is None else NOT_READY_GO)
+    call.fail(failover_error(call, NOT_READY))
 
 
 def _deliver(call: ServerCall, raw: bytes) -> None:

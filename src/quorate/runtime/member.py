@@ -197,10 +197,8 @@ class Member:
         self._open.callback(network.stop)
         network.flush_sockets = self.listeners.flush_peers
         components.transport = network
-        known = {member.id: member.peer_urls for member in components.cluster.member_list()}
-        for member_id, urls in {**components.first_peers, **known}.items():
-            if member_id != components.member_id and member_id not in components.cluster.removed:
-                network.add_peer(member_id, urls)
+        for member_id, urls in components.peers_to_dial().items():
+            network.add_peer(member_id, urls)
         return network
 
     def _time_calls(self) -> None:

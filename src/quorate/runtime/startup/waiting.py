@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.api.check import failover_error
 from quorate.base.gotext import to_json
-from quorate.errors import NOT_READY_GO, UNAVAILABLE, WAITING, RpcError
+from quorate.errors import UNAVAILABLE, WAITING, RpcError
 from quorate.proto import rpc_pb2, v3election_pb2, v3lock_pb2
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
@@ -28,17 +29,17 @@ class Waiting(HttpHandler):
                     path = f"/{service.full_name}/{method.name}"
                     self.router.stream(path, "bidi_stream", self._explain if path == _STATUS else self._refuse)
 
+    def _error(self) -> RpcError:
+        return RpcError(UNAVAILABLE, WAITING + self._reason())
+
     def _explain(self, call: ServerCall) -> None:
-        call.fail(RpcError(UNAVAILABLE, WAITING + self._reason()))
+        call.fail(self._error())
 
     def _refuse(self, call: ServerCall) -> None:
-        if call.metadata(b"client-api-version") is None:
-            self._explain(call)
-        else:
-            call.fail(NOT_READY_GO)
+        call.fail(failover_error(call, self._error()))
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        path, text = request.path(), WAITING + self._reason()
+        path, text = request.path(), self._error().text
         if path == b"/livez" or path.startswith(b"/livez/"):
             reply.respond(200, _TEXT, b"ok\n")
         elif path == b"/health":

@@ -53,6 +53,12 @@ class ServerComponents:
     stats: ServerStats = field(default_factory=ServerStats)
     ticks: Ticks = field(default_factory=Ticks)
 
+    def peers_to_dial(self) -> dict[int, list[str]]:
+        """Return the peer URLs of the other members that are known at the start, by member ID."""
+        known = {**self.first_peers, **{member.id: member.peer_urls for member in self.cluster.member_list()}}
+        excluded = {self.member_id, *self.cluster.removed}
+        return {member_id: urls for member_id, urls in known.items() if member_id not in excluded}
+
     def close(self) -> None:
         """Close the files, if no server has taken them over."""
         self.wal.close()

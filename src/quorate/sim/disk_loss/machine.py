@@ -168,14 +168,11 @@ class Machine(Node):
             site.reach("joins")
 
     def _serve(self, components: ServerComponents) -> None:
-        cluster = components.cluster
-        identity = Identity(components.member_id, cluster.cluster_id, [self.url])
+        identity = Identity(components.member_id, components.cluster.cluster_id, [self.url])
         network = components.transport = Network(self.loop, self.lines, self._port, identity)
         network.flush_sockets = self._port.flush
-        known = {member.id: member.peer_urls for member in cluster.member_list()}
-        for member_id, urls in {**components.first_peers, **known}.items():
-            if member_id != components.member_id and member_id not in cluster.removed:
-                network.add_peer(member_id, urls)
+        for member_id, urls in components.peers_to_dial().items():
+            network.add_peer(member_id, urls)
         server = Server(components)
         self.server, self.components, self.may_force = server, components, False
         self.site.ledger.started(self.volume, server)
