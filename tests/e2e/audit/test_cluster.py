@@ -123,6 +123,7 @@ def test_upstream_members_apply_raft_entries_that_carry_audit_metadata(version: 
         upstream.start()
         with Client(quorate.endpoint, **ROOT) as root:
             root.auth_disable()
+        cluster.wait_healthy()
         assert cluster.agree() == 5
         found = json.loads(blame(upstream, "/alice/", "--prefix", "-w", "json").stdout)
         assert [(each["method"], each["user"], "client" in each) for each in found["records"]] == [

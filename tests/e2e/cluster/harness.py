@@ -54,9 +54,13 @@ class Cluster:
     def start(self) -> Cluster:
         for member in self.members:
             member.start(wait=False)
+        self.wait_healthy()
+        return self
+
+    def wait_healthy(self) -> None:
+        """Wait until each member passes a linearizable read, and so has applied all earlier writes."""
         for member in self.members:
             member.wait_healthy()
-        return self
 
     def close(self) -> None:
         for member in self.members:

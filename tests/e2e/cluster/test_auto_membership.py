@@ -162,6 +162,8 @@ def test_emptied_cluster_refuses_to_start_without_its_backup_and_restores_it(tmp
     with automatic(f"--backup-url={tmp_path}") as cluster:
         cluster.puts(cluster.start().members[0], ["data"])
         before = read_everywhere(cluster)
+        snapshot_time = "quorate_backup_last_snapshot_timestamp_seconds"
+        until(lambda: any(each.metric(snapshot_time) for each in cluster.members), 60)
         archived = "quorate_backup_revision"
         until(lambda: any(each.metric(archived) >= before.revision for each in cluster.members), 60)
         lose_volumes(*cluster.members)
