@@ -22,7 +22,7 @@ SHELL_SETUP = parse_steps(r"""
       $ join_member() { cat; }  # only prints the settings, which you then apply by hand
 """)
 
-_DIVERGED = "`corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`"
+_DIVERGED = "`histories-differ`, `corrupt`, `member-lists-differ`, `leaders-differ` or `clusters-differ`"
 _MOVE_ASIDE = '$ if [ -d "$DATA_DIR/member" ]; then mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)"; fi'
 _REJOIN = f"""$ stop_member
           {_MOVE_ASIDE}
