@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from quorate import errors
 from quorate.cli.quorate.du.command import as_text
-from quorate.client import Client, EtcdError
+from quorate.client import BlockingClient, Client, EtcdError
 from quorate.client.errors import DeadlineError
 from quorate.ops.keys import space
 from quorate.ops.keys.space import Usage, measure
@@ -24,6 +24,7 @@ from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
 from tests.e2e.ops.commands import etcdctl
 from tests.support.oracle import Member, running
+from tests.support.waiting import until
 
 KEYS = st.dictionaries(st.text("ab/", max_size=8).map(str.encode), st.integers(0, 100), max_size=30)
 
@@ -333,6 +334,8 @@ def test_du_prints_usage_as_a_table_and_as_json(kind: str) -> None:
             assert member.etcdctl("txn", stdin=f"\n{''.join(puts)}\n\n").returncode == 0
         for _ in range(2):
             member.etcdctl("put", "/registry/secrets/a", "x" * 5000)
+        with BlockingClient(member.endpoint) as client:  # the size includes the writes only after the next commit
+            until(lambda: client.status().dbSizeInUse > 50_000)
         assert re.sub(rest, "REST", du(member).stdout) == FULL[kind]
         found = json.loads(du(member, "/registry/p", "-w", "json").stdout)
         assert (found["prefix"], found["keys"], found["bytes"]) == ("/registry/p", 240, 240 * 118)
