@@ -341,3 +341,32 @@ def test_backup_of_older_etcd_with_authentication_restores_to_quorate(version, t
         BlockingClient(member.endpoint, user="root", password="secret") as client,
     ):
         assert content_of_cluster(client) == expected
+
+
+LOSE_FIRST_CONNECTION = """
+import asyncio, runpy
+from quorate.ops.backup.agent.agent import Agent
+
+async def end_before_polling(self, feed, observer, writer, poll=Agent._poll):
+    Agent._poll = poll
+    while writer.revision < 6:
+        await asyncio.sleep(0.01)
+
+Agent._poll = end_before_polling
+runpy.run_module("quorate", run_name="__main__")
+"""
+
+
+def test_restore_warns_of_a_user_change_that_the_agent_noticed_only_after_a_reconnect(tmp_path):
+    with running("quorate") as member, BlockingClient(member.endpoint) as client:
+        with backing_up(tmp_path / "archive", member.endpoint) as agent:
+            agent.stop()
+            client.user_add("late", "secret")
+            for number in range(5):
+                client.put("key", str(number))
+            agent._command[1:3] = ["-c", LOSE_FIRST_CONNECTION]
+            agent.start().wait(lambda history: len(history.snapshots) > 1)
+            agent.settle()
+        archive = open_archive(tmp_path / "archive")
+        results = [restore(archive, tmp_path / "db", revision=revision) for revision in (1, 3, 6)]
+        assert [any("users or" in text for text in each.warnings) for each in results] == [False, True, False]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import marshal
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import IO, Final
 
 from quorate.errors import CorruptError
@@ -17,13 +17,14 @@ from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.ops.backup import frames
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
-from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
+from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
 from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
+LATE_AUTH_SEGMENTS: Final = 8  # how many segments before a snapshot to search for the change that caused it
 
 
 class State:
@@ -98,8 +99,21 @@ class State:
         if self.revision < wanted:
             cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
             raise unrestorable(history.without(self.damaged), wanted, cause)
+        self._observed += self._late_auth_changes()
         for frame in sorted(self._observed, key=lambda each: each.time_us):
             self._observe(frame)
+
+    def _late_auth_changes(self) -> Iterator[Frame]:
+        """Yield the changes of users or roles that the agent noticed after it had uploaded the point's segment."""
+        history, wanted = self.point.history, self.point.revision
+        following = next((each for each in history.snapshots if each.revision > wanted), None)
+        if following is None or following.reason != "auth":
+            return
+        later = [each for each in history.segments if each.first > wanted + 1 and each.start_us <= following.time_us]
+        with suppress(IdentityError):  # the point must stay restorable without the key of later segments
+            for _, content in self.archive.segments(later[-LATE_AUTH_SEGMENTS:]):
+                if not isinstance(content, DamagedError):
+                    yield from (frame for frame in content.frames if frame.kind == frames.AUTH_CHANGED)
 
     def _lost(self, segment: Segment, error: DamagedError) -> None:
         """Record a segment that cannot be read, unless it was written after the point."""

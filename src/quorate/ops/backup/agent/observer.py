@@ -42,7 +42,6 @@ class Observer:
         self.revision = writer.revision  # the cluster's, at the last poll
         self.auth = ""
         self._auth_index = -1  # the Raft index up to which `auth` is known to be current
-        self._auth_revision = writer.revision  # the same, as a revision
         self._auth_lock = asyncio.Lock()
         self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
         self._compacted = 0
@@ -179,8 +178,8 @@ class Observer:
     def _set_auth(self, auth: str, revision: int) -> None:
         """Record a change at the earliest revision at which it can have happened."""
         if (self.auth or self._writer.head.auth) not in ("", auth):
-            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._auth_revision + 1, revision)))
-        self.auth, self._auth_revision, self._auth_index = auth, revision, -1
+            self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._writer.auth_revision + 1, revision)))
+        self.auth, self._writer.auth_revision, self._auth_index = auth, revision, -1
 
     async def _read_auth(self) -> str:
         """Return a text that changes whenever a user, a role or the enabling of authentication does."""

@@ -99,6 +99,9 @@ class Writer:
             keep=settings.keep or tip.keep or DEFAULT_POLICY,
         )
         self.written = Head()  # the head as it is in the store
+        self.auth_revision = tip.raft[2] or tip.revision
+        """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
+
         self.copy: LocalCopy | None = None
         self.due = asyncio.Event()  # set when `upload` should run
         self._has_space = asyncio.Event()
