@@ -11,6 +11,14 @@ class StoreError(ArchiveError):
     """The directory or bucket could not be read or written. A retry may succeed."""
 
 
+class FullError(StoreError):
+    """The store has no space for an object."""
+
+
+class LockedError(StoreError):
+    """The store's own retention period forbids a deletion for now."""
+
+
 class DamagedError(ArchiveError):
     """An object is missing, or its content is wrong."""
 

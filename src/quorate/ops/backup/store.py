@@ -50,6 +50,8 @@ class Store(ABC):
     """Objects by name. A name is a relative path with slashes."""
 
     url: str
+    page_size = 0
+    """How many entries one request lists, or 0 if every listing reads the whole folder."""
 
     @abstractmethod
     def put(self, name: str, file: IO[bytes]) -> None:
@@ -60,8 +62,8 @@ class Store(ABC):
         """Iterate over the content of an object. Raises MissingError."""
 
     @abstractmethod
-    def entries(self, folder: str) -> Iterator[Entry]:
-        """Iterate over the objects that are directly in a folder, in any order."""
+    def entries(self, folder: str, after: str = "") -> Iterator[Entry]:
+        """Iterate in name order over the objects directly in a folder whose names sort after `folder/after`."""
 
     @abstractmethod
     def folders(self) -> list[str]:
@@ -134,9 +136,9 @@ class DirectoryStore(Store):
             except FileNotFoundError:
                 raise MissingError(name) from None
 
-    def entries(self, folder: str) -> Iterator[Entry]:
+    def entries(self, folder: str, after: str = "") -> Iterator[Entry]:
         with self._accessing("list", folder) as path:
-            for name in _names_in(path):
+            for name in sorted(each for each in _names_in(path) if each > after):
                 with suppress(FileNotFoundError):
                     found = os.stat(f"{path}/{name}")
                     if stat.S_ISREG(found.st_mode):
@@ -197,6 +199,8 @@ def _make_folder(path: str) -> None:
 
 class BucketStore(Store):
     """A prefix in a bucket. obstore releases the GIL while it waits, and retries what is safe to retry."""
+
+    page_size = 1000
 
     def __init__(self, url: str) -> None:
         self._bucket = parse_bucket(url)
@@ -267,11 +271,12 @@ class BucketStore(Store):
                     raise EOFError(f"the download ended after {done} of {size} bytes")
                 response = self._store.get(name, options={"range": (done, size), "if_match": version})
 
-    def entries(self, folder: str) -> Iterator[Entry]:
+    def entries(self, folder: str, after: str = "") -> Iterator[Entry]:
+        offset = f"{folder}/{after}"
         with self._accessing("list", folder):
-            for page in self._store.list(folder, chunk_size=1000):
-                for each in page:
-                    if each["path"].rpartition("/")[0] == folder:
+            for page in self._store.list(folder, offset=offset if after else None, chunk_size=self.page_size):
+                for each in page:  # some servers ignore the offset
+                    if each["path"] > offset and each["path"].rpartition("/")[0] == folder:
                         yield Entry(each["path"], each["size"], each["last_modified"].timestamp())
 
     def folders(self) -> list[str]:
