@@ -25,7 +25,6 @@ from quorate.runtime.child import POLL_INTERVAL_NS, Child, spawn
 from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
-from quorate.server.boot.dirs import ORIGIN
 from quorate.server.core import Server
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
@@ -92,16 +91,13 @@ class BackupAgent(Child):
 
     def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         settings = self._settings
-        origin = ""
-        with suppress(FileNotFoundError), open(f"{settings.server.member_dir}/{ORIGIN}", errors="replace") as file:
-            origin = file.readline(LINE_BYTES).strip()
         config = {
             "url": settings.backup_url,
             "recipients": settings.backup_recipients,
             "keep": settings.backup_keep,
             "work_dir": settings.backup_work_dir,
             "name": settings.server.name,
-            "restored_from": origin,
+            "member_dir": os.path.abspath(settings.server.member_dir),
         }
         # In its own session, the agent and its children do not get the signals of the member's terminal.
         process, stdin = spawn(MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)

@@ -113,7 +113,7 @@ class AgentProcess:
     def history(self) -> History:
         store = open_store(str(self.archive))
         names = history_names(store)
-        return load_history(store, names[-1]) if names else History("")
+        return load_history(store, names[-1]) if names else History(store, "")
 
     def wait(self, condition):
         """Wait until `condition` is true for the newest history in the archive."""

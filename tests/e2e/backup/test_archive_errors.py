@@ -21,9 +21,9 @@ from quorate.client import BlockingClient
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent.maintenance import Job, run_job
 from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import Segment, Snapshot, now_us, parse_name, show_time
-from quorate.ops.backup.target import LAG_US
 from quorate.ops.backup.verify import verify
 from tests.e2e.backup.harness import (
     backing_up,
@@ -293,7 +293,7 @@ def test_agent_detects_corrupt_archive_and_takes_a_new_snapshot(tmp_path, encryp
         with backing_up(tmp_path / "archive", member.endpoint, *flags) as agent:
             revision = client.put("a", "1").header.revision
             agent.wait(lambda history: history.head.verified_revision == revision)
-            (damaged,) = [each.name for each in agent.history().segments if each.first == each.last == revision]
+            (damaged,) = [each.name for each in agent.history().segments() if each.first == each.last == revision]
             flip(tmp_path / "archive" / damaged)
             agent.wait(lambda history: damaged in history.head.verify_error)
             agent.wait(lambda history: history.snapshots[-1].reason == "verify" and not history.head.verify_error)
@@ -311,7 +311,7 @@ def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path, p
         backing_up(path, member.endpoint) as agent,
     ):
         agent.process.send_signal(signal.SIGSTOP) if pause else agent.stop()
-        unobserved_us = now_us() + LAG_US + 1
+        unobserved_us = now_us() + TOLERANCE_US + 1
         revision = client.put("a", "1").header.revision
         until(lambda: now_us() > unobserved_us)
         agent.process.send_signal(signal.SIGCONT) if pause else agent.start()
@@ -335,7 +335,7 @@ def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
         other.wait(lambda history: len(history.heads) == 2)
         paused.process.send_signal(signal.SIGSTOP)
         other.settle()
-        time_us = now_us() + LAG_US + 1
+        time_us = now_us() + TOLERANCE_US + 1
         revision = client.put("a", "1").header.revision
         other.wait(lambda history: history.head.time_us > time_us)
         client.put("a", "2")

@@ -21,9 +21,10 @@ import pytest
 
 from quorate import errors
 from quorate.client import BlockingClient, Client, EtcdError, ops
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.target import LAG_US, Target
+from quorate.ops.backup.target import Target
 from quorate.ops.backup.undo import sorter
 from quorate.ops.backup.undo.apply import Applier
 from quorate.ops.backup.undo.plan import Plan
@@ -210,7 +211,7 @@ def test_undo_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path: Path
         with backing_up(tmp_path / "archive", member.endpoint) as agent:
             pass
         fill(client, ["/p/wanted"])
-        until(lambda: now_us() > agent.history().head.time_us + LAG_US)
+        until(lambda: now_us() > agent.history().head.time_us + TOLERANCE_US)
         moment = now()
         with backing_up(agent.archive, member.endpoint):
             error = fails(*undo(member, "--prefix=/p/", f"--to={moment}", f"--from={agent.archive}", "--yes"))

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_history
+from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
 from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
 from quorate.ops.backup.policy import DEFAULT_POLICY, parse_policy
@@ -43,8 +44,8 @@ class MemoryStore(Store):
             raise MissingError(name)
         yield self.objects[name]
 
-    def entries(self, folder):
-        return iter([Entry(name, 1, 0) for name in self.objects if name.startswith(f"{folder}/")])
+    def entries(self, folder, after=""):
+        return iter([Entry(name, 1, 0) for name in sorted(self.objects) if f"{folder}/{after}" < name < f"{folder}0"])
 
     def folders(self):
         return [HISTORY]
@@ -54,7 +55,7 @@ class MemoryStore(Store):
             if not self.deletions_left:
                 raise StoreError("interrupted")
             self.deletions_left -= 1
-            del self.objects[name]
+            self.objects.pop(name, None)
 
 
 steps = st.lists(
@@ -88,10 +89,19 @@ def build(steps):
     return store, time_us, corrupt
 
 
+def listed(store):
+    """Return the history with its segments as they are now."""
+    return load_history(store, HISTORY).without([])
+
+
+def prune_at(store, policy, time_us, dry_run=False):
+    return prune(Archive(store), load_history(store, HISTORY), policy, Instant(time_us, time_us), dry_run)
+
+
 def restorable(history, corrupt):
     """Return the revisions that can be restored, computed independently of the production code in `History.windows`."""
     found = {each.revision for each in history.snapshots if each.name not in corrupt}
-    for segment in history.segments:
+    for segment in history.segments():
         if segment.first - 1 in found:
             found |= set(range(segment.first, segment.last + 1))
     return found
@@ -102,18 +112,18 @@ def restorable(history, corrupt):
 @given(steps, policies, st.sampled_from([0, 1, 50, 10_000]))
 def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
     store, time_us, corrupt = build(steps)
-    now_us, before, objects = time_us + idle_h * HOUR_US, load_history(store, HISTORY), dict(store.objects)
-    planned = prune(Archive(store), HISTORY, policy, dry_run=True, time_us=now_us)
+    now_us, before, objects = time_us + idle_h * HOUR_US, listed(store), dict(store.objects)
+    planned = prune_at(store, policy, dry_run=True, time_us=now_us)
     assert store.objects == objects
-    assert prune(Archive(store), HISTORY, policy, time_us=now_us) == planned
-    after = load_history(store, HISTORY)
-    assert len(objects) - len(store.objects) == planned.snapshots + planned.segments
+    assert prune_at(store, policy, time_us=now_us) == planned
+    after = listed(store)
+    assert len(objects.keys() - store.objects.keys()) == planned.snapshots + planned.segments
     assert [store.objects[name] for name in FOREIGN] == [b"foreign"] * len(FOREIGN)
 
     could, can = restorable(before, corrupt), restorable(after, corrupt)
     assert max(can) == max(could)
     since_us = now_us - policy.get("all", 0)
-    times = [(each.time_us, each.revision) for each in before.snapshots] + [(s.end_us, s.last) for s in before.segments]
+    times = [(each.time_us, each.revision) for each in before.snapshots] + [(s.end_us, s.last) for s in before.segments()]
     current_then = max([revision for time_us, revision in times if time_us <= since_us], default=0)
     assert {revision for revision in could if revision >= current_then} <= can
 
@@ -127,10 +137,10 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
     if not corrupt:
         assert len([each for each in after.snapshots if each.time_us < now_us - max(policy.values())]) <= 1
         if len(after.snapshots) < len(before.snapshots):
-            assert all(each.end_us >= planned.base.time_us for each in after.segments)
+            assert all(each.end_us >= planned.base.time_us for each in after.segments())
 
     left = dict(store.objects)
-    prune(Archive(store), HISTORY, policy, time_us=now_us)
+    prune_at(store, policy, time_us=now_us)
     assert store.objects.keys() == left.keys()
 
 
@@ -139,15 +149,15 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
 @given(steps, policies, policies, st.integers(0, 20))
 def test_interrupted_prune_deletes_only_objects_that_it_recorded_as_expired(steps, first, second, deletions):
     store, time_us, corrupt = build(steps)
-    before = load_history(store, HISTORY)
+    before = listed(store)
     for policy, store.deletions_left in ((first, deletions), (second, 10**9)):
         with suppress(StoreError):
-            prune(Archive(store), HISTORY, policy, time_us=time_us)
-        after = load_history(store, HISTORY)
-        for item in [*before.snapshots, *before.segments]:
+            prune_at(store, policy, time_us=time_us)
+        after = listed(store)
+        for item in [*before.snapshots, *before.segments()]:
             assert item.name in store.objects or after.horizon.expires(item)
         assert max(restorable(after, corrupt)) == max(restorable(before, corrupt))
-    assert not any(after.horizon.expires(item) for item in [*after.snapshots, *after.segments])
+    assert not any(after.horizon.expires(item) for item in [*after.snapshots, *after.segments()])
 
 
 def test_default_policy_can_restore_the_state_before_a_mistake_that_follows_an_idle_week():
@@ -155,18 +165,18 @@ def test_default_policy_can_restore_the_state_before_a_mistake_that_follows_an_i
     finish = [("changes", 3 * 3600, 1), ("snapshot", 1, 0)]
     mistake = [("changes", 7 * 86400, 1), ("snapshot", 1, 0)]
     store, time_us, _ = build([*finish, *mistake])
-    prune(Archive(store), HISTORY, parse_policy(DEFAULT_POLICY), time_us=time_us + 72 * HOUR_US)
-    assert restorable(load_history(store, HISTORY), set()) == {2, 3}
+    prune_at(store, parse_policy(DEFAULT_POLICY), time_us=time_us + 72 * HOUR_US)
+    assert restorable(listed(store), set()) == {2, 3}
 
 
 @seed(41)
 @given(steps, st.lists(st.integers(0, 400), min_size=1, max_size=4))
 def test_repeated_prunes_keep_the_snapshot_that_was_newest_at_each_midnight(steps, pauses_h):
     store, now_us, _ = build([step for step in steps if step[0] != "corrupt snapshot"])
-    snapshots, day_us = load_history(store, HISTORY).snapshots, 24 * HOUR_US
+    snapshots, day_us = listed(store).snapshots, 24 * HOUR_US
     for pause_h in pauses_h:
         now_us += pause_h * HOUR_US
-        prune(Archive(store), HISTORY, parse_policy("daily:30d"), time_us=now_us)
+        prune_at(store, parse_policy("daily:30d"), time_us=now_us)
         for days_ago in range(30):
             earlier = [each for each in snapshots if each.time_us < (now_us // day_us - days_ago) * day_us]
             assert not earlier or earlier[-1].name in store.objects

@@ -27,13 +27,14 @@ from quorate.errors import CorruptError
 from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.sidecar import MemberLog
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import history_names, is_written, read_tip
+from quorate.ops.backup.catalog import History, history_names, is_written, load_history
 from quorate.ops.backup.codec import read_identities
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, show_time
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store
+from quorate.ops.backup.succession import contenders, latest, rollback
 from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -57,18 +58,19 @@ class _Progress:
             _LOG.info(CALLER, "restoring", stage=stage, done=human_bytes(done), total=human_bytes(total))
 
 
-def _histories(store: Store) -> list[str]:
+def _histories(store: Store) -> list[History]:
     if isinstance(store, DirectoryStore) and not os.path.isdir(store.url):
         raise ArchiveError(
             f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"
         )
-    return history_names(store)
+    return [load_history(store, name) for name in history_names(store)]
 
 
 def _log_newest(store: Store) -> None:
     """Log the position of the newest backup, in a form that sorts by age."""
-    if names := _histories(store):
-        newest = f"{read_tip(store, names[-1]).revision:020}/{names[-1]}"  # every restore raises the revision
+    if histories := _histories(store):
+        last = latest(histories)
+        newest = f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
         _LOG.info(CALLER, "the archive holds a backup", archive=store.url, newest=newest)
 
 
@@ -78,14 +80,14 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     _clean_up(options)
     if has_segments(OsDisk(), paths.wal) or os.path.exists(f"{options.data_dir}/{RESTORING}"):
         return  # the member starts, or explains what is wrong with its files
-    names = _histories(store)
-    if not names:
+    histories = _histories(store)
+    if not histories:
         _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
         return
     if any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(paths.member) for name in files):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
-    tip = read_tip(store, names[-1])
-    if tip.snapshot.endswith(ENCRYPTED) and not identity:
+    last = _certain_history(histories)
+    if last.head.snapshot.endswith(ENCRYPTED) and not identity:
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
     identities = read_identities(identity) if identity else []
@@ -98,7 +100,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
         restored = restore_member(archive, Target(), OsDisk(), replace(options, data_dir=f"{staging}/data"))
         if restored.damaged:
             raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
-        if is_written(store, names[-1]) or read_tip(store, names[-1]) != tip:
+        if is_written(last):
             raise ArchiveError(
                 f"a running cluster is writing to the archive {store.url}; if this member belongs to that cluster, "
                 "remove --backup-restore-if-empty and replace the member with `etcdctl member add`"
@@ -108,6 +110,22 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     finally:
         _clean_up(options)
     _log_result(restored)
+
+
+def _certain_history(histories: list[History]) -> History:
+    """Return the history that was written last. Raises ArchiveError if a person must choose what to restore."""
+    last, usable = latest(histories), [each for each in histories if each.snapshots]
+    if refusal := rollback(last):
+        raise ArchiveError(
+            f"the archive's newest state may have been abandoned by a rollback: {refusal}. "
+            "Choose a point, and restore it with `quorate restore --data-dir`"
+        )
+    if usable and len(names := [each.name for each in contenders(usable)]) > 1:
+        raise ArchiveError(
+            f"the histories {', '.join(names)} were written at the same time. "
+            "Choose one, and restore it with `quorate restore --history --data-dir`"
+        )
+    return last
 
 
 def _clean_up(options: RestoreOptions) -> None:

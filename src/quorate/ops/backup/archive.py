@@ -13,7 +13,6 @@ from typing import IO
 
 from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.ops.backup import codec
-from quorate.ops.backup.catalog import READERS
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, StoreError
 from quorate.ops.backup.frames import HEADER, Frame, read_frames
 from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
@@ -21,6 +20,7 @@ from quorate.ops.backup.records import check_format
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 
+READERS = 8
 Progress = Callable[[str, int, int], None]
 """Called with the name of a stage, the bytes that are done, and the stage's total."""
 

@@ -8,36 +8,33 @@ snapshot and extends as far as segments follow without a gap.
 from __future__ import annotations
 
 import os
-import re
 import time
-from collections.abc import Callable, Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
+from quorate.ops.backup.archive import Progress, no_progress
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
+from quorate.ops.backup.journal import newest_head, read_heads, read_horizon, read_refusals
 from quorate.ops.backup.objects import (
-    CHANGES,
-    ENCRYPTED,
+    FOREVER,
     HISTORY,
-    SECOND_US,
     SNAPSHOTS,
-    WRITER,
     Segment,
     Snapshot,
     history_number,
-    now_us,
     parse_name,
     snapshot_named,
 )
-from quorate.ops.backup.records import RECORD_BYTES_MAX, WRITERS, Head, Horizon, Record, decode_record, horizon_name
+from quorate.ops.backup.records import WRITERS, Head, Horizon, Refusal
+from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store
 
-READERS: Final = 8  # concurrent downloads
-HEADS_READ: Final = 8  # how many of the latest heads are read to find the tip
-WATCH_MIN_S, WATCH_MAX_S = 2, 5
-CLOCK_SKEW_US: Final = 60 * SECOND_US
+HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
+WATCH_S: Final = 4  # a history whose head does not advance for this long is not being written
+SEGMENT_REVISIONS_MAX: Final = 1_000_000
 COMPACTED: Final = "compacted"
 EXPIRED: Final = "expired"
 MISSING: Final = "missing"
@@ -46,7 +43,6 @@ GAP_REASONS: Final = {
     EXPIRED: "the retention policy keeps only snapshots from that time",
     MISSING: "objects are missing from the archive",
 }
-_HEAD: Final = re.compile(rf".*/{WRITER}\.json")
 
 
 @dataclass
@@ -70,82 +66,171 @@ class Gap:
     end_us: int
     reason: str
 
+    def __str__(self) -> str:
+        revisions = f"revision {self.first}" if self.first == self.last else f"revisions {self.first} to {self.last}"
+        return f"{revisions} cannot be restored: {GAP_REASONS[self.reason]}"
+
 
 @dataclass
 class History:
-    """The objects of one history. `snapshots` and `segments` are sorted."""
+    """The objects of one history. `snapshots` is sorted. The segments are listed when they are first needed."""
 
+    store: Store
     name: str
     snapshots: list[Snapshot] = field(default_factory=list)
-    segments: list[Segment] = field(default_factory=list)
     heads: list[Head] = field(default_factory=list)
     horizon: Horizon = field(default_factory=Horizon)
+    refusals: list[Refusal] = field(default_factory=list)
     damaged: list[DamagedError] = field(default_factory=list)  # JSON objects that could not be read
+    progress: Progress = no_progress
+    listed: list[Run] | None = None
+    part_of: History | None = None  # set in a result of `since`
 
-    @property
+    @cached_property
     def head(self) -> Head:
         """The head of the writer that has got furthest."""
-        return newest_head(self.heads) or Head()
+        return newest_head(self.heads)
+
+    @property
+    def seen_us(self) -> int:
+        """The steady time at which an agent last saw the cluster."""
+        head = self.head
+        return max([head.seen_us, head.begun_us, head.resumed_us, *[each.steady_us for each in self.snapshots[-1:]]])
+
+    @property
+    def begun_us(self) -> int:
+        """The steady time at which the history began. For format 1, that of its oldest snapshot."""
+        return self.head.begun_us or min([self.seen_us, *[each.steady_us for each in self.snapshots]])
+
+    @property
+    def steady_us(self) -> int:
+        """The latest steady time."""
+        return max([self.seen_us, *[each.steady_us for each in self.heads]])
 
     @property
     def revision(self) -> int:
         """The newest revision that was archived, even if it cannot be restored."""
-        named = [snapshot_named(self.head.snapshot), *self.snapshots[-1:]]
-        return max([self.head.revision, *[each.revision for each in named if each], *[s.last for s in self.segments]])
+        named = [each.revision for each in (snapshot_named(self.head.snapshot), *self.snapshots[-1:]) if each]
+        return max([self.head.revision, *named, *[each.last for each in self.recent.runs]])
+
+    @property
+    def runs(self) -> list[Run]:
+        """The segments that retention has not expired, and maybe some that it has."""
+        if self.listed is None:
+            horizon, splits = self.horizon, [each.revision for each in self.snapshots]
+            base = horizon.base_snapshot.revision if horizon.base_snapshot else 0
+            oldest = min([base, *[first for first, _ in horizon.kept_changes.values()]])
+            splits = [each for each in splits if each >= base]
+            start = start_for(self.store, self.name, oldest)
+            self.listed = list_runs(self.store, self.name, start, FOREVER, splits, self.progress)
+            if any(gap.reason == MISSING for gap in self.gaps(self.windows())):
+                # A listing is not atomic: it can lack a new segment and have a later one, or overlap with a prune.
+                start, stop = oldest - SEGMENT_REVISIONS_MAX, self.revision + 1
+                self.listed = list_runs(self.store, self.name, start, stop, splits, self.progress)
+                self.horizon = read_horizon(self.store, self.name, [])
+        return self.listed
+
+    @property
+    def recent(self) -> History:
+        """At least the part that the newest state depends on."""
+        return self._from_newest if self.listed is None and self.snapshots else self
+
+    @cached_property
+    def _from_newest(self) -> History:
+        return self.since(self.snapshots[-1])
+
+    def since(self, snapshot: Snapshot) -> History:
+        """Return the part from a snapshot on, which is quicker to list, or the whole history if that part has a gap."""
+        runs = list_runs(self.store, self.name, start_for(self.store, self.name, snapshot.revision), FOREVER)
+        part = replace(self, snapshots=[s for s in self.snapshots if s >= snapshot], listed=runs, part_of=self)
+        return self if part.gaps(part.windows()) else part
+
+    def segments(self, first: int = 0, last: int = FOREVER, *, reverse: bool = False) -> Iterator[Segment]:
+        """Iterate in order over the segments that end at `first` or later, and begin at `last` or earlier."""
+        order = -1 if reverse else 1
+        for run in self.runs[::order]:
+            if run.last >= first and run.first <= last:
+                yield from (each for each in run.segments()[::order] if each.last >= first and each.first <= last)
 
     def without(self, names: Collection[str]) -> History:
         """Return the history as it would be without some snapshots and segments."""
-        snapshots = [each for each in self.snapshots if each.name not in names]
-        return replace(self, snapshots=snapshots, segments=[each for each in self.segments if each.name not in names])
+        runs = list(runs_of(each for each in self.segments() if each.name not in names)) if names else self.runs
+        return replace(self, snapshots=[each for each in self.snapshots if each.name not in names], listed=runs)
+
+    def absent(self, names: Collection[str]) -> list[Snapshot | Segment]:
+        """Return the snapshots and segments of these names that do not exist, although they have not expired."""
+        unlisted = set(names) - {each.name for each in self.snapshots}
+        items = [item for item in map(parse_name, sorted(unlisted)) if item and not self.horizon.expires(item)]
+        return [item for item in items if not self.store.exists(item.name)]
+
+    def lost_snapshots(self) -> list[Snapshot]:
+        """Return the snapshots that a record names, and that are missing."""
+        named = [self.horizon.base, *self.horizon.kept, *[head.snapshot for head in self.heads]]
+        return [each for each in self.absent(named) if isinstance(each, Snapshot)]
 
     def windows(self) -> list[Window]:
         """Return the restorable windows, oldest first."""
         found: list[Window] = []
-        at = 0
+        runs, at = self.runs, 0
         for snapshot in self.snapshots:
             if not found or snapshot.revision > found[-1].last:
                 revision, time_us = snapshot.revision, snapshot.time_us
                 found.append(Window(revision, revision, time_us, time_us, snapshot.reason))
             window = found[-1]
-            window.end_us = max(window.end_us, snapshot.time_us)
-            while at < len(self.segments) and (segment := self.segments[at]).first <= window.last + 1:
-                if segment.last >= window.first:
-                    window.last, window.end_us = max(window.last, segment.last), max(window.end_us, segment.end_us)
+            while at < len(runs) and (run := runs[at]).first <= window.last + 1:
+                if run.last >= window.last:
+                    window.last, window.end_us = run.last, run.end_us
                 at += 1
+            if snapshot.revision == window.last:
+                window.end_us = self.horizon.until_us.get(snapshot.name) or max(window.end_us, snapshot.time_us)
         ends = {window.last: window for window in found}
-        for head in self.heads:
-            if head.revision in ends:
-                ends[head.revision].end_us = max(ends[head.revision].end_us, head.time_us)
+        for head in sorted(self.heads, key=lambda each: each.seen_us):
+            if ended := ends.get(head.revision):
+                went_back = any(each.is_backward and each.revision == head.revision for each in head.jumps)
+                is_stale = went_back and head is self.head
+                ended.end_us = head.time_us if is_stale else max(ended.end_us, head.time_us)
         return found
 
     def gaps(self, windows: list[Window]) -> list[Gap]:
         """Return the gaps between the windows, and the gap after the last one if newer revisions were archived."""
-        base = snapshot_named(self.horizon.base)
         found = []
         for before, after in pairwise(windows):
-            reason = COMPACTED if after.reason == "gap" else MISSING
-            if base is not None and after.first <= base.revision:
-                reason = EXPIRED
-            if after.first > before.last + 1:
+            if after.first > before.last + 1 and (reason := self._why_apart(before, after)):
                 found.append(Gap(before.last + 1, after.first - 1, before.end_us, after.start_us, reason))
         if windows and (newest := self.revision) > windows[-1].last:
             reason = COMPACTED if self.heads and not self.head.snapshot else MISSING
             found.append(Gap(windows[-1].last + 1, newest, windows[-1].end_us, 0, reason))
         return found
 
+    def _why_apart(self, before: Window, after: Window) -> str:
+        """Return a key of GAP_REASONS, or "" if a snapshot is only ahead of the uploaded changes."""
+        base, skipped = self.horizon.base_snapshot, self.head.gap_revisions
+        if base and after.first <= base.revision and not self.horizon.keeps_changes(before.last + 1, before.last + 1):
+            return EXPIRED
+        began_later = before.last not in skipped and any(before.last < each < after.first for each in skipped)
+        if before.last in skipped or (after.reason == "gap" and not began_later):
+            return COMPACTED
+        uploaded = max([self.head.revision, *[each.last for each in self.runs]])
+        return MISSING if before.last < uploaded or not self.heads else ""
 
-def newest_head(heads: Collection[Head]) -> Head | None:
-    """Return the head that has got furthest."""
-    return max(heads, key=lambda head: (head.revision, head.time_us), default=None)
+    def damage(self) -> list[str]:
+        """Describe the objects that the listing shows to be missing or corrupt, except those that leave a gap."""
+        found = [*self.damaged, *[MissingError(each.name) for each in self.lost_snapshots()]]
+        found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt]
+        return [str(each) for each in found] + [
+            f"the segment with revision {after.first} is missing"
+            for before, after in pairwise(self.windows())
+            if after.first == before.last + 1 and self._why_apart(before, after) == MISSING
+        ]
 
 
 def history_names(store: Store) -> list[str]:
-    """Return the names of the histories, oldest first."""
+    """Return the names of the histories, in the order in which they began."""
     return sorted(filter(HISTORY.fullmatch, store.folders()), key=lambda name: (history_number(name), name))
 
 
-def load_histories(store: Store, wanted: Callable[[Segment], bool] | None = None) -> list[History]:
-    """List an archive, oldest history first. Raises ArchiveError if there is none."""
+def load_histories(store: Store, progress: Progress = no_progress) -> list[History]:
+    """Read the histories, in the order in which they began. Raises ArchiveError if there is none."""
     names = history_names(store)
     if not names:
         absent = isinstance(store, DirectoryStore) and not os.path.isdir(store.url)
@@ -154,81 +239,31 @@ def load_histories(store: Store, wanted: Callable[[Segment], bool] | None = None
         raise ArchiveError(
             f"no backup archive at {store.url}: {'no such directory' if absent else 'it has no history'}"
         )
-    return [load_history(store, name, wanted) for name in names]
+    return [load_history(store, name, progress) for name in names]
 
 
-def load_history(store: Store, name: str, wanted: Callable[[Segment], bool] | None = None) -> History:
-    """List one history. `wanted` selects the segments to include.
-
-    An agent may be writing, so each kind of object is listed before those that it refers to.
-    """
-    history = History(name)
-    history.heads = read_heads(store, name, history.damaged)
-    history.segments = sorted(filter(wanted, segments_of(store, name)))
-    for entry in store.entries(f"{name}/{SNAPSHOTS}"):
-        if isinstance(item := parse_name(entry.name, entry.size), Snapshot):
-            history.snapshots.append(item)
-    history.snapshots.sort()
-    try:
-        history.horizon = read_record(store, Horizon, horizon_name(name))
-    except DamagedError as error:
-        history.damaged.append(error)
-    return history
-
-
-def segments_of(store: Store, history: str) -> Iterator[Segment]:
-    """Iterate over the segments of a history, in any order."""
-    for entry in store.entries(f"{history}/{CHANGES}"):
-        if isinstance(item := parse_name(entry.name, entry.size), Segment):
-            yield item
-
-
-def read_heads(store: Store, history: str, damaged: list[DamagedError], limit: int | None = None) -> list[Head]:
-    """Return the heads of a history, or the `limit` most recently written ones. Add the corrupt ones to `damaged`."""
-    entries = [each for each in store.entries(f"{history}/{WRITERS}") if _HEAD.fullmatch(each.name)]
-    entries.sort(key=lambda each: -each.modified_s)
-
-    def read(name: str) -> Head | None:
-        try:
-            return read_record(store, Head, name)
-        except MissingError:  # pruned since the listing
-            return None
-        except DamagedError as error:
-            damaged.append(error)
-            return None
-
-    with ThreadPoolExecutor(READERS) as pool:
-        return [head for head in pool.map(read, [each.name for each in entries[:limit]]) if head is not None]
+def load_history(store: Store, name: str, progress: Progress = no_progress) -> History:
+    """Read one history. An agent may be writing, so the heads come first, and the retention record last."""
+    damaged: list[DamagedError] = []
+    heads = read_heads(store, name, damaged)
+    refusals = read_refusals(store, name, newest_head(heads), damaged)
+    items = [parse_name(entry.name, entry.size) for entry in store.entries(f"{name}/{SNAPSHOTS}")]
+    snapshots = sorted(each for each in items if isinstance(each, Snapshot))
+    return History(store, name, snapshots, heads, read_horizon(store, name, damaged), refusals, damaged, progress)
 
 
 def read_tip(store: Store, history: str) -> Head:
-    """Return the head of the writer that has got furthest. If none can be read, derive one from the listing."""
-    head = newest_head(read_heads(store, history, [], HEADS_READ))
-    if head is None:
-        listed = load_history(store, history)
-        encrypted = any(each.name.endswith(ENCRYPTED) for each in listed.snapshots[-1:])
-        head = Head(revision=listed.revision, recipients=["an unknown key"] if encrypted else [])
-    return head
+    """Return the head of the writer that has got furthest, or an empty one."""
+    return newest_head(read_heads(store, history, [], HEADS_READ))
 
 
-def is_written(store: Store, history: str) -> bool:
-    """Return whether an agent is writing to a history. Unless its head is old, this watches it for a few seconds."""
-    tip = read_tip(store, history)
-    for waited_s in range(WATCH_MAX_S):
-        # The writer's clock may be behind, so a head that looks slightly stale is watched too, but not as long.
-        if now_us() > tip.time_us + (CLOCK_SKEW_US if waited_s < WATCH_MIN_S else WATCH_MAX_S * SECOND_US):
-            break
+def is_written(history: History) -> bool:
+    """Return whether an agent has seen the history's cluster since it was loaded, or does within a few seconds.
+
+    The head's time says nothing about that, because the writer's clock may be wrong.
+    """
+    for _ in range(1 if history.head.stopped else WATCH_S):
         time.sleep(1)
-        if read_tip(store, history) != tip:
+        if read_tip(history.store, history.name).seen_us > history.head.seen_us:
             return True
     return False
-
-
-def read_record(store: Store, kind: type[Record], name: str) -> Record:
-    """Download and parse a JSON object. Raises DamagedError or another ArchiveError."""
-    content = b""
-    for chunk in store.read(name):
-        content += chunk
-        if len(content) > RECORD_BYTES_MAX:
-            raise DamagedError(name, f"is corrupt: it is larger than {RECORD_BYTES_MAX} bytes")
-    return decode_record(kind, name, content)

@@ -1,10 +1,10 @@
 """The names of snapshots and segments. A name holds all that is needed to plan a restore, and the object's checksum.
 
-    HISTORY/snapshots/REVISION-TIME-REASON-WRITER-CHECKSUM.db.zst[.age]
+    HISTORY/snapshots/REVISION-TIME-REASON-STEADY-WRITER-CHECKSUM.db.zst[.age]
     HISTORY/changes/FIRST-LAST-START-END-WRITER-CHECKSUM.log.zst[.age]
 
 Each name contains the random ID of its writer. Two agents therefore never write the same object, and the store needs no
-conditional writes.
+conditional writes. STEADY is the archive's steady time (see `clock`); in format 1, TIME stands for it.
 """
 
 from __future__ import annotations
@@ -16,19 +16,24 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 SECOND_US: Final = 1_000_000
+HOUR_US: Final = 3600 * SECOND_US
+DAY_US: Final = 24 * HOUR_US
+FOREVER: Final = 1 << 62  # above every time and every revision
 CHECKSUM_DIGITS: Final = 16
 SNAPSHOTS: Final = "snapshots"
 CHANGES: Final = "changes"
 ENCRYPTED: Final = ".age"
+FROM_FILE: Final = "a snapshot file"  # in place of the name of the history that a member was restored from
 
 HISTORY: Final = re.compile(r"\d{4,}-[0-9a-f]{16}", re.ASCII)
 WRITER: Final = "[0-9a-f]{12}"
 _TIME: Final = r"\d{8}T\d{6}\.\d{6}Z"
 _TAIL: Final = rf"({WRITER})-[0-9a-f]{{{CHECKSUM_DIGITS}}}"
 _SNAPSHOT: Final = re.compile(
-    rf"{HISTORY.pattern}/{SNAPSHOTS}/(\d{{19}})-({_TIME})-([a-z]+)-{_TAIL}\.db\.zst(?:\.age)?", re.ASCII
+    rf"{HISTORY.pattern}/{SNAPSHOTS}/(\d{{19}})-({_TIME})-([a-z]+)(?:-(\d{{19}}))?-{_TAIL}\.db\.zst(?:\.age)?",
+    re.ASCII,
 )
-_SEGMENT: Final = re.compile(
+SEGMENT: Final = re.compile(
     rf"{HISTORY.pattern}/{CHANGES}/(\d{{19}})-(\d{{19}})-({_TIME})-({_TIME})-{_TAIL}\.log\.zst(?:\.age)?", re.ASCII
 )
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -40,6 +45,7 @@ class Snapshot:
     """A full snapshot. Snapshots sort from the oldest state to the newest."""
 
     revision: int
+    steady_us: int
     time_us: int
     name: str
     reason: str  # why the agent took it
@@ -67,12 +73,13 @@ class Segment:
 def parse_name(name: str, size: int = 0) -> Snapshot | Segment | None:
     """Return the object that a name describes, or None if the name is not that of a snapshot or a segment."""
     try:
-        if found := _SEGMENT.fullmatch(name):
+        if found := SEGMENT.fullmatch(name):
             first, last, start, end, writer = found.groups()
             return Segment(int(first), _parse_time(start), int(last), _parse_time(end), name, writer, size)
         if found := _SNAPSHOT.fullmatch(name):
-            revision, taken, reason, writer = found.groups()
-            return Snapshot(int(revision), _parse_time(taken), name, reason, writer, size)
+            revision, taken, reason, steady, writer = found.groups()
+            time_us = _parse_time(taken)
+            return Snapshot(int(revision), int(steady or time_us), time_us, name, reason, writer, size)
     except ValueError:
         pass
     return None
@@ -85,12 +92,12 @@ def snapshot_named(name: str) -> Snapshot | None:
 
 
 def snapshot_name(history: str, revision: int, time_us: int, reason: str, tail: str) -> str:
-    """Return the name of a snapshot. `tail` is WRITER-CHECKSUM. The name lacks the suffix for encryption."""
+    """Return the name of a snapshot. `tail` is STEADY-WRITER-CHECKSUM. The name lacks the suffix for encryption."""
     return f"{history}/{SNAPSHOTS}/{revision:019}-{_format_time(time_us)}-{reason}-{tail}.db.zst"
 
 
 def segment_name(history: str, revisions: tuple[int, int], times_us: tuple[int, int], tail: str) -> str:
-    """Like `snapshot_name`, for a segment."""
+    """Like `snapshot_name`, for a segment. `tail` is WRITER-CHECKSUM."""
     first, last = revisions
     start, end = map(_format_time, times_us)
     return f"{history}/{CHANGES}/{first:019}-{last:019}-{start}-{end}-{tail}.log.zst"
@@ -134,6 +141,13 @@ def from_datetime(moment: datetime) -> int:
 def show_time(time_us: int, timespec: str = "seconds") -> str:
     """Format a time in RFC 3339, in the local time zone. `--to` accepts the result."""
     return to_datetime(time_us).astimezone().isoformat(timespec=timespec).replace("+00:00", "Z")
+
+
+def show_duration(duration_us: float) -> str:
+    """Format a duration roughly, in the largest unit of which it has two."""
+    units = ((DAY_US, "days"), (HOUR_US, "hours"), (60 * SECOND_US, "minutes"))
+    size, unit = next((each for each in units if duration_us >= 2 * each[0]), (SECOND_US, "seconds"))
+    return f"{duration_us / size:.0f} {unit}"
 
 
 def json_time(time_us: int) -> str:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from itertools import pairwise
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, pairwise
 from typing import Final
 
+from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.objects import SECOND_US, Snapshot, to_datetime
-from quorate.ops.backup.records import Horizon
+from quorate.ops.backup.objects import FOREVER, SECOND_US, Snapshot, to_datetime
 
 DEFAULT_POLICY: Final = "all:2d,hourly:7d,daily:30d,monthly:1y"
 ALL: Final = "all"
@@ -17,7 +17,6 @@ _PERIODS: Final = {"hourly": "%Y%m%d%H", "daily": "%Y%m%d", "weekly": "%G%V", "m
 _DAY_S: Final = 86400
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": _DAY_S, "w": 7 * _DAY_S, "mo": 31 * _DAY_S, "y": 366 * _DAY_S}
 _RULE: Final = re.compile(r"([a-z]+) ?: ?(?:forever|(\d{1,9}) ?(mo|[smhdwy]))", re.ASCII)
-_FOREVER_US: Final = 1 << 62
 
 Policy = dict[str, int]
 """How long each rule keeps its objects, in microseconds."""
@@ -37,7 +36,7 @@ def parse_policy(text: str) -> Policy:
         elif found[1] in policy:
             problem = f"{found[1]} is given twice"
         else:
-            policy[found[1]] = int(found[2]) * _UNITS_S[found[3]] * SECOND_US if found[2] else _FOREVER_US
+            policy[found[1]] = int(found[2]) * _UNITS_S[found[3]] * SECOND_US if found[2] else FOREVER
             if found[1] != ALL and (found[3] in ("s", "m") or not policy[found[1]]):
                 problem = "the age must be at least 1h; m means minutes, and mo months"
             elif re.search(r"\d ?M\s*$", part):
@@ -47,22 +46,39 @@ def parse_policy(text: str) -> Policy:
     return policy
 
 
-def horizon_for(snapshots: Sequence[Snapshot], policy: Policy, now_us: int) -> Horizon:
-    """Return what to keep of sorted snapshots, of which the last is always kept.
+def is_shorter(policy: Policy, other: Policy) -> bool:
+    """Return whether a policy drops or shortens a rule of another one."""
+    return any(max(policy.get(rule, 0), policy.get(ALL, 0)) < age_us for rule, age_us in other.items())
 
-    `all` keeps everything from the last snapshot that is older than its age, so that every point within the age stays
-    restorable. For each of its periods that began within its age, each other rule keeps the last snapshot before that
-    period. That snapshot may be much older than the age, because a quiet cluster gets no new ones. Periods are in UTC.
+
+def ages_of(snapshots: Sequence[Snapshot], now: Instant) -> list[int]:
+    """Return the age of each sorted snapshot by the clock that makes it younger, so that one wrong clock expires none.
+
+    A snapshot is at least as old as the later ones, even if it is dated in the future.
     """
-    base = 0
-    while base + 1 < len(snapshots) and snapshots[base + 1].time_us <= now_us - policy.get(ALL, 0):
-        base += 1
-    kept = set()
-    for rule, pattern in _PERIODS.items():
-        if rule in policy:
-            oldest = to_datetime(max(0, now_us - policy[rule])).strftime(pattern)
-            periods = [to_datetime(each.time_us).strftime(pattern) for each in snapshots[: base + 1]]
-            for index, (own, following) in enumerate(pairwise(periods)):
-                if own != following and max(own, following) > oldest:
-                    kept.add(snapshots[index].name)
-    return Horizon(snapshots[base].name, sorted(kept))
+    times_us = list(accumulate((each.time_us for each in reversed(snapshots)), min))[::-1]
+    return [
+        min(now.wall_us - time_us, now.steady_us - each.steady_us)
+        for each, time_us in zip(snapshots, times_us, strict=True)
+    ]
+
+
+def base_for(snapshots: Sequence[Snapshot], policy: Policy, now: Instant) -> Snapshot | None:
+    """Return the last snapshot that is older than the age of `all`. Every later point depends on it."""
+    old = [s for s, age_us in zip(snapshots, ages_of(snapshots, now), strict=True) if age_us >= policy.get(ALL, 0)]
+    return old[-1] if old else None
+
+
+def periodic(snapshots: Sequence[Snapshot], policy: Policy, now: Instant) -> Iterator[Snapshot]:
+    """Yield the snapshots that were the newest at the start of a period that a rule covers. Periods are in UTC.
+
+    What counts is the age of the following snapshot, because a quiet cluster keeps one state for a long time.
+    """
+    for (snapshot, following), age_us in zip(pairwise(snapshots), ages_of(snapshots, now)[1:], strict=True):
+        # Either time may be from a wrong clock, so each is also derived from the other.
+        between_us = following.steady_us - snapshot.steady_us
+        times_us = [snapshot.time_us, snapshot.time_us + between_us, following.time_us - between_us, following.time_us]
+        start, end = to_datetime(min(times_us)), to_datetime(max(times_us))
+        rules = [rule for rule in _PERIODS if rule in policy and age_us < policy[rule]]
+        if any(start.strftime(_PERIODS[rule]) != end.strftime(_PERIODS[rule]) for rule in rules):
+            yield snapshot

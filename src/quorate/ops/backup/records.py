@@ -1,22 +1,21 @@
-"""The two kinds of JSON objects in a history. They are not encrypted, because the agent must read them.
+"""The JSON objects of a history. They are not encrypted, because the agent must read them. `journal` stores them.
 
-    HISTORY/writers/WRITER.json     a `Head`, which only that writer overwrites
-    HISTORY/retention.json          a `Horizon`
-
-Each is one line, `{"format": 1, "sha256": ..., "data": {...}}`. Readers ignore unknown fields of `data`.
+Each is one line, `{"format": 2, "sha256": ..., "data": {...}}`. Readers ignore unknown fields of `data`.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import dataclass, field, fields
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
+from quorate.ops.backup.clock import Jump
 from quorate.ops.backup.errors import ArchiveError, DamagedError
-from quorate.ops.backup.objects import Segment, Snapshot, snapshot_named
+from quorate.ops.backup.objects import HOUR_US, Segment, Snapshot, show_duration, show_time, snapshot_named
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 WRITERS: Final = "writers"
 RECORD_BYTES_MAX: Final = 16 << 20
 
@@ -47,41 +46,93 @@ class Head:
     verified_revision: int = 0
     verify_error: str = ""  # why the latest verification failed, if it did
     history_id: str = ""  # the cluster's, if a member has reported it; see `agent.lineage`
+    steady_us: int = 0  # the steady time at which this head was written
+    clock_us: int = 0  # the agent's wall clock at `steady_us`
+    seen_us: int = 0  # the steady time at `time_us`
+    begun_us: int = 0  # the steady time at which the history began
+    resumed_us: int = 0  # the steady time at which it was last continued after another history had been written
+    jumps: list[Jump] = field(default_factory=list)
+    gap_revisions: list[int] = field(default_factory=list)  # the last revision before each of the latest gaps
+    snapshot_interval_us: int = HOUR_US
+    snapshot_due_us: int = 0  # the steady time since which a snapshot is due, or 0
+    failures: dict[str, str] = field(default_factory=dict)  # the error of each activity that is failing
+    damage: list[str] = field(default_factory=list)  # what the agent's last look at the listing has found
+
+    def __post_init__(self) -> None:
+        self.jumps = [Jump(*each) for each in self.jumps]
+        if not self.steady_us:  # format 1 has only the wall clock
+            self.steady_us = self.clock_us = self.seen_us = self.time_us
+
+    def failing(self) -> list[str]:
+        """Describe what the agent fails to do. A snapshot that hangs, or kills the agent, leaves no error."""
+        found = [f"failed to {activity}: {text}" for activity, text in self.failures.items()]
+        if self.snapshot_due_us and (late_us := self.steady_us - self.snapshot_due_us) > HOUR_US:
+            found.append(f"has not completed a snapshot that was due {show_duration(late_us)} ago")
+        return found
 
 
 @dataclass
 class Horizon:
-    """What retention has deleted: everything before the snapshot `base`, except the snapshots in `kept`."""
+    """What retention has deleted: everything before the snapshot `base`, except `kept` and `kept_changes`."""
 
     base: str = ""
-    kept: list[str] = field(default_factory=list)
+    kept: list[str] = field(default_factory=list)  # all snapshots that should exist, whether or not they do
+    kept_changes: dict[str, list[int]] = field(default_factory=dict)  # by snapshot: a first and a last revision
+    until_us: dict[str, int] = field(default_factory=dict)  # by snapshot: until when its state was the current one
+    corrupt: list[str] = field(default_factory=list)  # the snapshots in `kept` that were found to be corrupt
+
+    @cached_property
+    def base_snapshot(self) -> Snapshot | None:
+        """The snapshot from which everything is kept, or None if nothing has expired."""
+        return snapshot_named(self.base)
+
+    def keeps_changes(self, first: int, last: int) -> bool:
+        """Return whether `kept_changes` has one of some revisions."""
+        return any(first <= high and low <= last for low, high in self.kept_changes.values())
 
     def expires(self, item: Snapshot | Segment) -> bool:
         """Return whether retention deletes an object."""
-        base = snapshot_named(self.base)
+        base = self.base_snapshot
         if base is None:
             return False
         if isinstance(item, Segment):
-            return not item.follows(base)
+            return not item.follows(base) and not self.keeps_changes(item.first, item.last)
         return item.name != self.base and item < base and item.name not in self.kept
 
 
-Record = TypeVar("Record", Head, Horizon)
+@dataclass(frozen=True)
+class Refusal:
+    """A cluster that was not allowed to continue a history. It counts until another cluster continues that history."""
+
+    cluster_id: str = ""
+    history_id: str = ""
+    revision: int = 0
+    time_us: int = 0
+    agent: str = ""
+
+    def __str__(self) -> str:
+        return (
+            f"cluster {self.cluster_id} was refused at {show_time(self.time_us)} (agent {self.agent}, revision "
+            f"{self.revision}), after the last upload; its writes are not in the archive"
+        )
+
+
+Record = TypeVar("Record", Head, Horizon, Refusal)
 
 
 def head_name(history: str, writer: str) -> str:
-    """Return the name of a writer's head."""
+    """Return the name of a writer's first head. In format 1, it is the writer's only head."""
     return f"{history}/{WRITERS}/{writer}.json"
 
 
 def horizon_name(history: str) -> str:
-    """Return the name of a history's retention record."""
+    """Return the name of a history's first retention record. In format 1, it is the only one."""
     return f"{history}/retention.json"
 
 
-def encode_record(record: Head | Horizon) -> bytes:
+def encode_record(record: Head | Horizon | Refusal) -> bytes:
     """Return the content of a record's object."""
-    return _wrap(FORMAT, asdict(record))
+    return _wrap(FORMAT, {each.name: getattr(record, each.name) for each in fields(record)})
 
 
 def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
@@ -100,8 +151,8 @@ def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
 
 def check_format(name: str, version: object) -> None:
     """Raise ArchiveError unless this version of Quorate can read an object."""
-    if version != FORMAT:
-        raise ArchiveError(f"{name} has archive format {version}, and this Quorate reads format {FORMAT}; upgrade it")
+    if version not in (1, FORMAT):
+        raise ArchiveError(f"{name} has archive format {version}, and this Quorate reads up to {FORMAT}; upgrade it")
 
 
 def _wrap(version: object, data: dict[str, Any]) -> bytes:

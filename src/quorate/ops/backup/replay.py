@@ -9,6 +9,7 @@ from __future__ import annotations
 import marshal
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from typing import IO, Final
 
 from quorate.errors import CorruptError
@@ -40,7 +41,7 @@ class State:
         self.leases = {schema.parse_lease_key(key): value for key, value in database.pairs(schema.LEASE).items()}
         self.ttls = {lease: schema.decode_lease(value)[1] for lease, value in self.leases.items()}  # of past ones too
         self.damaged: dict[str, DamagedError] = {}  # objects that the restore had to do without
-        self.warnings = [point.warning] if point.warning else []
+        self.warnings = list(point.warnings)
         self._spool = spool
         self._places: list[tuple[int, int]] = []
         self._batch: Batch = [], []
@@ -83,19 +84,19 @@ class State:
         """Read the segments. Raises ArchiveError unless they reach the point."""
         history, wanted = self.point.history, self.point.revision
         # The segment after the point is read too: it may say that a lease was revoked at the point's revision.
-        segments = [each for each in history.segments if each.follows(self.base) and each.first <= wanted + 1]
+        segments = [each for each in history.segments(self.base.revision, wanted + 1) if each.follows(self.base)]
         total, done = sum(each.size for each in segments), 0
         for segment, content in self.archive.segments(segments):
             if segment.first > self.revision + 1:
                 break
-            if isinstance(content, DamagedError):
-                self._lost(segment, content)
-            else:
+            if not isinstance(content, DamagedError):
                 self._apply(segment, content)
+            elif self._precedes(segment):
+                self.damaged[segment.name] = content
             done += segment.size
             self.archive.progress("Replaying changes", done, total)
         self._flush()
-        self._note_missing()
+        self._note_missing(segments)
         if self.revision < wanted:
             cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
             raise unrestorable(history.without(self.damaged), wanted, cause)
@@ -109,16 +110,17 @@ class State:
         following = next((each for each in history.snapshots if each.revision > wanted), None)
         if following is None or following.reason != "auth":
             return
-        later = [each for each in history.segments if each.first > wanted + 1 and each.start_us <= following.time_us]
+        between = history.segments(wanted + 1, following.revision + 1)
+        later = [each for each in between if each.first > wanted + 1 and each.start_us <= following.time_us]
         with suppress(IdentityError):  # the point must stay restorable without the key of later segments
             for _, content in self.archive.segments(later[-LATE_AUTH_SEGMENTS:]):
                 if not isinstance(content, DamagedError):
                     yield from (frame for frame in content.frames if frame.kind == frames.AUTH_CHANGED)
 
-    def _lost(self, segment: Segment, error: DamagedError) -> None:
-        """Record a segment that cannot be read, unless it was written after the point."""
-        if segment.start_us <= self.point.limit_us and min(segment.first, segment.last) <= self.point.revision:
-            self.damaged[segment.name] = error
+    def _precedes(self, segment: Segment) -> bool:
+        """Return whether a segment has something from before the point."""
+        point = self.point
+        return segment.first <= point.revision or (segment.last, segment.start_us) <= (point.revision, point.limit_us)
 
     def _apply(self, segment: Segment, content: SegmentContent) -> None:
         self._named |= {content.previous, content.snapshot}
@@ -164,21 +166,14 @@ class State:
             self._places.append(self._spool.add(self._batch))
             self._batch, self._batch_bytes = ([], []), 0
 
-    def _note_missing(self) -> None:
+    def _note_missing(self, listed: list[Segment]) -> None:
         """Record the objects that a segment or a head names, that the point depends on, and that do not exist."""
         point, history = self.point, self.point.history
         named = self._named | {name for head in history.heads for name in (head.segment, head.snapshot)}
-        named -= {each.name for each in history.segments} | {each.name for each in history.snapshots}
-        for item in map(parse_name, sorted(named)):
-            if item is None or history.horizon.expires(item):
-                continue
-            if isinstance(item, Segment):
-                if item.follows(self.base):
-                    self._lost(item, MissingError(item.name))
-                continue
-            is_needed = item > self.base and item.revision <= point.revision and item.time_us <= point.limit_us
-            if is_needed and not self.archive.store.exists(item.name):  # a test restore leaves out newer snapshots
-                self.damaged[item.name] = MissingError(item.name)
+        items = list(map(parse_name, named - {each.name for each in listed}))
+        needed = [s.name for s in items if isinstance(s, Snapshot) and s > self.base and point.includes(s)]
+        needed += [s.name for s in items if isinstance(s, Segment) and s.follows(self.base) and self._precedes(s)]
+        self.damaged |= {each.name: MissingError(each.name) for each in history.absent(needed)}
 
     def _observe(self, frame: Frame) -> None:
         """Apply what the agent has polled."""
@@ -224,17 +219,19 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
         while True:
             intact = history.without(damaged)
             window = next((each for each in intact.windows() if each.first <= point.revision <= each.last), None)
-            usable = [s for s in intact.snapshots if s.revision <= point.revision and s.time_us <= point.limit_us]
-            if window is None or not usable or usable[-1].revision < window.first:
+            if window is None:
                 cause = "; ".join(map(str, damaged.values())) or "no snapshot precedes it"
                 raise unrestorable(intact, point.revision, cause)
-            base = usable[-1]
+            usable = [each for each in intact.snapshots if each.revision >= window.first]
+            base = max(filter(point.includes, usable), default=usable[0])
             try:
                 file = files.enter_context(archive.snapshot(base))
                 database = files.enter_context(closing(open_snapshot(file, base)))
                 break
             except DamagedError as error:
                 damaged[base.name] = error
+                history = history.part_of or history
+        point = replace(point, history=history)
         state = State(archive, point, base, database, files.enter_context(closing(Spool(archive.scratch))))
         state.damaged.update(damaged)
         state.replay()

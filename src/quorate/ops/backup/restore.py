@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import compress
+from itertools import compress, islice
 from typing import IO, Final
 
 from quorate.base.snapshot_file import DIGEST_BYTES
@@ -20,7 +20,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
 from quorate.ops.backup.errors import DamagedError
-from quorate.ops.backup.objects import history_cluster
+from quorate.ops.backup.objects import FROM_FILE, history_cluster
 from quorate.ops.backup.replay import State, state_at
 from quorate.ops.backup.target import Point, Target, locate
 from quorate.ops.offline import restore as offline
@@ -74,12 +74,12 @@ def restore_member(
     Raises ArchiveError, BackupError and OSError.
     """
     offline.check_options(disk, options)  # fail before the download
-    histories = load_histories(archive.store)
+    histories = load_histories(archive.store, archive.progress)
     point = locate(archive, histories, target)
     with archive.scratch.file() as file:
         restored = restore_file(archive, point, file, keep_history=bump == 0)
         if bump is None:
-            bump = _safe_bump(archive, disk, options, restored, histories)
+            bump = _safe_bump(disk, options, restored, histories)
         options = replace(
             _for_state(options, restored.digest, bump),
             path=f"/dev/fd/{file.fileno()}",
@@ -87,7 +87,7 @@ def restore_member(
             progress=lambda done, total: archive.progress("Creating the data directory", done, total),
         )
         cluster_id = offline.restore(disk, options, NullLog()).cluster_id
-    if target == Target() and "," in options.initial_cluster and is_written(archive.store, restored.history):
+    if target == Target() and "," in options.initial_cluster and is_written(point.history):
         restored.warnings.append(
             "a running cluster is writing to this history, and this member will not join it; if that cluster was "
             "just restored, restore this member with the flags that its other members printed"
@@ -102,7 +102,7 @@ def restore_member_from_file(disk: Disk, options: offline.RestoreOptions, bump: 
         options = _for_state(options, file.read_at(DIGEST_BYTES, max(file.size() - DIGEST_BYTES, 0)), bump)
     finally:
         file.close()
-    return offline.restore(disk, options, NullLog()).cluster_id
+    return offline.restore(disk, replace(options, origin=FROM_FILE), NullLog()).cluster_id
 
 
 def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> offline.RestoreOptions:
@@ -111,9 +111,7 @@ def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> off
     return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
 
 
-def _safe_bump(
-    archive: Archive, disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]
-) -> int:
+def _safe_bump(disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]) -> int:
     """Return a multiple of BUMP that puts the revision well above all that earlier restores have reached.
 
     A running cluster with the ID that this member would get does not count: the member is late, and must join it.
@@ -121,11 +119,7 @@ def _safe_bump(
     bump = BUMP
     while True:
         cluster_id = offline.check_options(disk, _for_state(options, restored.digest, bump)).cluster_id
-        others = [
-            h.revision
-            for h in histories
-            if history_cluster(h.name) != cluster_id or not is_written(archive.store, h.name)
-        ]
+        others = [h.revision for h in histories if history_cluster(h.name) != cluster_id or not is_written(h)]
         if restored.revision + bump >= max(others, default=0) + BUMP // 2:
             return bump
         bump += BUMP
@@ -189,8 +183,8 @@ class _Builder:
     def _look_ahead(self) -> None:
         """Find TTLs that the agent learned late, such as during an election."""
         state = self._state
-        later = [each for each in state.point.history.segments if each.first > state.revision + 1]
-        for _, content in state.archive.segments(later[:LOOKAHEAD_SEGMENTS]):
+        later = (each for each in state.point.history.segments(state.revision) if each.first > state.revision + 1)
+        for _, content in state.archive.segments(islice(later, LOOKAHEAD_SEGMENTS)):
             for frame in [] if isinstance(content, DamagedError) else content.frames:
                 for lease, ttl_s in frame.granted().items():
                     state.ttls.setdefault(lease, ttl_s)

@@ -1,24 +1,29 @@
 """`backup prune`: deletes the objects of a history that a retention policy no longer needs.
 
-The decision is recorded before anything is deleted. An interrupted run therefore leaves nothing that looks like damage,
-and the next run finishes it.
+The decision is recorded before anything is deleted, unless the store is full. An interrupted run therefore leaves
+nothing that looks like damage, and the next run finishes it. So does a run that a bucket's retention lock has stopped.
 """
 
 from __future__ import annotations
 
-import io
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import islice, pairwise, takewhile
 from typing import Final
 
+from quorate.ops.backup import journal
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, load_history
-from quorate.ops.backup.errors import DamagedError
-from quorate.ops.backup.objects import CHANGES, SNAPSHOTS, Snapshot, now_us, parse_name, snapshot_named
-from quorate.ops.backup.policy import Policy, horizon_for
-from quorate.ops.backup.records import WRITERS, Horizon, encode_record, head_name, horizon_name
-from quorate.ops.backup.store import is_abandoned
+from quorate.ops.backup.catalog import History
+from quorate.ops.backup.clock import Instant
+from quorate.ops.backup.errors import DamagedError, FullError, LockedError
+from quorate.ops.backup.objects import CHANGES, SECOND_US, SNAPSHOTS, Snapshot, now_us, parse_name
+from quorate.ops.backup.policy import Policy, base_for, periodic
+from quorate.ops.backup.records import WRITERS, Horizon, head_name
+from quorate.ops.backup.runs import entries_between, list_runs, start_for
+from quorate.ops.backup.store import Store, is_abandoned
 
 DELETE_BATCH: Final = 1000
+LATE_US: Final = 900 * SECOND_US  # how long after the snapshot interval a snapshot counts as late
 
 
 @dataclass
@@ -30,61 +35,127 @@ class Pruned:
     snapshots: int = 0
     segments: int = 0
     size: int = 0
+    locked: bool = False  # the store keeps some expired objects for now
 
 
-def prune(archive: Archive, name: str, policy: Policy, dry_run: bool = False, time_us: int = 0) -> Pruned:
-    """Apply a policy to a history, as of `time_us` or now. Raises ArchiveError."""
-    store = archive.store
-    history = load_history(store, name, lambda _: False)  # the segments are not kept in memory
-    horizon = _decide(archive, history, policy, time_us or now_us())
-    base = snapshot_named(horizon.base)
-    result = Pruned(name, base)
-    if base is None:
-        return result
-    if horizon != history.horizon and not dry_run:
-        store.put(horizon_name(name), io.BytesIO(encode_record(horizon)))
-    expired: list[str] = []
-    writers = {history.head.writer}
+def archive_time(histories: Sequence[History]) -> Instant:
+    """Return the current time for a process that is not an agent."""
+    return Instant(now_us(), max(each.steady_us for each in histories))
 
-    def delete() -> None:
-        if expired and not dry_run:
-            store.delete(expired)
-        expired.clear()
 
-    for folder in (CHANGES, SNAPSHOTS, WRITERS):
-        for entry in store.entries(f"{name}/{folder}"):
-            item = parse_name(entry.name, entry.size)
-            if item is not None and not horizon.expires(item):
-                writers.add(item.writer)
-            elif item is not None or is_abandoned(entry):
-                expired.append(entry.name)
-                result.snapshots += folder == SNAPSHOTS and item is not None
-                result.segments += folder == CHANGES and item is not None
-                result.size += entry.size
-                if len(expired) >= DELETE_BATCH:
-                    delete()
-    expired += [
-        head_name(name, h.writer) for h in history.heads if h.writer not in writers and h.time_us < base.time_us
-    ]
-    delete()
+def prune(archive: Archive, history: History, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
+    """Apply a policy to a history. Raises ArchiveError."""
+    store, horizon = archive.store, _decide(archive, history, policy, now)
+    is_recorded = dry_run or (horizon == history.horizon and not history.damaged)
+    if not is_recorded:
+        try:
+            journal.write_horizon(store, history.name, horizon)
+            is_recorded = True
+        except FullError:
+            pass
+    result = _delete_expired(history, horizon, dry_run)
+    if not dry_run:
+        for names in [*journal.superseded(store, history.name, history.head), _leftovers(history, horizon)]:
+            _delete(store, names)
+    if not is_recorded:
+        journal.write_horizon(store, history.name, horizon)
     return result
 
 
-def _decide(archive: Archive, history: History, policy: Policy, time_us: int) -> Horizon:
-    """Return the new horizon. Its base is a snapshot that has just been read back, unless nothing is to be deleted."""
-    snapshots = [each for each in history.snapshots if not history.horizon.expires(each)]
-    while snapshots:
-        horizon = horizon_for(snapshots, policy, time_us)
-        base = next(each for each in snapshots if each.name == horizon.base)
-        previous = snapshot_named(history.horizon.base)
-        if previous is not None and base.name != previous.name and base < previous:
-            break  # a longer policy does not bring back what is deleted
-        if horizon == history.horizon or (previous is None and base is snapshots[0]):
+def _decide(archive: Archive, history: History, policy: Policy, now: Instant) -> Horizon:
+    """Return the new horizon. If it has a new base, that snapshot has just been read back."""
+    previous = history.horizon
+    present = [each for each in history.snapshots if not previous.expires(each)]
+    known, corrupt = sorted([*present, *history.lost_snapshots()]), set(previous.corrupt)
+    while True:
+        intact = [each for each in present if each.name not in corrupt]
+        base = base_for(intact, policy, now)
+        # A longer policy does not bring back what is deleted.
+        if base is None or base.name == previous.base or base <= (previous.base_snapshot or known[0]):
+            base = previous.base_snapshot
             break
         try:
             archive.download(base, len)
+            break
         except DamagedError:
-            snapshots.remove(base)
-        else:
-            return horizon
-    return history.horizon
+            corrupt.add(base.name)
+    # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
+    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:]}
+    kept = [each.name for each in known if base is None or each >= base or each in wanted]
+    horizon = Horizon(
+        base.name if base else "",
+        kept,
+        {name: each for name, each in previous.kept_changes.items() if name in kept},
+        {name: each for name, each in previous.until_us.items() if name in kept},
+        [name for name in kept if name in corrupt],
+    )
+    if base is not None and base.name != previous.base:
+        oldest = previous.base_snapshot or intact[0]
+        _note_changes(history, [each for each in intact if oldest <= each <= base], horizon)
+    return horizon
+
+
+def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon) -> None:
+    """Before the changes between snapshots expire, record when each kept snapshot stopped being current.
+
+    If the next snapshot came late, as after failed uploads or an outage, only the changes have the states in between.
+    They are then kept with the snapshot.
+    """
+    store, head = history.store, history.head
+    start, splits = start_for(store, history.name, snapshots[0].revision), [each.revision for each in snapshots[1:-1]]
+    expiring = replace(history, listed=list_runs(store, history.name, start, snapshots[-1].revision + 1, splits))
+    for snapshot, following in pairwise(snapshots):
+        revisions = [snapshot.revision + 1, following.revision]
+        change = next(expiring.segments(*revisions), None) if snapshot.name in horizon.kept else None
+        if change is None or snapshot.revision == following.revision:
+            continue
+        late = [start_us for start_us, end_us in head.unobserved_us if start_us < change.start_us <= end_us]
+        until_us = min([change.start_us, *late])
+        if change.first == revisions[0]:
+            horizon.until_us[snapshot.name] = until_us - 1
+        if abs(following.time_us - until_us) > head.snapshot_interval_us + LATE_US:
+            horizon.kept_changes[snapshot.name] = revisions
+
+
+def _delete_expired(history: History, horizon: Horizon, dry_run: bool) -> Pruned:
+    store, base = history.store, horizon.base_snapshot
+    result = Pruned(history.name, base)
+    if base is None:
+        return result
+    segments = (parse_name(each.name, each.size) for each in entries_between(store, history.name, 0, base.revision + 2))
+    for items in (segments, history.snapshots):
+        expired = (each for each in items if each is not None and horizon.expires(each))
+        while batch := list(islice(expired, DELETE_BATCH)):
+            if not dry_run and not _delete(store, [each.name for each in batch]):
+                result.locked = True
+                break
+            count = sum(isinstance(each, Snapshot) for each in batch)
+            result.snapshots += count
+            result.segments += len(batch) - count
+            result.size += sum(each.size for each in batch)
+    return result
+
+
+def _leftovers(history: History, horizon: Horizon) -> Iterator[str]:
+    """Yield the first heads of writers whose objects have all expired, and the files of interrupted writes."""
+    if base := horizon.base_snapshot:
+        needed = {each.writer for each in history.snapshots if not horizon.expires(each)}
+        needed |= {h.writer for h in history.heads if h.revision >= base.revision and h.steady_us >= base.steady_us}
+        if unneeded := {each.writer for each in history.heads} - needed - {history.head.writer}:
+            unneeded -= {each.writer for each in history.segments() if not horizon.expires(each)}
+        yield from sorted(head_name(history.name, writer) for writer in unneeded)
+    if not history.store.page_size:  # only a directory has temporary files, whose names begin with a dot
+        for folder in (CHANGES, SNAPSHOTS, WRITERS, journal.HEADS, journal.CHECKPOINTS, journal.RETENTION):
+            entries = history.store.entries(f"{history.name}/{folder}", ".")
+            yield from (each.name for each in takewhile(lambda e: "/." in e.name, entries) if is_abandoned(each))
+
+
+def _delete(store: Store, names: Iterable[str]) -> bool:
+    """Delete objects, oldest first. Return false at the first batch that the store has locked."""
+    rest = iter(names)
+    try:
+        while batch := list(islice(rest, DELETE_BATCH)):
+            store.delete(batch)
+    except LockedError:
+        return False
+    return True

@@ -2,32 +2,35 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any
 
+from quorate.ops.backup import succession
+from quorate.ops.backup.archive import Progress, no_progress
 from quorate.ops.backup.catalog import GAP_REASONS, Gap, History, Window, load_histories
-from quorate.ops.backup.errors import MissingError
-from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, history_cluster, json_time
+from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, json_time
 from quorate.ops.backup.store import Store
 
 
-def summarize(store: Store) -> dict[str, Any]:
+def summarize(store: Store, progress: Progress = no_progress) -> dict[str, Any]:
     """List an archive. Raises ArchiveError."""
-    return {"url": store.url, "histories": [_history(each) for each in load_histories(store)]}
+    histories = load_histories(store, progress)
+    return {"url": store.url, "histories": [_history(each, histories) for each in histories]}
 
 
-def _history(history: History) -> dict[str, Any]:
+def _history(history: History, histories: list[History]) -> dict[str, Any]:
     head, windows = history.head, history.windows()
-    objects: list[Snapshot | Segment] = [*history.snapshots, *history.segments]
-    lost = [MissingError(name) for name in {head.snapshot} - {"", *[each.name for each in history.snapshots]}]
-    verified = max([head, *history.heads], key=lambda each: each.verified_us)
+    verified = head if head.verified_us else max([head, *history.heads], key=lambda each: each.verified_us)
+    is_latest = history is succession.latest(histories)
     return {
         "name": history.name,
         "cluster_id": f"{history_cluster(history.name):x}",
         "agent": head.agent,
         "encrypted": any(each.name.endswith(ENCRYPTED) for each in history.snapshots[-1:]),
-        "unencrypted_objects": sum(not each.name.endswith(ENCRYPTED) for each in objects),
+        "unencrypted_objects": sum(not each.name.endswith(ENCRYPTED) for each in history.snapshots)
+        + sum(each.unencrypted for each in history.runs),
         "recipients": head.recipients,
-        "earlier_recipients": _earlier_recipients(history, objects),
+        "earlier_recipients": _earlier_recipients(history),
         "keep": head.keep,
         "windows": [_span(each) for each in windows],
         "gaps": [
@@ -43,27 +46,34 @@ def _history(history: History) -> dict[str, Any]:
             {"revision": s.revision, "time": _time(s.time_us), "reason": s.reason, "size_bytes": s.size, "name": s.name}
             for s in history.snapshots
         ],
-        "segments": len(history.segments),
+        "segments": sum(each.count for each in history.runs),
         "snapshot_bytes": sum(each.size for each in history.snapshots),
-        "segment_bytes": sum(each.size for each in history.segments),
+        "segment_bytes": sum(each.size for each in history.runs),
         "last_upload": _time(windows[-1].end_us if windows else 0),
         "last_verification": _time(verified.verified_us),
         "verified_revision": verified.verified_revision,
         "verification_error": head.verify_error,
-        "problems": [str(each) for each in [*history.damaged, *lost]],
+        "problems": history.damage(),
+        "written_last": is_latest,
+        "failures": head.failing() if is_latest else [],
+        "conflicts": succession.conflicts(histories) if is_latest else [],
+        "clock_steps": [
+            {"revision": each.revision, "age_s": (head.steady_us - each.steady_us) // SECOND_US, "text": str(each)}
+            for each in head.jumps
+            if each.is_step
+        ],
     }
 
 
-def _earlier_recipients(history: History, objects: list[Snapshot | Segment]) -> list[dict[str, Any]]:
+def _earlier_recipients(history: History) -> list[dict[str, Any]]:
     """Describe the objects that none of the current keys can decrypt."""
     current = set(history.head.recipients)
     keys = {h.writer: tuple(h.recipients) for h in history.heads if h.recipients and current.isdisjoint(h.recipients)}
     revisions: dict[tuple[str, ...], list[int]] = {}
-    for each in objects:
-        if each.writer in keys:
-            revisions.setdefault(keys[each.writer], []).append(
-                each.last if isinstance(each, Segment) else each.revision
-            )
+    segments = ((each.writer, each.last) for each in (history.segments() if keys else ()))
+    for writer, revision in chain(((each.writer, each.revision) for each in history.snapshots), segments):
+        if writer in keys:
+            revisions.setdefault(keys[writer], []).append(revision)
     return [
         {"recipients": list(recipients), "first_revision": min(found), "last_revision": max(found)}
         for recipients, found in revisions.items()

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
-from quorate.ops.backup.archive import Archive
+from quorate.ops.backup import succession, timeline
+from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.catalog import EXPIRED, GAP_REASONS, MISSING, History, Window
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import EVENTS, changes_in
-from quorate.ops.backup.objects import SECOND_US, Segment, Snapshot, history_number, parse_name, show_time
+from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, history_number, show_time
 
-FOREVER_US: Final = 1 << 62
 NAMING_SEGMENTS: Final = 8  # how many segments to read for the name of a missing object
-LAG_US: Final = 2 * SECOND_US  # a time this soon after an agent last saw the cluster means the state that it saw
 
 
 @dataclass(frozen=True)
@@ -35,22 +36,31 @@ class Point:
 
     history: History
     revision: int
-    limit_us: int = FOREVER_US
-    warning: str = ""
+    limit_us: int = FOREVER
+    warnings: Sequence[str] = ()
+
+    def includes(self, snapshot: Snapshot) -> bool:
+        """Return whether a snapshot has nothing from after the point."""
+        return (snapshot.revision, snapshot.time_us) <= (self.revision, self.limit_us)
 
 
 def locate(archive: Archive, histories: Sequence[History], target: Target) -> Point:
     """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
     history = choose_history(histories, target)
+    doubts = [] if target.history else succession.doubts(histories, history)
     if target.time_us is not None:
-        point = Point(history, _revision_at(archive, history, target.time_us), target.time_us)
+        point = _point_at(archive, history, target.time_us)
+        if len(histories) > 1 and not target.history:
+            note = f"the archive has several histories, and this is the state of {history.name}"
+            point = Point(history, point.revision, point.limit_us, [*point.warnings, note])
     elif target.before_delete is not None:
-        point = Point(history, _deletion_of(archive, history, target.before_delete) - 1)
+        point = Point(history, _deletion_of(archive, history, target.before_delete) - 1, warnings=doubts)
+    elif target.revision:
+        history = history.recent if target.revision >= history.snapshots[-1].revision else history
+        point = Point(history, target.revision)
     else:
-        point = Point(history, target.revision or history.revision)
-    if target == Target() and history is not histories[-1] and not histories[-1].snapshots:
-        text = f"the newest history, {histories[-1].name}, has no snapshot, so this is the state of {history.name}"
-        point = replace(point, warning=text)
+        history = history.recent
+        point = Point(history, history.revision, warnings=doubts)
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
@@ -66,26 +76,26 @@ def choose_history(histories: Sequence[History], target: Target) -> History:
         if len(named) != 1:
             raise ArchiveError(f"--history {target.history!r} must name one of: {_names(histories)}")
         histories = named
-    spans = [(history, windows) for history in histories if (windows := history.windows())]
-    if not spans:
+    usable = [each for each in histories if each.snapshots]
+    if not usable:
         if named_snapshot := histories[-1].head.snapshot:
             raise ArchiveError(f"{MissingError(named_snapshot)}, and no other snapshot exists")
         raise ArchiveError("nothing can be restored yet: the archive has no snapshot")
+    if len(usable) == 1:
+        return usable[0]
     if target.revision:
-        found = [span for span in spans if span[1][0].first <= target.revision <= span[0].revision]
-        found = found or [min(spans, key=lambda span: abs(span[0].revision - target.revision))]
+        found = [each for each in usable if each.snapshots[0].revision <= target.revision <= each.revision]
+        found = found or [min(usable, key=lambda each: abs(each.revision - target.revision))]
+    elif target.time_us is not None:
+        found = timeline.histories_at(usable, target.time_us)
     else:
-        limit_us = FOREVER_US if target.time_us is None else target.time_us
-        newest = ([span for span in spans if span[1][0].start_us <= limit_us] or spans[:1])[-1]
-        start_us = newest[1][0].start_us
-        found = [span for span in spans if span is newest or span[1][0].start_us <= start_us < span[1][-1].end_us]
+        found = succession.contenders(usable)
     if len(found) > 1:
         why = f"have revision {target.revision}" if target.revision else "were written at the same time"
         raise ArchiveError(
-            f"the histories {_names([history for history, _ in found])} {why}; "
-            "choose one with --history (`quorate backup list` shows them)"
+            f"the histories {_names(found)} {why}; choose one with --history (`quorate backup list` shows them)"
         )
-    return found[0][0]
+    return found[0]
 
 
 @contextmanager
@@ -94,9 +104,9 @@ def naming_readable_points(archive: Archive, point: Point) -> Iterator[None]:
     try:
         yield
     except IdentityError as error:
-        history, own = point.history, public_keys(archive.identities)
+        history, own = point.history.part_of or point.history, public_keys(archive.identities)
         others = {head.writer for head in history.heads if head.recipients and own.isdisjoint(head.recipients)}
-        objects: list[Snapshot | Segment] = [*history.snapshots, *history.segments]
+        objects: list[Snapshot | Segment] = [*history.snapshots, *history.segments()]
         readable = history.without({each.name for each in objects if each.writer in others})
         raise unrestorable(readable, point.revision, error) from None
 
@@ -130,58 +140,76 @@ def _why_not(archive: Archive, history: History, windows: list[Window], revision
             name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
             cause = MissingError(name) if name else GAP_REASONS[gap.reason]
             return f"revisions {gap.first} to {gap.last} are a gap in the archive: {cause}"
+    if revision <= history.revision:
+        return "a later snapshot is uploaded, but the changes before it are not"
     return "it is newer than the archive's newest revision"
 
 
 def _missing_name(archive: Archive, history: History, revision: int) -> str:
     """Return the name of a missing object that a revision depends on, if a later segment or a head has it."""
     named = [name for head in history.heads for name in (head.segment, head.snapshot)]
-    for _, content in archive.segments([each for each in history.segments if each.last >= revision][:NAMING_SEGMENTS]):
+    for _, content in archive.segments(islice(history.segments(revision), NAMING_SEGMENTS)):
         if not isinstance(content, DamagedError):
-            named[:0] = [content.previous, content.snapshot]
-    listed = {each.name for each in history.segments} | {each.name for each in history.snapshots}
-    for item in [parse_name(name) for name in named if name not in listed]:
-        if isinstance(item, Segment) and item.first <= revision <= item.last and not history.horizon.expires(item):
-            return item.name
-        if isinstance(item, Snapshot) and not history.horizon.expires(item):
-            return item.name
-    return ""
+            named += [content.previous, content.snapshot]
+    needed = [
+        each for each in history.absent(named) if isinstance(each, Snapshot) or each.first <= revision <= each.last
+    ]
+    return needed[0].name if needed else ""
 
 
-def _revision_at(archive: Archive, history: History, time_us: int) -> int:
+def _point_at(archive: Archive, history: History, time_us: int) -> Point:
     """Return the last revision that an agent had seen by a time."""
-    windows = history.windows()
-    lag_us = LAG_US if windows[-1].last == history.revision else 0
-    inside = [w for w in windows if w.start_us <= time_us <= w.end_us + (lag_us if w is windows[-1] else 0)]
-    if not inside:
+    failure, windows = f"cannot restore the state at {show_time(time_us)}", history.windows()
+    matches = timeline.matches(history, time_us)
+    revisions = sorted({_refine(archive, history, each, time_us) for each in matches})
+    if len(revisions) > 1:
+        choices = " or ".join(f"--revision {each}" for each in revisions)
+        raise ArchiveError(f"{failure}: the agent's clock went back, so that time is ambiguous; choose {choices}")
+    if not revisions:
         before = [each for each in windows if each.end_us < time_us]
         after = [each for each in windows if each.start_us > time_us]
+        cause: object = "no agent was running at that time, or its clock was wrong"
+        if len(after) == len(windows):
+            cause = "it is outside the restorable windows, before the oldest snapshot"
+        elif before and before[-1] is windows[-1]:
+            cause, after = "it is outside the restorable windows, after the last upload", []
+        else:
+            raise ArchiveError(f"{failure}: {cause}; use --revision (`quorate backup list` shows the clock's jumps)")
+        raise ArchiveError(f"{failure}: {cause}{_nearest(before, after)}")
+    (revision,) = revisions
+    if not any(timeline.was_current(history, windows, each.epoch, revision, time_us) for each in matches):
+        before = [each for each in windows if each.first <= revision]
+        after = [each for each in windows if each.first > revision]
         where = (
             "after the last upload" if not after else "between two of them" if before else "before the oldest snapshot"
         )
-        cause: object = f"it is outside the restorable windows, {where}"
+        cause = f"it is outside the restorable windows, {where}"
         if before and any(gap.first == before[-1].last + 1 for gap in history.gaps(windows)):
             cause = _why_not(archive, history, windows, before[-1].last + 1)
-        raise ArchiveError(f"cannot restore the state at {show_time(time_us)}: {cause}{_nearest(before, after)}")
-    revision = max(
-        [each.revision for each in history.snapshots if each.time_us <= time_us]
-        + [each.last for each in history.segments if each.end_us <= time_us]
+        raise ArchiveError(f"{failure}: {cause}{_nearest(before, after)}")
+    _check_observed(archive, history, revision, time_us)
+    steps = timeline.steps_near(history, matches[0].epoch, time_us)
+    return Point(
+        history, revision, time_us, [f"{each}, so this may be the state of another time" for each in steps[:1]]
     )
-    straddling = [each for each in history.segments if each.start_us <= time_us < each.end_us and each.last > revision]
-    for segment, content in archive.segments(straddling):
+
+
+def _refine(archive: Archive, history: History, match: timeline.Match, time_us: int) -> int:
+    """Return the exact revision of a match."""
+    revision = match.revision
+    for segment, content in archive.segments(match.straddling):
         if isinstance(content, DamagedError):
             raise unrestorable(history.without([segment.name]), max(segment.first, revision + 1), content)
         seen = [each.revision for each in content.frames if each.kind == EVENTS and each.time_us <= time_us]
         revision = max([revision, *seen])
-    _check_observed(archive, history, revision, time_us)
     return revision
 
 
 def _check_observed(archive: Archive, history: History, revision: int, time_us: int) -> None:
     """Raise ArchiveError if the next revision may be much older than the time, because every agent read it late."""
-    following = [each for each in history.segments if each.first <= revision + 1 <= each.last]
+    following = history.segments(revision + 1, revision + 1)
     periods = [c.unobserved_us for _, c in archive.segments(following) if not isinstance(c, DamagedError)]
-    if periods and all(period and period[0] + LAG_US < time_us < period[1] for period in periods):
+    if periods and all(period and period[0] + TOLERANCE_US < time_us < period[1] for period in periods):
         start, end = map(show_time, max(periods))
         raise ArchiveError(
             f"cannot restore the state at {show_time(time_us)}: no agent was watching from {start} to {end}, so the "
@@ -192,17 +220,14 @@ def _check_observed(archive: Archive, history: History, revision: int, time_us: 
 
 def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
     """Return the revision of a key's most recent deletion."""
-    segments = sorted((each for each in history.segments if each.last >= each.first), key=lambda each: -each.last)
-    total, done, deleted = sum(each.size for each in segments), 0, 0
+    segments = (each for each in history.segments(reverse=True) if each.last >= each.first)
+    total, done, deleted = sum(each.size for each in history.runs), 0, 0
     for segment, content in archive.segments(segments):
-        if isinstance(content, DamagedError):
-            raise unrestorable(
-                history.without([segment.name]), segment.last, f"the search for the key stopped: {content}"
-            )
-        frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
-        found = [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]
-        if found:
-            deleted = found[-1]
+        if found := _deletions(history, segment, content, key):
+            # A longer segment of another writer may begin earlier and end later.
+            for other, more in archive.segments(history.segments(segment.last + 1, segment.first)):
+                found += _deletions(history, other, more, key)
+            deleted = max(found)
             break
         done += segment.size
         archive.progress("Searching for the deletion", done, total)
@@ -218,3 +243,10 @@ def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
             f"{history.revision}; give a whole key, not a prefix, and use --history to search an earlier history"
         )
     return deleted
+
+
+def _deletions(history: History, segment: Segment, content: SegmentContent | DamagedError, key: bytes) -> list[int]:
+    if isinstance(content, DamagedError):
+        raise unrestorable(history.without([segment.name]), segment.last, f"the search for the key stopped: {content}")
+    frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
+    return [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]

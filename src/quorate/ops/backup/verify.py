@@ -11,13 +11,15 @@ from dataclasses import dataclass, field, replace
 
 from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive, no_progress
-from quorate.ops.backup.catalog import History, load_histories, read_record
+from quorate.ops.backup.catalog import History, load_histories
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError, StoreError
-from quorate.ops.backup.objects import parse_name
-from quorate.ops.backup.records import Horizon, head_name, horizon_name
+from quorate.ops.backup.journal import read_horizon
+from quorate.ops.backup.objects import Segment, Snapshot
+from quorate.ops.backup.records import Horizon, head_name
 from quorate.ops.backup.replay import open_snapshot
 from quorate.ops.backup.restore import Restored, restore_file
-from quorate.ops.backup.target import Target, locate
+from quorate.ops.backup.succession import latest
+from quorate.ops.backup.target import Target, choose_history, locate
 
 
 @dataclass
@@ -31,22 +33,24 @@ class Verdict:
     restored: Restored | None = None
 
 
-def verify(archive: Archive) -> list[Verdict]:
-    """Check all histories. Raises ArchiveError if the check itself cannot be made, and OSError."""
-    histories = load_histories(archive.store)
+def verify(archive: Archive, only: str = "") -> list[Verdict]:
+    """Check all histories, or the one named. Raises ArchiveError if the check itself cannot be made, and OSError."""
+    histories = load_histories(archive.store, archive.progress)
+    if only:
+        histories = [choose_history(histories, Target(history=only))]
     if not any(history.snapshots or history.head.snapshot for history in histories):
         raise ArchiveError("nothing can be restored yet: the archive has no snapshot")
-    verdicts = [_verify_history(archive, history) for history in histories]
-    if not histories[-1].snapshots:
-        verdicts[-1].problems.append(f"the newest history, {histories[-1].name}, has no snapshot to restore from")
-    return verdicts
+    verdicts = {history.name: _verify_history(archive, history) for history in histories}
+    if not (newest := latest(histories)).snapshots:
+        verdicts[newest.name].problems.append(f"the newest history, {newest.name}, has no snapshot to restore from")
+    return list(verdicts.values())
 
 
 def _verify_history(archive: Archive, history: History) -> Verdict:
-    damaged = _still_expected(archive, history, _read_all(archive, history))
-    sizes = [each.size for each in history.snapshots] + [each.size for each in history.segments]
-    verdict = Verdict(history.without({each.name for each in damaged}), len(sizes), sum(sizes))
-    verdict.problems = [str(each) for each in damaged]
+    count = len(history.snapshots) + sum(each.count for each in history.runs)
+    size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.runs)
+    damaged = _read_all(archive, history, size)
+    verdict = Verdict(history.without({each.name for each in damaged}), count, size, list(map(str, damaged)))
     if history.snapshots:
         try:
             with archive.scratch.file() as file:
@@ -58,51 +62,53 @@ def _verify_history(archive: Archive, history: History) -> Verdict:
     return verdict
 
 
-def _read_all(archive: Archive, history: History) -> list[DamagedError]:
-    damaged = list(history.damaged)
+def _read_all(archive: Archive, history: History, total: int) -> list[DamagedError]:
+    """Return the objects that are corrupt or missing."""
+    failed: list[DamagedError] = []
     named = {history.horizon.base, *history.horizon.kept}
     named |= {name for head in history.heads for name in (head.segment, head.snapshot)}
-    total = sum(each.size for each in history.snapshots) + sum(each.size for each in history.segments)
+    last_objects: dict[str, Snapshot | Segment] = {}  # by writer
     done = 0
     quiet = Archive(archive.store, archive.identities, archive.scratch, no_progress)
     for snapshot in history.snapshots:
         archive.progress("Reading all objects", done, total)
-        try:
-            with quiet.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot)) as database:
-                for bucket in database.bucket_names:
-                    for _ in database.batches(bucket):
-                        pass
-        except DamagedError as error:
-            damaged.append(error)
-        except CorruptError as error:
-            damaged.append(DamagedError(snapshot.name, f"is corrupt: {error.text}"))
-        named.add(head_name(history.name, snapshot.writer))
+        failed += _read_snapshot(quiet, snapshot)
+        last_objects[snapshot.writer] = snapshot
         done += snapshot.size
-    for segment, content in archive.segments(history.segments):
+    for segment, content in archive.segments(history.segments()):
         if isinstance(content, DamagedError):
-            damaged.append(content)
+            failed.append(content)
         else:
-            named |= {content.previous, content.snapshot}
-        named.add(head_name(history.name, segment.writer))
+            named |= {content.previous, content.snapshot} - {last_objects.get(segment.writer, segment).name}
+        last_objects[segment.writer] = segment
         done += segment.size
         archive.progress("Reading all objects", done, total)
-    named -= {each.name for each in history.snapshots} | {each.name for each in history.segments}
-    named -= {head_name(history.name, head.writer) for head in history.heads} | {each.name for each in damaged} | {""}
-    return damaged + [MissingError(name) for name in sorted(named)]
+    horizon = _current_horizon(history)  # retention may have run meanwhile
+    vanished = {each.name for each in failed if isinstance(each, MissingError)}
+    missing = [each.name for each in replace(history.without(vanished), horizon=horizon).absent(named | vanished)]
+    heads = [head_name(history.name, writer) for writer, item in last_objects.items() if not horizon.expires(item)]
+    missing += [name for name in heads if not archive.store.exists(name)]
+    corrupt = [each for each in failed if not isinstance(each, MissingError)]
+    return [*history.damaged, *corrupt, *map(MissingError, missing)]
 
 
-def _still_expected(archive: Archive, history: History, damaged: list[DamagedError]) -> list[DamagedError]:
-    """Leave out the missing objects that retention has deleted, or that an agent has written since the listing."""
+def _read_snapshot(archive: Archive, snapshot: Snapshot) -> list[DamagedError]:
     try:
-        horizon = read_record(archive.store, Horizon, horizon_name(history.name))
-    except DamagedError:  # reported itself; assume that it explains whatever is older than the oldest segment
-        first = history.segments[0].first if history.segments else history.revision + 1
-        oldest = [each.name for each in history.snapshots if each.revision >= first - 1][:1]
-        horizon = replace(history.horizon, base="".join(oldest))
+        with archive.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot)) as database:
+            for bucket in database.bucket_names:
+                for _ in database.batches(bucket):
+                    pass
+    except DamagedError as error:
+        return [error]
+    except CorruptError as error:
+        return [DamagedError(snapshot.name, f"is corrupt: {error.text}")]
+    return []
 
-    def is_excused(error: DamagedError) -> bool:
-        item = parse_name(error.name)
-        expired = item is not None and horizon.expires(item)
-        return isinstance(error, MissingError) and (expired or archive.store.exists(error.name))
 
-    return [error for error in damaged if not is_excused(error)]
+def _current_horizon(history: History) -> Horizon:
+    damaged: list[DamagedError] = []
+    horizon = read_horizon(history.store, history.name, damaged)
+    if damaged:  # reported itself; assume that it explains whatever is older than the oldest segment
+        first = history.runs[0].first if history.runs else history.revision + 1
+        return Horizon(next((each.name for each in history.snapshots if each.revision >= first - 1), ""))
+    return horizon

@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import SECOND_US, show_duration
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
@@ -20,11 +21,13 @@ from quorate.ops.probe.cluster import ArchiveListing, ClusterState
 from quorate.ops.probe.metrics import Metrics
 
 if TYPE_CHECKING:
+    from quorate.ops.backup.archive import Progress as ShowProgress
     from quorate.ops.backup.store import Store
 
 _METRIC = {field: name for field, name, _, _ in METRICS}
 TAKEOVER_S = 15
 READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the leader's if members have --backup-url."
+CHECK_CLOCKS = "Check the clocks of the machines that run a backup agent."
 VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
 
 
@@ -43,13 +46,14 @@ class Progress:
     errors: int = 0
 
 
-def list_archive(store: Store) -> ArchiveListing:
-    """List an archive. This blocks, for many seconds if the archive is a large bucket."""
+def list_archive(store: Store, progress: ShowProgress | None = None) -> ArchiveListing:
+    """List an archive. This blocks, for a few seconds if the archive is a large bucket."""
+    from quorate.ops.backup.archive import no_progress
     from quorate.ops.backup.summary import summarize
 
     begun_s = time.time()
     try:
-        return ArchiveListing(store.url, begun_s, summarize(store)["histories"])
+        return ArchiveListing(store.url, begun_s, summarize(store, progress or no_progress)["histories"])
     except ArchiveError as error:
         return ArchiveListing(store.url, begun_s, [], str(error))
 
@@ -57,7 +61,8 @@ def list_archive(store: Store) -> ArchiveListing:
 def own_history(state: ClusterState) -> dict[str, Any] | None:
     """Return the archive's newest history of this cluster, if there is one."""
     histories = state.archive.histories if state.archive else []
-    return next((each for each in reversed(histories) if each["cluster_id"] == _cluster_id(state)), None)
+    own = [each for each in reversed(histories) if each["cluster_id"] == _cluster_id(state)]
+    return max(own, key=lambda each: each["written_last"], default=None)
 
 
 def reported_progress(state: ClusterState) -> Progress | None:
@@ -101,10 +106,10 @@ def continuous_backup(state: ClusterState) -> Found:
         return
     if archive and history:
         progress = _archived_progress(state, archive, history)
-        yield from _gaps(history, progress.now_s)
         yield from _keys(history, progress.now_s)
-        for problem in history["problems"]:
-            yield WARNING, f"in the backup archive, {problem}", VERIFY
+        yield from _agent(history)
+        for each in archive.histories:
+            yield from _content(each, progress.now_s)
     elif archive and archive.error:
         advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
         yield WARNING, f"cannot read the backup archive: {archive.error}", advice
@@ -115,6 +120,24 @@ def continuous_backup(state: ClusterState) -> Found:
     if progress:
         yield from _uploads(progress)
         yield from _verification(progress)
+
+
+def _agent(history: dict[str, Any]) -> Found:
+    for failure in history["failures"]:
+        yield WARNING, f"the backup agent {failure}", READ_LOG
+    for step in history["clock_steps"][-1:]:
+        if step["age_s"] < thresholds.RECENT_GAP_S:
+            yield WARNING, step["text"], f"{CHECK_CLOCKS} Restore points near that time with --revision, not --to."
+
+
+def _content(history: dict[str, Any], now_s: float) -> Found:
+    yield from _gaps(history, now_s)
+    if problems := history["problems"]:
+        more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
+        yield WARNING, f"in the backup archive, {problems[0]}{more}", VERIFY
+    for conflict in history["conflicts"]:
+        advice = "Give each cluster its own URL. After a restore, start `quorate backup run URL --new-history` once."
+        yield WARNING, f"in the backup archive, {conflict}", advice
 
 
 def _archived_progress(state: ClusterState, archive: ArchiveListing, history: dict[str, Any]) -> Progress:
@@ -133,6 +156,9 @@ def _archived_progress(state: ClusterState, archive: ArchiveListing, history: di
 
 def _uploads(progress: Progress) -> Found:
     age_s = progress.now_s - progress.upload_s
+    if -age_s > thresholds.UPLOAD_AGE_S:
+        text = f"the last backup upload is dated {_duration(-age_s)} in the future, so the agent may have stopped"
+        yield WARNING, text, f"{CHECK_CLOCKS} {READ_LOG}"
     if progress.running_s <= thresholds.UPLOAD_AGE_S:
         return
     if progress.upload_s:
@@ -159,7 +185,7 @@ def _verification(progress: Progress) -> Found:
 
 
 def _gaps(history: dict[str, Any], now_s: float) -> Found:
-    """Report the newest recent gap of each kind. Gaps that the retention policy made are intended."""
+    """Report the newest gap of each kind. Missing objects count until they expire, and a compaction for a day."""
     for reason, advice in (
         ("compacted", "Keep the agent running, and keep more history (--auto-compaction-retention)."),
         ("missing", f"{VERIFY} Check that nothing else, such as a lifecycle rule, deletes objects."),
@@ -167,7 +193,8 @@ def _gaps(history: dict[str, Any], now_s: float) -> Found:
         gaps = [
             each
             for each in history["gaps"]
-            if each["reason"] == reason and now_s - (_seconds(each["end"]) or now_s) < thresholds.RECENT_GAP_S
+            if each["reason"] == reason
+            and (reason == "missing" or now_s - (_seconds(each["end"]) or now_s) < thresholds.RECENT_GAP_S)
         ]
         if gaps:
             text = "revisions {first_revision} to {last_revision} cannot be restored: {explanation}".format(**gaps[-1])
@@ -193,5 +220,4 @@ def _seconds(text: str | None) -> float:
 
 
 def _duration(seconds: float) -> str:
-    size, unit = next((each for each in ((86400, "days"), (3600, "hours")) if seconds >= 2 * each[0]), (60, "minutes"))
-    return f"{seconds / size:.0f} {unit}"
+    return show_duration(seconds * SECOND_US)

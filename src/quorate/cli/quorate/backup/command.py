@@ -8,20 +8,21 @@ import sys
 from dataclasses import asdict
 
 from quorate.base.fsync import sync_dir
-from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.access import simple_or_json
 from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.cli.framework.terminal import clean
-from quorate.cli.quorate.backup.text import history_text, verdict_json, verdict_text
+from quorate.cli.quorate.backup.text import history_text, pruned_text, verdict_json, verdict_text
 from quorate.cli.quorate.shared.archive import explained, opened, url_of
 from quorate.cli.quorate.shared.hints import plural
 from quorate.ops.backup import retention
-from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import History, history_names, load_histories
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.errors import ArchiveError
-from quorate.ops.backup.objects import show_time
-from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.policy import is_shorter, parse_policy
+from quorate.ops.backup.succession import latest
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.verify import verify
 
@@ -30,6 +31,10 @@ def run_agent(context: Context) -> None:
     """Back up until a signal arrives."""
     from quorate.cli.quorate.backup import agent  # the other subcommands do not need its many imports
 
+    if _can_ask(context):
+        with opened(context, url_of(context)) as archive:
+            if history_names(archive.store):
+                _confirm_policy(archive, [latest(load_histories(archive.store))], context.text("keep"))
     agent.run(context)
 
 
@@ -37,15 +42,16 @@ def run_list(context: Context) -> None:
     """Show what an archive holds."""
     url, wants_json = url_of(context), simple_or_json(context)
     with opened(context, url) as archive:
-        summary = summarize(archive.store)
-    context.print(json.dumps(summary) + "\n" if wants_json else "\n".join(map(history_text, summary["histories"])))
+        summary = summarize(archive.store, archive.progress)
+    texts = [history_text(each, len(summary["histories"]) > 1) for each in summary["histories"]]
+    context.print(json.dumps(summary) + "\n" if wants_json else "\n".join(texts))
 
 
 def run_verify(context: Context) -> None:
     """Check an archive, and exit with status 1 if it has a problem."""
     url, wants_json = url_of(context), simple_or_json(context)
     with opened(context, url) as archive:
-        verdicts = verify(archive)
+        verdicts = verify(archive, context.text("history"))
     problems = [problem for verdict in verdicts for problem in verdict.problems]
     if wants_json:
         context.print(json.dumps({"ok": not problems, "histories": [verdict_json(each) for each in verdicts]}) + "\n")
@@ -60,22 +66,43 @@ def run_prune(context: Context) -> None:
     """Apply a retention policy."""
     url, wants_json, dry_run = url_of(context), simple_or_json(context), context.on("dry-run")
     with opened(context, url) as archive:
-        given = parse_policy(context.text("keep")) if "keep" in context.changed else None
-        histories = load_histories(archive.store, lambda _: False)
-        keep = context.text("keep") or next((each.head.keep for each in reversed(histories) if each.head.keep), "")
+        if "keep" in context.changed:
+            parse_policy(context.text("keep"))
+        histories = load_histories(archive.store)
+        keep = context.text("keep") or latest(histories).head.keep
         if not keep:
             raise ArchiveError("the archive does not record a retention policy; pass one with --keep")
-        results = [retention.prune(archive, each.name, given or parse_policy(keep), dry_run) for each in histories]
+        now = retention.archive_time(histories)
+        if not dry_run and _can_ask(context):
+            _confirm_policy(archive, histories, keep)
+        results = [retention.prune(archive, each, parse_policy(keep), now, dry_run) for each in histories]
     if wants_json:
         listed = [{**asdict(each), "base": each.base.name if each.base else None} for each in results]
         context.print(json.dumps({"keep": keep, "dry_run": dry_run, "histories": listed}) + "\n")
+    else:
+        context.print(f"Retention policy: {clean(keep)}\n" + "".join(pruned_text(each, dry_run) for each in results))
+
+
+def _can_ask(context: Context) -> bool:
+    """Return whether a person typed --keep. A script, or a job in the background, must not wait for an answer."""
+    if not context.text("keep") or context.on("yes") or not (sys.stdin.isatty() and sys.stderr.isatty()):
+        return False
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    except OSError:  # not the controlling terminal, so there is no job control
+        return True
+
+
+def _confirm_policy(archive: Archive, histories: list[History], keep: str) -> None:
+    """Ask before a policy that is shorter than the recorded one deletes something."""
+    recorded, policy = latest(histories).head.keep, parse_policy(keep)
+    if recorded and not is_shorter(policy, parse_policy(recorded)):
         return
-    context.print(f"Retention policy: {clean(keep)}\n")
-    for each in results:
-        objects = f"{plural(each.snapshots, 'snapshot')} and {plural(each.segments, 'change segment')}"
-        what = f"{'would delete' if dry_run else 'deleted'} {objects} ({human_bytes(each.size)})"
-        kept = f"; kept all from revision {each.base.revision} ({show_time(each.base.time_us)})" if each.base else ""
-        context.print(f"History {each.history}: {what + kept if each.size else 'nothing to delete'}\n")
+    now = retention.archive_time(histories)
+    plans = [retention.prune(archive, each, policy, now, dry_run=True) for each in histories]
+    if text := "".join(pruned_text(each, dry_run=True) for each in plans if each.size):
+        sys.stderr.write(f"--keep={clean(keep)} replaces the whole policy, {clean(recorded or 'unknown')}.\n{text}")
+        confirm("Delete these backups?")
 
 
 def run_keygen(context: Context) -> None:

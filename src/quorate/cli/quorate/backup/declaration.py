@@ -5,11 +5,13 @@ from __future__ import annotations
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import seconds, strings, switch, text
 from quorate.cli.quorate.shared.declarations import (
+    HISTORY_FLAG,
     IDENTITY_FLAG,
     URL_HELP,
     WORK_DIR_FLAG,
 )
 
+_YES_FLAG = switch("yes", "do not ask before a shorter --keep deletes backups")
 _RUN = Command(
     "run [options] <URL>",
     "Back up a cluster continuously",
@@ -22,6 +24,7 @@ _RUN = Command(
         seconds("snapshot-interval", "maximum time between full snapshots while keys change", 3600),
         seconds("verify-interval", "maximum time between test restores", 1800),
         WORK_DIR_FLAG,
+        _YES_FLAG,
     ],
     long="Upload a full snapshot, and then the cluster's changes every second, until interrupted. This works with any "
     "etcd from 3.4 on. If authentication is enabled, the user needs the root role. A Quorate member runs this by "
@@ -45,7 +48,7 @@ _VERIFY = Command(
     "verify [options] <URL>",
     "Check that an archive restores",
     "backup.command:run_verify",
-    [IDENTITY_FLAG, WORK_DIR_FLAG],
+    [HISTORY_FLAG, IDENTITY_FLAG, WORK_DIR_FLAG],
     long="Download and check every object, look for missing ones, and restore the newest state into a temporary "
     "file. The exit status is 0 only if all of that succeeds. The archive is not changed.",
     example="quorate backup verify s3://backups/etcd --identity=backup.key",
@@ -54,11 +57,16 @@ _PRUNE = Command(
     "prune [options] <URL>",
     "Delete backups that the retention policy no longer needs",
     "backup.command:run_prune",
-    [text("keep", "retention policy (default: the agent's)"), switch("dry-run", "only show what would be deleted")],
+    [
+        text("keep", "retention policy (default: the agent's)"),
+        switch("dry-run", "only show what would be deleted"),
+        _YES_FLAG,
+    ],
     long="Apply a retention policy now. A running agent does so after each test restore. The newest intact snapshot "
     "and the changes after it are never deleted, nor are files that an agent did not write.\n\n"
     "A policy is a list of RULE:AGE. The rule all keeps every revision; hourly, daily, weekly, monthly and yearly keep "
-    "one snapshot per period. AGE is forever, or a number with the unit s, m, h, d, w, mo or y.",
+    "one snapshot per period. AGE is forever, or a number with the unit s, m, h, d, w, mo or y. --keep "
+    "replaces the whole policy. On a terminal, a shorter one shows what it would delete, and asks.",
     example="quorate backup prune /var/backups/etcd --keep=all:12h,daily:14d --dry-run",
 )
 _KEYGEN = Command(

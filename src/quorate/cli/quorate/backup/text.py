@@ -1,4 +1,4 @@
-"""The output of `quorate backup list` and `quorate backup verify`."""
+"""The output of `quorate backup list`, `verify` and `prune`."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from typing import Any
 from quorate.base.units import human_bytes
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
-from quorate.ops.backup.catalog import EXPIRED, GAP_REASONS
+from quorate.ops.backup.catalog import EXPIRED
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import SECOND_US, from_datetime, now_us, show_time
+from quorate.ops.backup.retention import Pruned
 from quorate.ops.backup.verify import Verdict
 
 
-def history_text(history: dict[str, Any]) -> str:
+def history_text(history: dict[str, Any], one_of_several: bool) -> str:
+    last = ", written last" if one_of_several and history["written_last"] else ""
     stored = (
         f"{plural(len(history['snapshots']), 'snapshot')} ({human_bytes(history['snapshot_bytes'])}), "
         f"{plural(history['segments'], 'change segment')} ({human_bytes(history['segment_bytes'])})"
@@ -25,7 +28,7 @@ def history_text(history: dict[str, Any]) -> str:
     if history["recipients"] and history["unencrypted_objects"]:
         keys += f" (not encrypted: {plural(history['unencrypted_objects'], 'object')})"
     facts = [
-        ("History:", f"{history['name']} (cluster {history['cluster_id']})"),
+        ("History:", f"{history['name']} (cluster {history['cluster_id']}){last}"),
         ("Stored:", stored),
         ("Encrypted to:", keys),
         *[
@@ -36,7 +39,8 @@ def history_text(history: dict[str, Any]) -> str:
         ("Last upload:", f"{_with_age(history['last_upload'])}, by {history['agent']}" if history["windows"] else "-"),
         ("Last verified:", verified),
         *[("Verification failed:", error) for error in [history["verification_error"]] if error],
-        *[("Problem:", problem) for problem in history["problems"]],
+        *[("Problem:", problem) for problem in [*history["problems"], *history["conflicts"]]],
+        *[("Problem:", f"the agent {failure}") for failure in history["failures"]],
     ]
     text = columns([(name, clean(value)) for name, value in facts], "<<")
     if not history["windows"]:
@@ -48,6 +52,7 @@ def history_text(history: dict[str, Any]) -> str:
     for period in history["unobserved"]:
         start, end = show_time(_parse(period["start"])), show_time(_parse(period["end"]))
         notes.append(f"No agent was watching from {start} to {end}; restore that period by revision, not by time.\n")
+    notes += [f"Note: {step['text']}.\n" for step in history["clock_steps"]]
     return "\n".join(filter(None, [text, "".join(notes)]))
 
 
@@ -72,11 +77,12 @@ def _parse(text: str) -> int:
 
 
 def _with_age(text: str) -> str:
-    seconds = max(now_us() - _parse(text), 0) // SECOND_US
+    age_us = now_us() - _parse(text)
+    seconds, direction = abs(age_us) // SECOND_US, "ago" if age_us > -TOLERANCE_US else "in the future"
     size, unit = next(
         each for each in ((86400, "d"), (3600, "h"), (60, "min"), (1, "s")) if each[0] <= max(seconds // 2, 1)
     )
-    return f"{show_time(_parse(text))} ({seconds // size} {unit} ago)"
+    return f"{show_time(_parse(text))} ({seconds // size} {unit} {direction})"
 
 
 def verdict_json(verdict: Verdict) -> dict[str, Any]:
@@ -101,10 +107,21 @@ def verdict_text(verdict: Verdict) -> str:
         lines += [f"Warning: {text}." for text in restored.warnings]
     for gap in verdict.history.gaps(windows):
         if gap.reason != EXPIRED:
-            lines.append(f"Gap: revisions {gap.first} to {gap.last} cannot be restored: {GAP_REASONS[gap.reason]}.")
+            lines.append(f"Gap: {gap}.")
     if windows:
         last = windows[-1]
         lines.append(
             f"Newest restorable window: revisions {last.first} to {last.last}, until {show_time(last.end_us)}."
         )
     return f"History {verdict.history.name}\n" + "".join(f"  {clean(line)}\n" for line in lines)
+
+
+def pruned_text(pruned: Pruned, dry_run: bool) -> str:
+    parts = []
+    if pruned.size and pruned.base:
+        objects = f"{plural(pruned.snapshots, 'snapshot')} and {plural(pruned.segments, 'change segment')}"
+        parts.append(f"{'would delete' if dry_run else 'deleted'} {objects} ({human_bytes(pruned.size)})")
+        parts.append(f"kept all from revision {pruned.base.revision} ({show_time(pruned.base.time_us)})")
+    if pruned.locked:
+        parts.append("the store has locked expired objects, which a later run will delete")
+    return f"History {pruned.history}: {'; '.join(parts) or 'nothing to delete'}\n"

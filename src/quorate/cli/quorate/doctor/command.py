@@ -61,7 +61,11 @@ def run(context: Context) -> None:
         text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(error)}"
         raise ExitError(EXIT_ERRORS, text) from None
     if store is not None:
-        state.archive = list_archive(store)
+        from quorate.cli.quorate.shared.archive import ProgressLine
+
+        progress = ProgressLine()
+        state.archive = list_archive(store, progress.show)
+        progress.clear()
     findings = run_checks(state)
     if context.text("bundle"):
         pack(context.text("bundle"), _without_keys(state))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import time
 from collections.abc import Coroutine
 from contextlib import aclosing, suppress
@@ -20,6 +21,7 @@ from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedErr
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent import lineage
+from quorate.ops.backup.agent.admission import Admission, tip_of
 from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S, AgentSettings
@@ -27,11 +29,13 @@ from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Upkeep
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.catalog import history_names
-from quorate.ops.backup.errors import ArchiveError, RefusedError
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import history_names, load_history
+from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
-from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.policy import is_shorter, parse_policy
 from quorate.ops.backup.records import Head
+from quorate.ops.backup.retention import prune
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.status import AgentStatus
 from quorate.ops.backup.store import open_store
@@ -42,7 +46,10 @@ LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new lease
 STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
 FINAL_UPLOAD_S: Final = 5.0
 LOG_AGAIN_S: Final = 60.0
+PRUNE_AGAIN_S: Final = 60.0
+RECORDED: Final = ("take a snapshot", "delete expired objects")  # activities whose errors the head shows
 LOGIN_HINT: Final = "check --user and its password, or --cert: the agent needs the root role"
+_NUMBERS: Final = re.compile(r"[0-9a-f]+")  # an error that differs only in these is the same one
 _RETRIED: Final = (EtcdError, ArchiveError, OSError)
 
 
@@ -72,6 +79,8 @@ class Agent:
         self._failing: dict[str, tuple[str, float]] = {}  # by activity: the error, and when it was logged
         self._established = settings.supervised  # until then, an error that suggests wrong settings ends the agent
         self._received_s = 0.0
+        self._admission = Admission(settings)
+        self._is_full = asyncio.Event()
 
     def status(self) -> AgentStatus:
         """Return the current state."""
@@ -113,25 +122,46 @@ class Agent:
         if error is None:
             if self._failing.pop(activity, None):
                 self._log.info(CALLER, f"able to {activity} again")
+                self._record_failures()
             return
-        if self._is_fatal(error):
+        if isinstance(error, FullError) and self._writer is not None and self._writer.head.window_start_us:
+            self._is_full.set()
+        elif self._is_fatal(error):
             raise error
         self._errors += 1
         text = str(error) or type(error).__name__
         if isinstance(error, PermissionDeniedError):
             text += f"; {LOGIN_HINT}"
-        _, logged_s = self._failing.get(activity, ("", -LOG_AGAIN_S))
-        if time.monotonic() >= logged_s + LOG_AGAIN_S or logged_s < 0:
+        before, logged_s = self._failing.get(activity, ("", 0.0))
+        if time.monotonic() >= logged_s + LOG_AGAIN_S or _NUMBERS.sub("", text) != _NUMBERS.sub("", before):
             logged_s = time.monotonic()
             self._log.warn(CALLER, f"failed to {activity}; retrying", error=text)
         self._failing[activity] = text, logged_s
+        self._record_failures()
+
+    def _record_failures(self) -> None:
+        if self._writer is not None:
+            self._writer.head.failures = {each: self._failing[each][0] for each in RECORDED if each in self._failing}
 
     async def _start_writer(self) -> Writer:
         async with self._access.client() as client:
-            position = await lineage.position_of(client)
-            history, tip = await lineage.find_history(client, self._store, position, self._settings)
+            await lineage.position_of(client)  # a cluster that is down should cost no requests to the store
+            histories = await in_thread(
+                lambda: [load_history(self._store, name) for name in history_names(self._store)]
+            )
+            tips = {each.name: await in_thread(tip_of, each) for each in histories}
+            position = await lineage.position_of(client)  # another agent may be writing, so this must be the newer
+            fits = {name: await lineage.fit_of(client, position, name, tip) for name, tip in tips.items()}
+        history, tip = await in_thread(self._admission.admit, histories, position, fits)
         writer = Writer(self._store, Scratch(self._settings.work_dir), self._settings, history, tip)
-        await writer.start()
+        if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
+            text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
+            self._log.warn(CALLER, text, previous=tip.keep, agent=tip.agent, now=writer.head.keep)
+        try:
+            await writer.start()
+        except FullError:
+            await self._prune(writer)
+            await writer.start()
         self._report("start backing up", None)
         about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
@@ -142,10 +172,23 @@ class Agent:
             self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
         return writer
 
+    async def _prune(self, writer: Writer) -> None:
+        """Apply the policy to a full store, in which the snapshot for a test restore may not fit."""
+        with suppress(ArchiveError):  # the failed write is the error to report
+            history = await in_thread(load_history, self._store, writer.history)
+            await in_thread(prune, Archive(self._store), history, parse_policy(writer.head.keep), writer.now())
+
+    async def _prune_when_full(self, writer: Writer) -> None:
+        while True:
+            await self._is_full.wait()
+            await self._prune(writer)
+            await asyncio.sleep(PRUNE_AGAIN_S)
+            self._is_full.clear()
+
     async def _write(self, writer: Writer) -> None:
         """Feed a writer until the cluster no longer continues its history, or another agent takes over."""
         self._writer = writer
-        work = [self._upload(writer), self._follow(writer)]
+        work = [self._upload(writer), self._follow(writer), self._prune_when_full(writer)]
         if self._standby is not None:
             work.append(self._standby.wait_for_relief(writer))
         try:
@@ -229,7 +272,7 @@ class Agent:
 
         try:
             work = [receive(), self._poll(feed, observer, writer), observer.look_up_leases()]
-            await _race(*work, upkeep.take_snapshots(observer), upkeep.verify_regularly(), upkeep.notice_removal())
+            await _race(*work, upkeep.take_snapshots(observer), upkeep.verify_regularly(), upkeep.watch_store())
         finally:
             observer.release()
 

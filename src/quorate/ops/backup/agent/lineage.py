@@ -22,18 +22,8 @@ from quorate import errors
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.ops.backup.agent.feed import Feed, first_revision
-from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.agent.threads import in_thread
-from quorate.ops.backup.catalog import history_names, is_written, read_tip
-from quorate.ops.backup.errors import RefusedError
-from quorate.ops.backup.objects import (
-    history_cluster,
-    history_name,
-    history_number,
-    snapshot_named,
-)
+from quorate.ops.backup.objects import history_cluster, snapshot_named
 from quorate.ops.backup.records import Head
-from quorate.ops.backup.store import Store
 from quorate.ops.probe.history import ask_history
 from quorate.server.history.evidence import UNRECORDED
 
@@ -50,6 +40,18 @@ class Position:
     term: int
     index: int
     history_id: str  # "" if unknown
+
+    def has_other_id(self, history_id: str) -> bool:
+        """Return whether the cluster is known to have another history ID."""
+        return bool(history_id) and self.history_id not in ("", UNRECORDED, history_id)
+
+
+@dataclass(frozen=True)
+class Fit:
+    """Whether a cluster continues a history."""
+
+    objection: str = ""  # why it does not
+    is_proven: bool = False  # it has the last archived change, or none is archived
 
 
 async def position_of(client: Client) -> Position:
@@ -87,57 +89,34 @@ async def read_witness(client: Client, history: str, revision: int) -> str:
     return "" if await is_compacted(client, revision - 1) else witness_of(history, events)
 
 
+async def fit_of(client: Client, position: Position, history: str, head: Head) -> Fit:
+    """Compare the cluster with a history that has got as far as `head`."""
+    fit = compare(position, history, head, "")
+    if fit.objection or not head.witness:
+        return fit
+    return compare(position, history, head, await read_witness(client, history, head.revision))
+
+
 async def divergence(client: Client, position: Position, history: str, head: Head) -> str:
     """Return why the cluster does not continue a history that has got as far as `head`, or "" if it does."""
+    return (await fit_of(client, position, history, head)).objection
+
+
+def compare(position: Position, history: str, head: Head, witness: str) -> Fit:
+    """Like `fit_of`. `witness` is the cluster's for the head's revision, or "" if it is unknown."""
     if position.cluster_id != history_cluster(history):
-        return f"it belongs to cluster {history_cluster(history):x}, and this is cluster {position.cluster_id:x}"
+        return Fit(f"it belongs to cluster {history_cluster(history):x}, and this is cluster {position.cluster_id:x}")
     snapshot = snapshot_named(head.snapshot)
     archived = max(head.revision, snapshot.revision if snapshot else 0)
     term, index, revision = head.raft
-    other = "so the cluster was restored, or is another one with the same ID"
     if position.revision < archived:
-        return f"it has revision {archived}, and the cluster is at {position.revision}, {other}"
-    if position.term < term or (index and position.index - index < max(position.revision - revision, 0)):
-        return f"the cluster's Raft log does not continue the archived one, {other}"
-    if head.witness and await read_witness(client, history, head.revision) not in ("", head.witness):
-        return f"it has other changes at revision {head.revision} than the cluster, {other}"
-    if head.history_id and position.history_id not in ("", UNRECORDED, head.history_id):
-        return f"it has the history ID {head.history_id}, and the cluster has {position.history_id}, {other}"
-    return ""
-
-
-async def find_history(client: Client, store: Store, position: Position, settings: AgentSettings) -> tuple[str, Head]:
-    """Return the history to write to, and its tip. A new one has revision 0. Raises RefusedError."""
-    names = await in_thread(history_names, store)
-    why = keep = ""
-    for name in reversed(names):
-        if name == names[-1] or history_cluster(name) == position.cluster_id:
-            tip = await in_thread(read_tip, store, name)
-            if name == names[-1]:
-                _refuse_plaintext(store, tip, settings)
-            # Another agent may be writing, so the cluster's position must be newer than the tip.
-            reason = await divergence(client, await position_of(client), name, tip)
-            if not reason:
-                _refuse_plaintext(store, tip, settings)
-                return name, tip
-            why, keep = why or reason, keep or tip.keep
-    if names and not (settings.new_history or settings.restored_from in names):
-        raise RefusedError(
-            f"the archive {store.url} is not this cluster's: {why}. Use another URL. If this cluster replaces the "
-            "archived one, start `quorate backup run` with --new-history once; the old backups are kept"
-        )
-    in_use = await in_thread(is_written, store, names[-1]) if names else False
-    if in_use:
-        raise RefusedError(
-            f"the archive {store.url} is in use: another cluster is writing to its history {names[-1]}. "
-            "Stop that cluster's agent, or use another URL"
-        )
-    return history_name(history_number(names[-1]) + 1 if names else 1, position.cluster_id), Head(keep=keep)
-
-
-def _refuse_plaintext(store: Store, tip: Head, settings: AgentSettings) -> None:
-    if tip.recipients and not settings.recipients:
-        raise RefusedError(
-            f"the archive {store.url} is encrypted to {', '.join(tip.recipients)}, and this agent has no recipient; "
-            "add one, or use another URL for unencrypted backups"
-        )
+        sign = f"it has revision {archived}, and the cluster is at {position.revision}"
+    elif position.term < term or (index and position.index - index < max(position.revision - revision, 0)):
+        sign = "the cluster's Raft log does not continue the archived one"
+    elif head.witness and witness not in ("", head.witness):
+        sign = f"it has other changes at revision {head.revision} than the cluster"
+    elif position.has_other_id(head.history_id):
+        sign = f"it has the history ID {head.history_id}, and the cluster has {position.history_id}"
+    else:
+        return Fit(is_proven=archived <= 1 or witness == head.witness != "")
+    return Fit(f"{sign}, so the cluster was restored, or is another one with the same ID")

@@ -1,8 +1,7 @@
 """The agent's test restore, and retention after it. They run in a child process, which has a low priority and cannot
 delay the uploads. It reads a `Job` as JSON from stdin, prints an `Outcome`, and exits early if stdin closes.
 
-The child restores the newest revision from the newest snapshot, and compares the result with the cluster's HashKV. If
-the archive is encrypted, it downloads each object to compare its checksum, and takes the content from the local copy.
+The child restores the newest revision from the newest snapshot, and compares the result with the cluster's HashKV.
 """
 
 from __future__ import annotations
@@ -12,23 +11,27 @@ import os
 import sys
 import threading
 from contextlib import closing
-from dataclasses import asdict, dataclass, field
-from typing import IO, Final
+from dataclasses import asdict, dataclass, replace
+from typing import Final
 
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import load_history
+from quorate.ops.backup.catalog import MISSING, History, load_history
+from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database, hash_kv
 from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
-from quorate.ops.backup.objects import Segment, Snapshot, snapshot_named
+from quorate.ops.backup.journal import read_horizon
+from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.restore import restore_file
 from quorate.ops.backup.retention import prune
+from quorate.ops.backup.runs import runs_of
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.store import CHUNK_BYTES, Store, open_store
+from quorate.ops.backup.store import open_store
 from quorate.ops.backup.target import Point
 
 MODULE: Final = "quorate.ops.backup.agent.maintenance"
 NICENESS: Final = 15
+DAMAGE_MAX: Final = 3  # every head repeats them
 
 
 @dataclass(frozen=True)
@@ -42,10 +45,11 @@ class Job:
     snapshot: str
     size: int  # of the snapshot and the changes since, before compression
     revision: int
-    hash: int
+    hash: int | None  # None if the cluster has compacted that revision
     compact_revision: int
-    descriptor: int = -1  # of the local copy
-    places: dict[str, tuple[int, int]] = field(default_factory=dict)
+    steady_us: int
+    identities: list[str]
+    survey: bool  # also list all segments, to find the missing ones
 
 
 @dataclass
@@ -57,64 +61,57 @@ class Outcome:
     prune_error: str = ""
     deleted: int = 0
     kept_since_us: int = 0
-
-
-class _CopiedArchive(Archive):
-    """An encrypted archive, read through the agent's local copy."""
-
-    def __init__(self, store: Store, scratch: Scratch, job: Job) -> None:
-        super().__init__(store, (), scratch)
-        self._job = job
-
-    def fetch(self, item: Snapshot | Segment) -> IO[bytes]:
-        self.download(item, len)
-        offset, length = self._job.places[item.name]
-        file = self.scratch.buffer()
-        for at in range(0, length, CHUNK_BYTES):
-            file.write(os.pread(self._job.descriptor, min(CHUNK_BYTES, length - at), offset + at))
-        file.seek(0)
-        return file
+    damage: list[str] | None = None  # what the survey has found
+    segments: int = 0  # how many it has listed
 
 
 def run_job(job: Job) -> Outcome:
     """Verify, and prune if that succeeded."""
     scratch = Scratch(job.work_dir)
     try:
-        store = open_store(job.url)
+        archive = Archive(open_store(job.url), job.identities, scratch)
         scratch.require(2 * job.size)
+        history = load_history(archive.store, job.history)
     except ArchiveError as error:
         return Outcome(str(error))
-    archive = _CopiedArchive(store, scratch, job) if job.places else Archive(store, (), scratch)
     try:
-        _verify(archive, job)
+        _verify(archive, history, job)
     except OSError as error:
         return Outcome(str(scratch.failure(error)))
     except ArchiveError as error:
         return Outcome(str(error), damaged=not isinstance(error, StoreError))
+    outcome = Outcome()
     try:
-        pruned = prune(archive, job.history, parse_policy(job.keep))
+        if job.survey:
+            gaps = [str(each) for each in history.gaps(history.windows()) if each.reason == MISSING]
+            outcome.damage = [*history.damage(), *gaps][:DAMAGE_MAX]
+            outcome.segments = sum(each.count for each in history.runs)
+        # The test restore can take minutes, in which somebody else may have pruned.
+        history = replace(history, horizon=read_horizon(archive.store, job.history, []))
+        pruned = prune(archive, history, parse_policy(job.keep), Instant(now_us(), job.steady_us))
+        outcome.deleted = pruned.snapshots + pruned.segments
+        outcome.kept_since_us = pruned.base.time_us if pruned.base else 0
     except ArchiveError as error:
-        return Outcome(prune_error=str(error))
-    return Outcome(deleted=pruned.snapshots + pruned.segments, kept_since_us=pruned.base.time_us if pruned.base else 0)
+        outcome.prune_error = str(error)
+    return outcome
 
 
-def _verify(archive: Archive, job: Job) -> None:
-    base = snapshot_named(job.snapshot)
-    assert base is not None, job.snapshot
-    history = load_history(archive.store, job.history, lambda segment: segment.follows(base))
-    history.snapshots = [each for each in history.snapshots if each.name == job.snapshot]
-    if not history.snapshots:
+def _verify(archive: Archive, history: History, job: Job) -> None:
+    base = next((each for each in history.snapshots if each.name == job.snapshot), None)
+    if base is None:
         raise MissingError(job.snapshot)
-    if job.places:
-        history.segments = [each for each in history.segments if each.name in job.places]
+    history = history.since(base)
+    segments = history.segments(base.revision)
+    if job.identities:  # they fit only what this writer has uploaded since it began the snapshot
+        segments = (each for each in segments if each.writer == base.writer and each.last > base.revision)
+    history = replace(history, snapshots=[base], listed=list(runs_of(segments)), part_of=None)
     with archive.scratch.file() as file:
         restored = restore_file(archive, Point(history, job.revision), file)
-        for error in restored.damaged:
-            if not isinstance(error, MissingError) or not archive.store.exists(error.name):  # else left out above
-                raise error
+        if restored.damaged:
+            raise restored.damaged[0]
         with closing(Database(file, job.snapshot)) as database:
             # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
-            if max(job.compact_revision, 0) < database.compact_revision:
+            if job.hash is None or max(job.compact_revision, 0) < database.compact_revision:
                 return
             found = hash_kv(database, job.compact_revision, archive.scratch)
     if found != job.hash:

@@ -85,12 +85,12 @@ class Observer:
             raise
 
     async def _poll(self) -> None:
-        time_us = now_us()
+        before = self._writer.now()
         status = await self._client.status()
         if status.header.cluster_id != history_cluster(self._writer.history):
             raise EtcdError(errors.UNAVAILABLE, f"{self._client.channel.endpoint} belongs to another cluster")
         self.revision = await self._poll_compaction()
-        self._writer.mark(time_us, [status.raftTerm, status.raftAppliedIndex, self.revision])
+        self._writer.mark(before, [status.raftTerm, status.raftAppliedIndex, self.revision])
         if time.monotonic() >= self._list_at_s:
             await self._poll_leases()
         if status.raftIndex != self._auth_index:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -23,12 +24,12 @@ class AgentSettings:
     work_dir: str = ""
     snapshot_interval_s: float = SNAPSHOT_INTERVAL_S
     verify_interval_s: float = VERIFY_INTERVAL_S
-    name: str = ""
-    """Identifies the agent in `backup list`. Empty: the host's name."""
+    name: str = field(default_factory=socket.gethostname)
+    """Identifies the agent in `backup list`."""
     new_history: bool = False
     """Start a new history if the cluster does not continue one of the archive."""
-    restored_from: str = ""
-    """Like `new_history`, but only if the archive has the history of this name."""
+    member_dir: str = ""
+    """The `member` directory of the member that runs the agent. See `admission` for its file `restored-from`."""
     supervised: bool = False
     """The agent belongs to the member that it connects to. It never exits, and uploads only while that member is the
     leader or while no other agent does."""

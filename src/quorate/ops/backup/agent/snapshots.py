@@ -7,7 +7,7 @@ temporary file, where its last revision is looked up.
 from __future__ import annotations
 
 import hashlib
-from contextlib import ExitStack, closing
+from contextlib import closing
 from typing import IO, Final
 
 from quorate import errors
@@ -18,52 +18,59 @@ from quorate.client.methods import SNAPSHOT
 from quorate.errors import CorruptError, RpcError
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent.threads import in_thread
-from quorate.ops.backup.agent.writer import LocalCopy, Writer
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database
-from quorate.ops.backup.objects import Snapshot, history_cluster, now_us, snapshot_name
+from quorate.ops.backup.objects import Snapshot, history_cluster, snapshot_name
 from quorate.ops.backup.store import CHUNK_BYTES
 from quorate.proto import rpc_pb2 as pb
 
 SPACE_FACTOR: Final = 2  # the snapshot and its compressed form exist together
 
 
-async def take_snapshot(client: Client, writer: Writer, reason: str) -> tuple[Snapshot, int]:
-    """Return the uploaded snapshot and its size before compression. Raises EtcdError, ArchiveError, OSError."""
-    scratch, received = writer.scratch, writer.revision
-    writer.copy = None
+async def take_snapshot(client: Client, writer: Writer, reason: str) -> Snapshot:
+    """Return the uploaded snapshot. Raises EtcdError, ArchiveError, OSError."""
+    writer.renew_key()
+    received = writer.revision
     status = await client.status()
     if status.header.cluster_id != history_cluster(writer.history):
         raise EtcdError(errors.UNAVAILABLE, f"{client.channel.endpoint} belongs to another cluster")
     await client.range(b"\0", count_only=True)  # the member has applied all that the agent has seen
-    scratch.require(SPACE_FACTOR * status.dbSize)
-    copy = writer.copy = LocalCopy(scratch) if writer.settings.recipients else None
-    with ExitStack() as files:
-        plain, packed, spare = [files.enter_context(scratch.file()) for _ in range(3)]
-        time_us = await _download(client, plain)
+    writer.scratch.require(SPACE_FACTOR * status.dbSize)
+    with writer.scratch.file() as plain:
+        return await upload_snapshot(writer, plain, await _download(client, plain, writer), reason, received)
+
+
+async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reason: str, oldest: int) -> Snapshot:
+    """Upload a snapshot file of at least the revision `oldest`, and close it."""
+    with writer.scratch.file() as packed, writer.scratch.file() as spare:
         try:
             revision, size = await in_thread(_compress, plain, packed)
         except CorruptError as error:
             raise SnapshotError(f"the member sent a corrupt snapshot: {error.text}") from None
-        if revision < received:
+        if revision < oldest:
             raise EtcdError(errors.UNAVAILABLE, f"the member sent a snapshot of revision {revision}, which is too old")
         await in_thread(plain.close)
         stored, tail, suffix = await in_thread(writer.prepare, packed, spare)
-        name = snapshot_name(writer.history, revision, time_us, reason, tail) + suffix
+        name = snapshot_name(writer.history, revision, taken.wall_us, reason, f"{taken.steady_us:019}-{tail}") + suffix
         await in_thread(writer.store.put, name, stored)
-        stored_size = stored.seek(0, 2)
+        snapshot = Snapshot(
+            revision, taken.steady_us, taken.wall_us, name, reason, writer.head.writer, stored.seek(0, 2)
+        )
         await in_thread(spare.close)
-        await writer.keep_copy(copy, name, packed)
-    return Snapshot(revision, time_us, name, reason, writer.head.writer, stored_size), size
+    writer.add_snapshot(snapshot, size)
+    return snapshot
 
 
-async def _download(client: Client, file: IO[bytes]) -> int:
+async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:
     """Write a snapshot to a file. Return a time by which the member had chosen the state."""
     link, stream = await client.channel.stream(SNAPSHOT)
-    time_us, blobs, size = 0, [], 0
+    taken: Instant | None = None
+    blobs, size = [], 0
     try:
         stream.send_last(pb.SnapshotRequest().SerializeToString())
         while (data := await stream.next()) is not None:
-            time_us = time_us or now_us()
+            taken = taken or writer.now()
             blobs.append(SNAPSHOT.decode(data).blob)
             size += len(data)
             if size >= CHUNK_BYTES:
@@ -75,7 +82,7 @@ async def _download(client: Client, file: IO[bytes]) -> int:
         raise public(error, False) from None
     finally:
         stream.cancel()
-    return time_us
+    return taken or writer.now()
 
 
 def _compress(plain: IO[bytes], packed: IO[bytes]) -> tuple[int, int]:

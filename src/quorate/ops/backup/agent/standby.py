@@ -20,10 +20,11 @@ from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.catalog import HEADS_READ, history_names, read_heads, read_record, read_tip
-from quorate.ops.backup.errors import ArchiveError, DamagedError
+from quorate.ops.backup.catalog import history_names, read_tip
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.journal import OVERLAP_US, newest_head, read_heads_after
 from quorate.ops.backup.objects import history_cluster
-from quorate.ops.backup.records import Head, head_name
+from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
 
@@ -40,7 +41,7 @@ class Standby:
         self._store = store
         self._log = log
         self._history = ""
-        self._tried = Head()  # the last stopped head that this agent has tried to take over from
+        self._tried = ""  # the last stopped writer that this agent has tried to take over from, or its own
         self.tip = Head()  # of the agent that is uploading
 
     async def wait_for_turn(self, report: Report) -> None:
@@ -61,8 +62,8 @@ class Standby:
                         changed_s = time.monotonic() - ARCHIVE_POLL_S  # after an outage, the others need time too
                         continue
                     report("read the archive", None)
-                    if self.tip.stopped and self.tip != self._tried and can_serve:
-                        self._tried = self.tip
+                    if self.tip.stopped and self.tip.writer != self._tried and can_serve:
+                        self._tried = self.tip.writer
                         self._log.info(CALLER, "the uploading agent has stopped; taking over")
                         return
                     if self.tip != before or not can_serve:
@@ -75,18 +76,13 @@ class Standby:
                 await asyncio.sleep(LEADER_POLL_S)
 
     def _read_tip(self, cluster_id: int) -> None:
-        """Update `tip`. Stores charge more for a listing than for a read, so list only if the head is unchanged."""
-        try:
-            if self.tip.writer:
-                head = read_record(self._store, Head, head_name(self._history, self.tip.writer))
-                if head != self.tip and not head.stopped:
-                    self.tip = head
-                    return
-        except DamagedError:
-            pass
-        names = [each for each in history_names(self._store) if history_cluster(each) == cluster_id]
-        if names:
-            self._history, self.tip = names[-1], read_tip(self._store, names[-1])
+        """Update `tip`. While an agent is writing, that takes one short listing and one download."""
+        later = read_heads_after(self._store, self._history, self.tip.steady_us) if self.tip.writer else []
+        if running := [each for each in later if not each.stopped]:
+            self.tip = newest_head(running)
+        elif names := [each for each in history_names(self._store) if history_cluster(each) == cluster_id]:
+            tips = [(name, read_tip(self._store, name)) for name in names]
+            self._history, self.tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
 
     async def wait_for_relief(self, writer: Writer) -> None:
         """Return when this member is not the leader, and another agent is uploading.
@@ -103,14 +99,15 @@ class Standby:
                     seen, changes = {}, Counter()
                     continue
                 try:
-                    heads = await in_thread(read_heads, self._store, writer.history, [], HEADS_READ)
+                    since_us = writer.now().steady_us - OVERLAP_US
+                    heads = await in_thread(read_heads_after, self._store, writer.history, since_us)
                 except ArchiveError:
                     continue  # the uploads report it
                 others = {head.writer: head for head in heads if head.writer != writer.head.writer}
                 for head in others.values():
                     changes[head.writer] += seen.get(head.writer, head) != head and head.snapshot != ""
                     if changes[head.writer] >= (1 if head.writer < writer.head.writer else CHANGES_TO_YIELD):
-                        self._history, self.tip = writer.history, head
+                        self._history, self.tip, self._tried = writer.history, head, writer.head.writer
                         self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
                         return
                 seen = others

@@ -16,19 +16,19 @@ from quorate.client.errors import CompactedError, EtcdError
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
-from quorate.ops.backup.agent.settings import CALLER
+from quorate.ops.backup.agent.settings import CALLER, TICK_S
 from quorate.ops.backup.agent.snapshots import take_snapshot
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.catalog import read_record
+from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError
-from quorate.ops.backup.objects import SECOND_US, SNAPSHOTS, now_us, snapshot_named
-from quorate.ops.backup.records import Horizon, horizon_name
+from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
 CHECK_S: Final = 0.1
-REMOVAL_CHECK_S: Final = 10.0
+STORE_CHECK_S: Final = 10.0
+SURVEYED_PER_S: Final = 8  # all segments are listed again after their number divided by this: 172,800 every 6 hours
 RETRY_S: Final = 1.0
 RETRY_MAX_S: Final = 300.0
 VERIFY_REST: Final = 20  # a new snapshot is verified at once, unless that takes more than 1/20 of the time
@@ -49,6 +49,9 @@ class Upkeep:
         self._damaged = ""  # a snapshot that failed its test restore
         self._verified = writer.head.snapshot if writer.head.verified_us else ""
         self._verify_at_s = 0.0  # no test restore starts earlier
+        self._verified_at = Instant(writer.head.verified_us, writer.now().steady_us)
+        self._survey_at_s = 0.0
+        self._compacted = 0  # a revision that the cluster could not hash
         self._failures = 0
 
     async def take_snapshots(self, observer: Observer) -> None:
@@ -56,7 +59,10 @@ class Upkeep:
         retry_s = RETRY_S
         while True:
             await asyncio.sleep(CHECK_S)
-            if not (reason := self._snapshot_reason(observer)):
+            if not (reason := self.snapshot_reason(observer.auth)):
+                if observer.auth:  # the reason for a failed snapshot may be gone
+                    self._writer.head.snapshot_due_us = 0
+                    self._report("take a snapshot", None)
                 continue
             begun_s = time.monotonic()
             try:
@@ -70,7 +76,8 @@ class Upkeep:
                 retry_s = RETRY_S
             await asyncio.sleep(time.monotonic() - begun_s)  # the member is not asked for snapshots all the time
 
-    def _snapshot_reason(self, observer: Observer) -> str:
+    def snapshot_reason(self, auth: str) -> str:
+        """Return why a snapshot is due, or "". `auth` is the observer's."""
         writer, head = self._writer, self._writer.head
         snapshot = snapshot_named(head.snapshot)
         if writer.has_gap:
@@ -79,11 +86,12 @@ class Upkeep:
             return "gap" if head.window_start_us else "first"
         if head.new_recipients:
             return "recipients"
-        if observer.auth not in ("", head.auth):
+        if auth not in ("", head.auth):
             return "auth"
         if head.change_bytes > max(CHANGE_BYTES_MIN, head.database_bytes):
             return "size"
-        if head.revision > snapshot.revision and _age_s(snapshot.time_us) >= writer.settings.snapshot_interval_s:
+        taken = Instant(snapshot.time_us, snapshot.steady_us)
+        if head.revision > snapshot.revision and _has_passed(writer.settings.snapshot_interval_s, taken, writer.now()):
             return "age"
         if head.snapshot == self._damaged or (self._is_verification_due() and not self._can_verify()):
             return "verify"
@@ -91,37 +99,40 @@ class Upkeep:
 
     async def _take_snapshot(self, observer: Observer, reason: str) -> None:
         writer, head = self._writer, self._writer.head
-        begun_s, change_bytes = time.monotonic(), head.change_bytes
+        begun_s, change_bytes, is_damaged = time.monotonic(), head.change_bytes, head.snapshot == self._damaged
+        head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
-            snapshot, size = await take_snapshot(client, writer, reason)
-        if head.snapshot in ("", self._damaged):
-            head.window_start_us = snapshot.time_us
-        head.snapshot, head.database_bytes, head.auth = snapshot.name, size, auth
-        head.change_bytes -= change_bytes
-        head.new_recipients = False
-        observer.resync()
-        writer.due.set()
+            snapshot = await take_snapshot(client, writer, reason)
+            head.auth = auth
+            head.change_bytes -= change_bytes
+            head.window_start_us = snapshot.time_us if is_damaged else head.window_start_us
+            observer.resync()
         took = f"{time.monotonic() - begun_s:.1f}s"
         stored = human_bytes(snapshot.size)
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
 
-    async def notice_removal(self) -> None:
-        """Notice within seconds if the archive is emptied, because all uploads would go on succeeding."""
+    async def watch_store(self) -> None:
+        """Tidy up, and notice within seconds if the archive is emptied, because all uploads would go on succeeding."""
         while True:
-            await asyncio.sleep(REMOVAL_CHECK_S)
+            await asyncio.sleep(STORE_CHECK_S)
             await self._check_snapshot()
+            with suppress(ArchiveError):  # the uploads report a failing store
+                await self._writer.tidy()
 
     async def _check_snapshot(self) -> None:
         """Ask for a new snapshot if the newest is gone. That is an error unless another agent's retention did it."""
-        writer, store = self._writer, self._writer.store
+        writer = self._writer
         snapshot = snapshot_named(writer.head.snapshot)
-        with suppress(ArchiveError):  # the uploads report a failing store
-            listed = await in_thread(lambda: {each.name for each in store.entries(f"{writer.history}/{SNAPSHOTS}")})
-            if snapshot is not None and snapshot.name not in (self._damaged, *listed):
-                await writer.create_history()
-                horizon = await in_thread(read_record, store, Horizon, horizon_name(writer.history))
+        if snapshot is None or snapshot.name == self._damaged:
+            return
+        folder, _, name = snapshot.name.rpartition("/")
+        with suppress(ArchiveError):
+            if snapshot.name not in [
+                each.name for each in await in_thread(list, writer.store.entries(folder, name[:-1]))
+            ]:
+                horizon = await writer.create_history()
                 self._damaged = snapshot.name
                 if not horizon.expires(snapshot):
                     writer.head.verify_error = str(MissingError(snapshot.name))
@@ -129,15 +140,12 @@ class Upkeep:
 
     def _is_verification_due(self) -> bool:
         head = self._writer.head
-        overdue = _age_s(head.verified_us) >= self._writer.settings.verify_interval_s
+        overdue = _has_passed(self._writer.settings.verify_interval_s, self._verified_at, self._writer.now())
         wanted = overdue or head.snapshot != self._verified or bool(head.verify_error)
         return wanted and time.monotonic() >= self._verify_at_s
 
     def _can_verify(self) -> bool:
-        writer = self._writer
-        return not writer.settings.recipients or (
-            writer.copy is not None and writer.head.snapshot in writer.copy.places
-        )
+        return not self._writer.settings.recipients or bool(self._writer.identities)
 
     def _should_verify(self) -> bool:
         head = self._writer.head
@@ -155,20 +163,30 @@ class Upkeep:
                 try:
                     await self._verify()
                 except (EtcdError, OSError) as error:
-                    if not isinstance(error, CompactedError):
-                        self._report("verify the archive", error)
-                    await asyncio.sleep(RETRY_S if isinstance(error, CompactedError) else 10 * RETRY_S)
+                    self._report("verify the archive", error)
+                    await asyncio.sleep(10 * RETRY_S)
 
     async def _verify(self) -> None:
         writer, settings = self._writer, self._writer.settings
-        begun_s, head, copy = time.monotonic(), writer.head, writer.copy
+        begun_s, head, identities = time.monotonic(), writer.head, writer.identities
         snapshot, revision, size = head.snapshot, head.revision, head.database_bytes + head.change_bytes
-        local = (copy.file.fileno(), dict(copy.places)) if copy is not None else (-1, {})
-        async with self._access.client() as client:
-            await client.range(b"\0", count_only=True)  # the member has applied that revision
-            answer = await client.hash_kv(revision=revision, timeout_s=HASH_TIMEOUT_S)
+        hashed: tuple[int | None, int] = None, 0
+        try:
+            async with self._access.client() as client:
+                await client.range(b"\0", count_only=True)  # the member has applied that revision
+                answer = await client.hash_kv(revision=revision, timeout_s=HASH_TIMEOUT_S)
+                hashed = answer.hash, answer.compact_revision
+        except CompactedError:  # this lasts if the uploads are stuck, or if etcd 3.4 is idle
+            if revision != self._compacted:
+                self._compacted, self._verify_at_s = revision, time.monotonic() + 2 * TICK_S
+                return
         about = (settings.url, writer.scratch.path, head.keep, writer.history, snapshot, size, revision)
-        outcome = await _run_child(Job(*about, answer.hash, answer.compact_revision, *local))
+        outcome = await _run_child(
+            Job(*about, *hashed, writer.now().steady_us, identities, begun_s >= self._survey_at_s)
+        )
+        if outcome.damage is not None:
+            head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
+            self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)
         took_s = time.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0
         rest_s = max(VERIFY_REST * took_s, 2 ** min(self._failures, 20)) if outcome.error else VERIFY_REST * took_s
@@ -178,7 +196,8 @@ class Upkeep:
         if outcome.error:
             self._damaged = snapshot if outcome.damaged else ""
         else:
-            self._verified, head.verified_us, head.verified_revision = snapshot, now_us(), revision
+            self._verified, self._verified_at = snapshot, writer.now()
+            head.verified_us, head.verified_revision = self._verified_at.wall_us, revision
             head.window_start_us = max(head.window_start_us, outcome.kept_since_us)
             self._log.info(CALLER, "verified the archive", revision=revision, took=f"{took_s:.1f}s")
             self._report("delete expired objects", ArchiveError(outcome.prune_error) if outcome.prune_error else None)
@@ -187,16 +206,16 @@ class Upkeep:
         writer.due.set()
 
 
-def _age_s(time_us: int) -> float:
-    return (now_us() - time_us) / SECOND_US
+def _has_passed(interval_s: float, since: Instant, now: Instant) -> bool:
+    """Return whether either clock says so. A time far in the future counts too."""
+    return max(abs(now.wall_us - since.wall_us), now.steady_us - since.steady_us) >= interval_s * SECOND_US
 
 
 async def _run_child(job: Job) -> Outcome:
     pipe = asyncio.subprocess.PIPE
-    shared = [job.descriptor] if job.places else []
     # -P keeps the working directory out of sys.path. A session of its own keeps Ctrl-C for the parent.
     child = await asyncio.create_subprocess_exec(
-        sys.executable, "-P", "-m", MODULE, stdin=pipe, stdout=pipe, pass_fds=shared, start_new_session=True
+        sys.executable, "-P", "-m", MODULE, stdin=pipe, stdout=pipe, start_new_session=True
     )
     assert child.stdin is not None
     assert child.stdout is not None

@@ -9,62 +9,30 @@ import asyncio
 import hashlib
 import io
 import json
-import os
 import secrets
-import socket
-import weakref
 from collections import deque
 from dataclasses import dataclass, field, replace
 from typing import IO, Final
 
-from quorate.ops.backup import codec
+from quorate.ops.backup import codec, journal
 from quorate.ops.backup.agent.feed import Revisions
 from quorate.ops.backup.agent.lineage import witness_of
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.threads import in_thread
-from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.clock import TOLERANCE_US, Clock, Instant
+from quorate.ops.backup.errors import DamagedError, MissingError, StoreError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
-from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, now_us, segment_name
+from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, HOUR_US, SECOND_US, Snapshot, segment_name
 from quorate.ops.backup.policy import DEFAULT_POLICY
-from quorate.ops.backup.records import FORMAT, Head, Horizon, encode_record, head_name, horizon_name
+from quorate.ops.backup.records import FORMAT, Head, Horizon, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
-from quorate.ops.backup.target import LAG_US
 
 SEGMENT_BYTES: Final = 4 << 20  # a segment this large is uploaded at once, and the watch waits while the next is full
 FRAME_OVERHEAD: Final = 200  # the memory of a frame besides its payload
 MARKS_MAX: Final = 100
-UNOBSERVED_MAX: Final = 20
-
-
-class LocalCopy:
-    """The newest snapshot and the segments after it, compressed but not encrypted, in one temporary file.
-
-    An agent cannot decrypt its archive, so its test restore reads this copy.
-    """
-
-    def __init__(self, scratch: Scratch) -> None:
-        self._scratch = scratch
-        self.file = scratch.file()
-        self.places: dict[str, tuple[int, int]] = {}  # the offset and length of each object
-        self._size = 0
-        weakref.finalize(self, self.file.close)  # not earlier, because a thread may still be writing
-
-    def reserve(self, name: str, source: IO[bytes]) -> int:
-        """Return the offset for an object's content. Raises ArchiveError if the disk is nearly full."""
-        length = source.seek(0, os.SEEK_END)
-        self._scratch.require(length + self._size // 8)
-        self.places[name] = self._size, length
-        self._size += length
-        return self._size - length
-
-    def write(self, source: IO[bytes], offset: int) -> None:
-        """Copy an object's content. This blocks. Raises OSError."""
-        source.seek(0)
-        while chunk := source.read(CHUNK_BYTES):
-            if os.pwrite(self.file.fileno(), chunk, offset) < len(chunk):
-                raise OSError("the disk is full")
-            offset += len(chunk)
+PERIODS_MAX: Final = 20  # how many gaps and unobserved periods a head lists
+HEADS_KEPT: Final = 10  # a reader needs time between its listing and its download
 
 
 @dataclass
@@ -77,8 +45,9 @@ class _Batch:
     size: int = 0
     frames: list[Frame] = field(default_factory=list)
     unobserved_us: list[int] = field(default_factory=list)
+    times_us: tuple[int, ...] = ()  # the first and the last
     after_gap: bool = False
-    packed: tuple[str, bytes, bytes] | None = None  # the name, the zstd data, and the bytes to store
+    packed: tuple[str, bytes] | None = None  # the name, and the bytes to store
 
 
 class Writer:
@@ -89,27 +58,34 @@ class Writer:
         self.scratch = scratch
         self.settings = settings
         self.history = history
+        self.clock = Clock(Instant(tip.clock_us, tip.steady_us), tip.jumps, tip.revision)
         self.head = replace(
             tip,
             writer=secrets.token_hex(6),
-            agent=settings.name or socket.gethostname(),
+            agent=settings.name,
             recipients=settings.recipients,
             new_recipients=tip.new_recipients or (bool(tip.snapshot) and tip.recipients != settings.recipients),
             stopped=False,
             keep=settings.keep or tip.keep or DEFAULT_POLICY,
+            begun_us=tip.begun_us or self.clock.read(tip.revision).steady_us,
+            snapshot_interval_us=int(settings.snapshot_interval_s * SECOND_US),
+            failures={},
         )
         self.written = Head()  # the head as it is in the store
         self.auth_revision = tip.raft[2] or tip.revision
         """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
 
-        self.copy: LocalCopy | None = None
         self.due = asyncio.Event()  # set when `upload` should run
         self._has_space = asyncio.Event()
         self._open = _Batch(tip.revision + 1, tip.revision, tip.witness)
         self._sealed: deque[_Batch] = deque()
         self._last: Revisions | None = None
-        self._marks: deque[tuple[int, list[int]]] = deque(maxlen=MARKS_MAX)
+        self._marks: deque[tuple[Instant, list[int]]] = deque(maxlen=MARKS_MAX)
         self._current_us = tip.time_us  # the last time at which all changes are known to have been received
+        self._key = self._next_key = ""
+        self._recipients = settings.recipients
+        self._head_names: deque[str] = deque()
+        self._checkpoint_at_us = self._delete_at_us = 0
 
     @property
     def revision(self) -> int:
@@ -122,23 +98,70 @@ class Writer:
         raft = self._marks[-1][1] if self._marks else self.head.raft
         return replace(self.head, revision=self._open.last, witness=self._open.witness, raft=raft)
 
+    def now(self) -> Instant:
+        """Read the clock. No segment has times from both sides of a jump."""
+        jumps, now = self.clock.jumps, self.clock.read(self.revision)
+        if self.clock.jumps is not jumps:
+            self._seal()
+        self._current_us = min(self._current_us, now.wall_us)
+        return now
+
     async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
         if not self.head.revision:
             await self.create_history()
-        await self._write_head()
+        head = self._stamped()
+        await in_thread(journal.write_record, self.store, head_name(self.history, head.writer), head)
+        self.written = head
 
-    async def create_history(self) -> None:
-        """Write the retention record, unless the history has one."""
-        name = horizon_name(self.history)
-        if not await in_thread(self.store.exists, name):
-            await in_thread(self.store.put, name, io.BytesIO(encode_record(Horizon())))
+    async def create_history(self) -> Horizon:
+        """Write the first retention record, unless the history has one. Return the current one."""
+        damaged: list[DamagedError] = []
+        horizon = await in_thread(journal.read_horizon, self.store, self.history, damaged)
+        if any(isinstance(each, MissingError) for each in damaged):
+            await in_thread(journal.write_record, self.store, horizon_name(self.history), horizon)
+        return horizon
+
+    def renew_key(self) -> None:
+        """Call before a snapshot. From then on, objects are also encrypted to a key that only this process has.
+
+        The test restore reads with that key. The agent can therefore decrypt nothing older than its newest snapshot.
+        """
+        if self.settings.recipients and not self._next_key:
+            self._next_key, public = codec.generate_key()
+            self._recipients = [*self.settings.recipients, public]
+
+    @property
+    def identities(self) -> list[str]:
+        """The secret keys for `head.snapshot` and the later segments, if this writer has taken that snapshot."""
+        return [each for each in (self._key, self._next_key) if self._key and each]
+
+    def add_snapshot(self, snapshot: Snapshot, size: int) -> None:
+        """Record an uploaded snapshot, with its size before compression."""
+        head = self.head
+        head.window_start_us = head.window_start_us if head.snapshot else snapshot.time_us
+        head.snapshot, head.database_bytes, head.new_recipients, head.snapshot_due_us = snapshot.name, size, False, 0
+        self._key, self._next_key = self._next_key, ""
+        self.due.set()
+
+    async def tidy(self) -> None:
+        """Catch up with the steady time of other writers, and delete own heads that are superseded."""
+        start_us = self.now().steady_us
+        for each in await in_thread(list, journal.list_records(self.store, self.history, journal.HEADS, start_us)):
+            self.clock.advance_to(each.number)
+        names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
+        if names and start_us >= self._delete_at_us:
+            try:
+                await in_thread(self.store.delete, names)
+            except StoreError:  # retention deletes them, or reports why it cannot
+                self._delete_at_us = start_us + HOUR_US
 
     def skip_to(self, revision: int, witness: str) -> None:
         """Continue after a revision, because those up to it are not available. A snapshot must follow."""
+        self._current_us = self.now().wall_us
         self._seal()
         self._sealed.append(_Batch(revision + 1, revision, witness, after_gap=True))
-        self._open, self._current_us = _Batch(revision + 1, revision, witness), now_us()
+        self._open = _Batch(revision + 1, revision, witness)
         self.due.set()
 
     @property
@@ -148,14 +171,14 @@ class Writer:
 
     async def add_revisions(self, revisions: Revisions) -> None:
         """Add changes, and then wait while too much is not uploaded yet."""
-        time_us, batch = now_us(), self._open
-        for marked_us, raft in self._marks:
-            if raft[2] <= batch.last:
-                self._current_us = max(self._current_us, marked_us)
-        if time_us > self._current_us + LAG_US:  # the agent was stopped, paused, disconnected or behind
+        time_us, batch = self.now().wall_us, self._open
+        for marked, raft in self._marks:
+            if raft[2] <= batch.last and marked.wall_us <= time_us:
+                self._current_us = max(self._current_us, marked.wall_us)
+        if time_us > self._current_us + TOLERANCE_US:  # the agent was stopped, paused, disconnected or behind
             batch.unobserved_us = [min([self._current_us, *batch.unobserved_us]), time_us]
         self._last, batch.last = revisions, revisions.last
-        self.add(Frame(EVENTS, time_us, revisions.last, revisions.data))
+        self._append(Frame(EVENTS, time_us, revisions.last, revisions.data), time_us)
         while self._open.size >= SEGMENT_BYTES:
             self.due.set()
             self._has_space.clear()
@@ -163,12 +186,19 @@ class Writer:
 
     def add(self, frame: Frame) -> None:
         """Add a frame to the next segment."""
+        now_us = self.now().wall_us
+        is_recent = abs(now_us - frame.time_us) <= TOLERANCE_US  # otherwise it may be from before a jump of the clock
+        self._append(frame, frame.time_us if is_recent else now_us)
+
+    def _append(self, frame: Frame, time_us: int) -> None:
+        times_us = (*self._open.times_us, time_us)
+        self._open.times_us = min(times_us), max(times_us)
         self._open.frames.append(frame)
         self._open.size += len(frame.payload) + FRAME_OVERHEAD
 
-    def mark(self, time_us: int, raft: list[int]) -> None:
+    def mark(self, instant: Instant, raft: list[int]) -> None:
         """Record that the cluster was at the revision `raft[2]` at some moment after a time."""
-        self._marks.append((time_us, raft))
+        self._marks.append((instant, raft))
 
     def _note_witness(self) -> None:
         if self._last is not None:
@@ -188,7 +218,7 @@ class Writer:
         self._seal()
         await self._upload_sealed()
         while self._marks and self._marks[0][1][2] <= self.head.revision:
-            self.head.time_us, self.head.raft = self._marks.popleft()
+            (self.head.time_us, self.head.seen_us), self.head.raft = self._marks.popleft()
             self._current_us = max(self._current_us, self.head.time_us)
         await self._write_head()
 
@@ -198,29 +228,43 @@ class Writer:
             if batch.after_gap:
                 head.gap_start_us = head.time_us if head.snapshot else head.gap_start_us
                 head.snapshot = ""
+                if head.revision:
+                    head.gap_revisions = [*head.gap_revisions, head.revision][-PERIODS_MAX:]
             else:
                 batch.packed = batch.packed or await in_thread(self._pack, batch, head.segment, head.snapshot)
-                name, plain, stored = batch.packed
+                name, stored = batch.packed
                 # Each attempt has its own file objects, because the thread of a canceled one may still be reading.
                 await in_thread(self.store.put, name, io.BytesIO(stored))
-                await self.keep_copy(self.copy, name, io.BytesIO(plain))
                 head.segment = name
                 head.change_bytes += batch.size
                 if period := batch.unobserved_us:
                     earlier = [each for each in head.unobserved_us if each[0] != period[0]]
-                    head.unobserved_us = [*earlier, period][-UNOBSERVED_MAX:]
+                    head.unobserved_us = [*earlier, period][-PERIODS_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
 
-    async def _write_head(self) -> None:
-        head = replace(self.head)
-        if head != self.written:
-            await in_thread(self.store.put, head_name(self.history, head.writer), io.BytesIO(encode_record(head)))
-            self.written = head
+    def _stamped(self) -> Head:
+        now = self.now()
+        self.head.jumps = self.clock.jumps
+        self.head.clock_us, self.head.steady_us = now.wall_us, max(now.steady_us, self.head.steady_us + 1)
+        return replace(self.head)
 
-    def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes, bytes]:
+    async def _write_head(self) -> None:
+        if self.head == self.written:
+            return
+        head = self._stamped()
+        name = journal.record_name(self.history, journal.HEADS, head.steady_us, head.writer)
+        await in_thread(journal.write_record, self.store, name, head)
+        self.written = head
+        self._head_names.append(name)
+        if head.steady_us >= self._checkpoint_at_us:
+            name = journal.record_name(self.history, journal.CHECKPOINTS, head.steady_us, head.writer)
+            await in_thread(journal.write_record, self.store, name, head)
+            self._checkpoint_at_us = head.steady_us + HOUR_US
+
+    def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes]:
         """Compress and encrypt a segment, in memory, so that a full disk does not stop the uploads."""
-        times_us = [frame.time_us for frame in batch.frames]
+        times_us = batch.times_us
         header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": batch.unobserved_us}
         plain = io.BytesIO()
         with io.BufferedWriter(codec.zstd().ZstdFile(plain, "w"), CHUNK_BYTES) as file:
@@ -230,7 +274,7 @@ class Writer:
         stored, tail, suffix = self.prepare(plain, io.BytesIO())
         name = segment_name(self.history, (batch.first, batch.last), (min(times_us), max(times_us)), tail)
         stored.seek(0)
-        return name + suffix, plain.getvalue(), stored.read()
+        return name + suffix, stored.read()
 
     def prepare(self, plain: IO[bytes], spare: IO[bytes]) -> tuple[IO[bytes], str, str]:
         """Encrypt zstd data into `spare` if there are recipients. This blocks.
@@ -241,20 +285,10 @@ class Writer:
         if self.settings.recipients:
             stored = spare
             plain.seek(0)
-            codec.encrypt(plain, stored, self.settings.recipients)
+            codec.encrypt(plain, stored, self._recipients)
         stored.seek(0)
         digest = hashlib.sha256()
         while chunk := stored.read(CHUNK_BYTES):
             digest.update(chunk)
         tail = f"{self.head.writer}-{digest.hexdigest()[:CHECKSUM_DIGITS]}"
         return stored, tail, "" if stored is plain else ENCRYPTED
-
-    async def keep_copy(self, copy: LocalCopy | None, name: str, plain: IO[bytes]) -> None:
-        """Add an object to the local copy, if that is still the current one. If that fails, give the copy up."""
-        if copy is None or copy is not self.copy:
-            return
-        try:
-            await in_thread(copy.write, plain, copy.reserve(name, plain))
-        except (ArchiveError, OSError):
-            if copy is self.copy:
-                self.copy = None

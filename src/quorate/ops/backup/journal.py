@@ -1,0 +1,172 @@
+"""Stores the records of a history without ever overwriting one, because an immutable bucket forbids that.
+
+    HISTORY/writers/WRITER.json                 a writer's first `Head`
+    HISTORY/heads/STEADY-WRITER.json            its later ones, one per second
+    HISTORY/checkpoints/STEADY-WRITER.json      a copy of one head per hour
+    HISTORY/retention.json                      the first `Horizon`
+    HISTORY/retention/NUMBER-RANDOM.json        the later ones
+    HISTORY/refusals/STEADY-CLUSTER.json        a `Refusal`; STEADY is `seen_us` of the head at that time
+
+Superseded records are deleted, but a locked bucket can keep millions. So `heads` is listed from the last checkpoint.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import re
+import secrets
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
+from typing import Final, NamedTuple
+
+from quorate.ops.backup.errors import DamagedError, MissingError
+from quorate.ops.backup.objects import SECOND_US, WRITER
+from quorate.ops.backup.records import (
+    RECORD_BYTES_MAX,
+    WRITERS,
+    Head,
+    Horizon,
+    Record,
+    Refusal,
+    decode_record,
+    encode_record,
+    horizon_name,
+)
+from quorate.ops.backup.store import Store
+
+HEADS: Final = "heads"
+CHECKPOINTS: Final = "checkpoints"
+RETENTION: Final = "retention"
+REFUSALS: Final = "refusals"
+READERS: Final = 32
+ATTEMPTS: Final = 3  # how many records of a series are tried, from the newest
+OVERLAP_US: Final = 60 * SECOND_US  # how far the steady times of concurrent writers can be apart
+_FIRST_HEAD: Final = re.compile(rf".*/{WRITER}\.json")
+_NUMBERED: Final = re.compile(rf".*/(\d{{19}})-({WRITER})\.json", re.ASCII)
+
+
+class Numbered(NamedTuple):
+    """A record in a listing."""
+
+    number: int
+    author: str
+    name: str
+
+
+def record_name(history: str, folder: str, number: int, author: str) -> str:
+    """Return the name of a numbered record."""
+    return f"{history}/{folder}/{number:019}-{author}.json"
+
+
+def list_records(store: Store, history: str, folder: str, start: int = 0) -> Iterator[Numbered]:
+    """Iterate in order over the records from a number on."""
+    for entry in store.entries(f"{history}/{folder}", f"{start:019}" if start > 0 else ""):
+        if found := _NUMBERED.fullmatch(entry.name):
+            yield Numbered(int(found[1]), found[2], entry.name)
+
+
+def write_record(store: Store, name: str, record: Head | Horizon | Refusal) -> None:
+    """Upload a record."""
+    store.put(name, io.BytesIO(encode_record(record)))
+
+
+def read_record(store: Store, kind: type[Record], name: str) -> Record:
+    """Download and parse a record. Raises DamagedError or another ArchiveError."""
+    content = b""
+    for chunk in store.read(name):
+        content += chunk
+        if len(content) > RECORD_BYTES_MAX:
+            raise DamagedError(name, f"is corrupt: it is larger than {RECORD_BYTES_MAX} bytes")
+    return decode_record(kind, name, content)
+
+
+def _read_newest(
+    store: Store, kind: type[Record], series: list[list[str]], damaged: list[DamagedError]
+) -> list[Record]:
+    """Return the last readable record of each series of names. Add the corrupt ones to `damaged`."""
+
+    def read(names: list[str]) -> Record | None:
+        for name in reversed(names[-ATTEMPTS:]):
+            try:
+                return read_record(store, kind, name)
+            except MissingError:  # deleted since the listing
+                pass
+            except DamagedError as error:
+                damaged.append(error)
+        return None
+
+    with ThreadPoolExecutor(READERS) as pool:
+        return [each for each in (pool.map if store.page_size else map)(read, series) if each is not None]
+
+
+def _by_author(records: Iterable[Numbered]) -> list[list[str]]:
+    series: dict[str, list[str]] = {}
+    for each in records:
+        series.setdefault(each.author, []).append(each.name)
+    return list(series.values())
+
+
+def read_heads(store: Store, history: str, damaged: list[DamagedError], limit: int | None = None) -> list[Head]:
+    """Return the last head of each recent writer, and the first head of all writers, or of the latest `limit`."""
+    first = [each for each in store.entries(f"{history}/{WRITERS}") if _FIRST_HEAD.fullmatch(each.name)]
+    first.sort(key=lambda each: -each.modified_s)
+    checkpoint = list(list_records(store, history, CHECKPOINTS))[-1:]
+    later = list_records(store, history, HEADS, checkpoint[0].number - OVERLAP_US if checkpoint else 0)
+    series = _by_author(sorted([*checkpoint, *later])) + [[each.name] for each in first[:limit]]
+    return _read_newest(store, Head, series, damaged)
+
+
+def read_heads_after(store: Store, history: str, steady_us: int) -> list[Head]:
+    """Return the last head of each writer that has written one after a time."""
+    return _read_newest(store, Head, _by_author(list_records(store, history, HEADS, steady_us + 1)), [])
+
+
+def newest_head(heads: Iterable[Head]) -> Head:
+    """Return the head that has got furthest, or an empty one."""
+    return max(heads, key=lambda head: (head.revision, head.seen_us, head.steady_us), default=Head())
+
+
+def read_horizon(store: Store, history: str, damaged: list[DamagedError]) -> Horizon:
+    """Return the newest readable retention record, or an empty one. Add the others to `damaged`."""
+    names = [horizon_name(history), *[each.name for each in list_records(store, history, RETENTION)]]
+    before = len(damaged)
+    for horizon in _read_newest(store, Horizon, [names], damaged):
+        return horizon
+    if len(damaged) == before:
+        damaged.append(MissingError(names[-1]))
+    return Horizon()
+
+
+def write_horizon(store: Store, history: str, horizon: Horizon) -> None:
+    """Add a retention record."""
+    number = max((each.number for each in list_records(store, history, RETENTION)), default=0) + 1
+    write_record(store, record_name(history, RETENTION, number, secrets.token_hex(6)), horizon)
+
+
+def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[Refusal]:
+    """Return the clusters that were refused since the history was last written."""
+    return _read_newest(store, Refusal, _by_author(list_records(store, history, REFUSALS, tip.seen_us)), damaged)
+
+
+def write_refusal(store: Store, history: str, tip: Head, refusal: Refusal) -> None:
+    """Record a refusal, unless that cluster has one at this tip."""
+    cluster = hashlib.sha256(f"{refusal.cluster_id} {refusal.history_id}".encode()).hexdigest()[:12]
+    name = record_name(history, REFUSALS, tip.seen_us, cluster)
+    if not store.exists(name):
+        write_record(store, name, refusal)
+
+
+def superseded(store: Store, history: str, tip: Head) -> Iterator[Iterable[str]]:
+    """Yield for each folder the records that no reader needs any more, oldest first."""
+
+    def before(folder: str, number: int) -> Iterator[str]:
+        return (each.name for each in takewhile(lambda r: r.number < number, list_records(store, history, folder)))
+
+    yield before(HEADS, tip.steady_us - OVERLAP_US)
+    yield before(REFUSALS, tip.seen_us)
+    yield [each.name for each in list_records(store, history, CHECKPOINTS)][:-1]
+    # The last but one stays, for a reader that has listed the folder just before the last one was written.
+    horizons = [each.name for each in list_records(store, history, RETENTION)]
+    yield [horizon_name(history), *horizons][:-2]
