@@ -13,7 +13,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorate.cli.etcdctl.timespec import parse_when
+from quorate.cli.etcdctl.timespec import parse_time_flag, parse_when, show_time
+from quorate.cli.framework.program import ExitError
 from quorate.client import Client, EtcdError
 from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
@@ -69,6 +70,37 @@ def test_times_before_a_daylight_saving_change_use_the_old_offset() -> None:
     before = datetime(2026, 3, 29, 0, 30, tzinfo=UTC) + MINUTE
     assert [parse_when(text, now) for text in ("01:30", "2026-03-29 01:30")] == [before] * 2
     assert parse_when("05:00", now) == datetime(2026, 3, 28, 4, 0, tzinfo=UTC) + MINUTE
+
+
+@pytest.mark.usefixtures("berlin")
+@pytest.mark.parametrize(
+    ("text", "choices"),
+    [
+        ("14.05", "write 14:05; for a date"),
+        ("9-05", "write 09:05;"),
+        ("2026-03-02 14.05", "write 2026-03-02T14:05"),
+        ("2026-03-02 14:05.30", "write 2026-03-02T14:05:30"),
+        ("2026-03-02_14-05-30Z", "write 2026-03-02T14:05:30Z"),
+        ("2026-03-02T14-05", "2026-03-02T14:05; for the time zone UTC-05, write 2026-03-02T14:00-05:00"),
+        ("2026-03-02 14.5", "expected a time"),
+        ("2026-03-02+02:00", "expected a time"),
+        ("02:30", "go back; write 2026-10-25T02:30:00+02:00 or 2026-10-25T02:30:00+01:00"),
+        ("2025-10-26 02:00", "go back; write 2025-10-26T02:00:00+02:00 or 2025-10-26T02:00:00+01:00"),
+        ("2026-03-29 02:30", "go forward; write 2026-03-29T01:30:00+01:00 or 2026-03-29T03:30:00+02:00"),
+    ],
+)
+def test_ambiguous_time_is_refused_with_the_choices(text: str, choices: str) -> None:
+    with pytest.raises(ExitError) as refused:
+        parse_time_flag("to", text, datetime(2026, 10, 26, 1).astimezone())
+    assert choices in refused.value.text
+
+
+@pytest.mark.usefixtures("berlin")
+def test_repeated_hour_is_accepted_as_printed_and_before_it_repeats() -> None:
+    first, second = (datetime(2026, 10, 25, hour, 30, tzinfo=UTC) for hour in (0, 1))
+    assert parse_when("02:30", first + MINUTE, exact=True) == first
+    for when in (first, second):
+        assert parse_when(show_time(when.timestamp()), second, exact=True) == when
 
 
 @pytest.mark.parametrize("text", ["", "soon", "10", "ago", "25:00", "10 parsecs ago", "5mm"])

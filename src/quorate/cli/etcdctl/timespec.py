@@ -1,4 +1,4 @@
-"""Parse the time of `get --at`, such as "10 minutes ago", 90m, 14:05 or 2026-12-21T14:05:00Z."""
+"""Parse the time of `--at` and `--to`, such as "10 minutes ago", 90m, 14:05 or 2026-12-21T14:05:00Z."""
 
 from __future__ import annotations
 
@@ -17,6 +17,16 @@ _PART = re.compile(r"(\d+)\s*(seconds?|minutes?|mins?|hours?|days?|[smhd])(?=\W|
 _CLOCK = re.compile(r"(\d{1,2}):(\d\d)(?::(\d\d))?(Z?)")
 _UTC = re.compile(r"(?<=\d) *(UTC|GMT|Z)$", re.IGNORECASE)
 _WRITTEN = re.compile(r"(^|[ T])\d{1,2}:\d\d(?P<second>:\d\d)?(?P<fraction>[.,]\d)?")  # finds a time's precision
+# ISO 8601 reads the dot in 14.05 as a fraction, and the hyphen in 14-05 as a time zone.
+_SEPARATED = re.compile(
+    r"(?:(?P<date>\d{4}-?\d\d-?\d\d)\D)?(?P<clock>\d\d?[-.,]\d\d(?:[-.,]\d\d)?|\d\d?:\d\d[.,]\d\d)"
+    r"(?P<zone>Z| ?[-+]\d\d:?\d\d)?"
+)
+_MISREAD = re.compile(r"\d{4}-?\d\d-?\d\d(\+|\D\d\d(:?\d\d)?[.,])")  # a zone without a time; a fraction without seconds
+
+
+class AmbiguousTimeError(ValueError):
+    """A time has several meanings. The text gives the choices."""
 
 
 def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
@@ -33,17 +43,17 @@ def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
     parts = _PART.findall(ago)
     if parts and not _PART.sub("", ago):
         return now - timedelta(seconds=sum(int(number) * _UNITS[unit[0]] for number, unit in parts))
+    _check_separators(text)
     clock = _CLOCK.fullmatch(text)
     if clock:
         hour, minute, second = [int(each or 0) for each in clock.groups()[:3]]
         zone = UTC if clock[4] else None
-        today = datetime.combine(now.astimezone(zone), time(hour, minute, second), zone)
-        found = today.astimezone()
-        if found > now:
-            found = (today - timedelta(days=1)).astimezone()
+        found = datetime.combine(now.astimezone(zone), time(hour, minute, second), zone)
+        if _instants(found)[0] > now:
+            found -= timedelta(days=1)
     else:
         found = datetime.fromisoformat(text)
-        found = found if found.tzinfo else found.astimezone()
+    found = _only_instant(found, now)
     written = _WRITTEN.search(text)
     if exact or written is None or written["fraction"]:
         return found
@@ -51,13 +61,49 @@ def parse_when(text: str, now: datetime, exact: bool = False) -> datetime:
     return max(found, min(end, now))
 
 
+def _check_separators(text: str) -> None:
+    if typed := _SEPARATED.fullmatch(text):
+        numbers = [each.zfill(2) for each in re.split(r"\D", typed["clock"])]
+        clock, day = ":".join(numbers), f"{typed['date']}T" if typed["date"] else ""
+        time.fromisoformat(clock)
+        choices = f"for the time of day, write {day}{clock}{(typed['zone'] or '').strip()}"
+        if not day:
+            choices += "; for a date, write YYYY-MM-DD"
+        elif re.fullmatch(r"\d\d-(0\d|1[0-2])", typed["clock"]) and not typed["zone"]:
+            choices += f"; for the time zone UTC-{numbers[1]}, write {day}{numbers[0]}:00-{numbers[1]}:00"
+        raise AmbiguousTimeError(f"{typed['clock']} is ambiguous; {choices}")
+    if _MISREAD.match(text):
+        raise ValueError(text)
+
+
+def _instants(when: datetime) -> list[datetime]:
+    """Return what a time can mean: two instants if a change of the local clocks repeats or skips it."""
+    return sorted({when.replace(fold=fold).astimezone() for fold in (0, 1)})
+
+
+def _only_instant(when: datetime, now: datetime) -> datetime:
+    first, *others = _instants(when)
+    is_repeated = first.replace(tzinfo=None) == when
+    if not others or (is_repeated and others[0] > now):
+        return first
+    why = "occurs twice, because the clocks go back" if is_repeated else "does not exist, because the clocks go forward"
+    raise AmbiguousTimeError(f"this local time {why}; write {first.isoformat()} or {others[0].isoformat()}")
+
+
+def parse_time_flag(name: str, text: str, now: datetime, exact: bool = False) -> datetime:
+    """Like `parse_when`, for the value of a flag. Raises ExitError."""
+    try:
+        return parse_when(text, now, exact)
+    except AmbiguousTimeError as error:
+        raise bad_args(f"invalid --{name} {text!r}: {error}") from None
+    except (ValueError, OverflowError):
+        raise bad_args(f"invalid --{name} {text!r}: expected a time such as {FORMS}") from None
+
+
 def revision_then(context: Context, text: str) -> int:
     """Return the revision that was current at a time, and print it on stderr. Raises ExitError."""
     now = datetime.now().astimezone()
-    try:
-        when = parse_when(text, now)
-    except (ValueError, OverflowError):
-        raise bad_args(f"invalid --at {text!r}: expected a time such as {FORMS}") from None
+    when = parse_time_flag("at", text, now)
     if when > now:
         raise bad_args(f"invalid --at: {show_time(when.timestamp())} is in the future")
     try:
@@ -69,5 +115,6 @@ def revision_then(context: Context, text: str) -> int:
 
 
 def show_time(time_s: float) -> str:
-    """Format a Unix time as local time, to the second."""
-    return datetime.fromtimestamp(time_s).isoformat(" ", "seconds")
+    """Format a Unix time as local time, to the second. A time in a repeated hour gets its offset."""
+    local = datetime.fromtimestamp(time_s)
+    return (local.astimezone() if len(_instants(local)) > 1 else local).isoformat(" ", "seconds")

@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 from quorate.base.gotext import encode
 from quorate.base.units import human_bytes
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.timespec import FORMS, parse_when
+from quorate.cli.etcdctl.timespec import parse_time_flag
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
@@ -80,13 +80,17 @@ def target_of(context: Context) -> Target:
 
 
 def _time_of(text: str) -> int:
-    now = datetime.now().astimezone()
-    try:
-        when = parse_when(text, now, exact=True)
-        when.astimezone()  # raises for a year that cannot be shown
-    except (ValueError, OverflowError):
-        raise bad_args(f"invalid --to {text!r}: expected a time such as {FORMS}") from None
-    return from_datetime(when)
+    return from_datetime(parse_time_flag("to", text, datetime.now().astimezone(), exact=True))
+
+
+def source_of(context: Context) -> str:
+    """Return the archive that --from names, or "" without that flag. Raises ExitError."""
+    if "from" in context.changed and not context.text("from"):
+        raise bad_args("--from is empty; it needs the archive's directory or URL")
+    for name in ("identity", "history"):
+        if name in context.changed and "from" not in context.changed:
+            raise bad_args(f"--{name} applies only together with --from")
+    return context.text("from")
 
 
 @contextmanager
