@@ -1,9 +1,15 @@
-"""Checks the --backup-* settings, and runs --backup-restore-if-empty before the member starts."""
+"""Checks the --backup-* settings, and runs --backup-restore-if-empty before the member starts.
+
+A wrong setting stops only a member without data. A member with data logs a warning. Its agent gets the same settings,
+so it fails and is restarted, which the metrics show. A wrong setting is never replaced by its default, because that
+could mean plaintext backups or a shorter retention.
+"""
 
 from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from typing import Final
 
 from quorate.cli.etcd.values import SettingError, Values
@@ -23,30 +29,68 @@ _CALLER: Final = "etcdmain/config.go"
 
 def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
     """Check the backup settings without accessing the store, and normalize the recipients. Raises SettingError."""
-    if not settings.backup_url:
-        for name in _DEPENDENT:
-            if name in values.changed and values.value(name):
-                raise SettingError(f"--{name} requires --backup-url; without it, nothing is backed up")
+    for check in (_check_agent, _check_restore) if settings.backup_url else (_check_unused,):
+        try:
+            check(values, settings)
+        except SettingError as error:
+            if not _has_data(settings):
+                raise
+            effect = "backs up nothing until it is fixed" if check is _check_agent else "ignores it"
+            log.warn(
+                _CALLER, f"invalid backup setting; the member has data, so it starts and {effect}", error=str(error)
+            )
+    if settings.backup_restore_if_empty and settings.backup_recipients and not settings.backup_identity:
+        log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
+
+
+def _has_data(settings: MemberSettings) -> bool:
+    """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
+    from quorate.runtime.disk import OsDisk
+    from quorate.storage.wal import has_segments
+
+    with suppress(OSError):
+        return os.path.isdir(settings.server.member_dir) and has_segments(OsDisk(), settings.server.wal_dir)
+    return False
+
+
+def _check_unused(values: Values, _: MemberSettings) -> None:
+    for name in _DEPENDENT:
+        if name in values.changed and values.value(name):
+            raise SettingError(f"--{name} requires --backup-url; without it, nothing is backed up")
+
+
+def _check_encryption(values: Values, settings: MemberSettings) -> None:
+    """If encryption seems to be intended but has no recipient, set an empty one, which the agent refuses."""
+    if settings.backup_recipients:
         return
-    _check_agent(settings, "backup-recipient" in values.changed)
     ignored = [*values.ignored, *[name for name, value in os.environ.items() if name.startswith("ETCD_") and value]]
-    if not settings.backup_recipients and (meant := next(filter(_ENCRYPTION.search, ignored), "")):
+    settings.backup_recipients = [""]
+    if "backup-recipient" in values.changed:  # as from an unset variable; `_check_agent` reports it
+        return
+    if meant := next(filter(_ENCRYPTION.search, ignored), ""):
         raise SettingError(
             f"the setting {meant.removeprefix('unknown key ').partition(':')[0]} is not used, so backups would not be "
             "encrypted; set backup-recipient (with --config-file, only in that file), or remove it"
         )
+    if settings.backup_identity:  # it may have been mistaken for the recipient
+        _check_identity(settings)
+    settings.backup_recipients = []
+
+
+def _check_identity(settings: MemberSettings) -> None:
     if "AGE-SECRET-KEY-" in settings.backup_identity.upper():
         raise SettingError("--backup-identity must be the path of a file, not the secret key itself")
-    if settings.backup_restore_if_empty:
-        if not settings.auto_membership:
-            _check_alone(settings)
-        if settings.backup_recipients and not settings.backup_identity:
-            log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
-    elif settings.backup_identity:
+    if settings.backup_identity and not settings.backup_restore_if_empty:
         raise SettingError("--backup-identity is used only by --backup-restore-if-empty; backups need no secret key")
 
 
-def _check_agent(settings: MemberSettings, has_recipient: bool) -> None:
+def _check_restore(_: Values, settings: MemberSettings) -> None:
+    _check_identity(settings)
+    if settings.backup_restore_if_empty and not settings.auto_membership:
+        _check_alone(settings)
+
+
+def _check_agent(values: Values, settings: MemberSettings) -> None:
     from quorate.ops.backup.agent.agent import check_settings
     from quorate.ops.backup.agent.settings import AgentSettings
     from quorate.ops.backup.codec import parse_recipients
@@ -54,10 +98,10 @@ def _check_agent(settings: MemberSettings, has_recipient: bool) -> None:
     from quorate.ops.backup.policy import parse_policy
     from quorate.ops.backup.scratch import Scratch
 
+    _check_encryption(values, settings)  # first, because the other problems can pass while the member runs
     name = "backup-recipient"
     try:
-        # An empty recipient, as from an unset variable, must not mean plaintext.
-        settings.backup_recipients = parse_recipients(settings.backup_recipients or [""] * has_recipient)
+        settings.backup_recipients = parse_recipients(settings.backup_recipients)
         name = "backup-keep"
         if settings.backup_keep:
             parse_policy(settings.backup_keep)
@@ -97,19 +141,20 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     from quorate.runtime.startup.archive import spawn_restore
     from quorate.storage.wal import has_segments
 
-    server = settings.server
+    server, has_data = settings.server, _has_data(settings)
     try:
         has_wal = has_segments(OsDisk(), server.wal_dir)
         if (has_wal or settings.auto_membership) and not os.path.exists(f"{server.data_dir}/{STAGING}"):
             return True
-        task = "clean" if settings.auto_membership else "restore"  # automatic membership decides later who restores
+        # Automatic membership decides later which member restores.
+        task = "clean" if has_data or settings.auto_membership else "restore"
         process, stdin = spawn_restore(settings, task, settings.peer_urls(), settings.initial_cluster_token)
     except OSError as error:
         log.error(CALLER, "failed to restore from the archive", error=str(error))  # noqa: TRY400
-        return False
+        return has_data
     with process, stdin:
         for line in process.stdout or ():
             relay(log, line)
-        if status := process.wait():
+        if (status := process.wait()) and not has_data:
             log.error(CALLER, "the member has no data and was not restored; refusing to start", status=status)
-    return status == 0
+    return status == 0 or has_data
