@@ -19,6 +19,25 @@ DATA_DIR=/var/lib/etcd
 CONF=/etc/etcd/etcd.conf
 PROGRAM=/usr/local/bin/etcd
 
+# Sets ARCHIVE to the member's backup URL, and exports the store's credentials. The files are not run as scripts,
+# because systemd does not interpret characters such as & and $ in them.
+load_backup_settings() {
+    local file line name value
+    for file in "$@"; do
+        [ -r "$file" ] || continue
+        while read -r line || [ -n "$line" ]; do
+            [[ $line =~ ^([A-Za-z_][A-Za-z0-9_]*)[[:space:]]*=[[:space:]]*(.*[^[:space:]])? ]] || continue
+            name=${BASH_REMATCH[1]} value=${BASH_REMATCH[2]}
+            if [[ $value == \"*\" || $value == \'*\' ]]; then value=${value:1:${#value}-2}; fi
+            case $name in
+            ETCD_BACKUP_URL) ARCHIVE=$value ;;
+            AWS_* | AZURE_* | GOOGLE_* | SSL_CERT_*) export "$name=$value" ;;
+            esac
+        done <"$file"
+    done
+}
+load_backup_settings "$CONF" /etc/etcd/backup.env
+
 stop_member() {
     systemctl stop etcd
 }
