@@ -1,4 +1,4 @@
-"""Read gzip- and zstd-compressed snapshot files.
+"""Read snapshot files that are compressed with gzip, zstd or zip.
 
 The database reader maps its file, so the snapshot is first decompressed into a temporary file. That file has no name:
 the operating system removes it when the process exits, even after SIGKILL.
@@ -11,6 +11,7 @@ import io
 import os
 import shutil
 import tempfile
+import zipfile
 import zlib
 from types import ModuleType
 from typing import IO, Final
@@ -23,8 +24,10 @@ from quorate.runtime.disk import OsDisk, OsFile
 
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = (b"\x28\xb5\x2f\xfd", b"\x50\x2a\x4d\x18")  # pzstd begins with a skippable frame
+_ZIP: Final = b"PK\x03\x04"
+_BOLT_MAGIC: Final = b"\xed\xda\x0c\xed"  # after the 16 bytes of the first page's header
 _UNSUPPORTED: Final = (
-    ("a tar archive", 257, b"ustar"), ("a zip archive", 0, b"PK\x03\x04"), ("xz data", 0, b"\xfd7zXZ\0"),
+    ("a tar archive", 257, b"ustar"), ("a zip archive", 0, _ZIP), ("xz data", 0, b"\xfd7zXZ\0"),
     ("bzip2 data", 0, b"BZh"), ("gzip data", 0, _GZIP), ("zstd data", 0, _ZSTD[0]),
 )  # fmt: skip
 
@@ -58,7 +61,7 @@ def _decompress(path: str) -> IO[bytes] | None:
     """Return a temporary file with the decompressed content, or None if the file is not compressed."""
     with open(path, "rb") as source:
         head = os.pread(source.fileno(), 4, 0)
-        reader: io.BufferedIOBase
+        reader: io.BufferedIOBase | IO[bytes]
         corrupt: tuple[type[Exception], ...]
         if head.startswith(_GZIP):
             kind, reader, corrupt = "gzip", gzip.GzipFile(fileobj=source), (gzip.BadGzipFile, zlib.error)
@@ -67,6 +70,8 @@ def _decompress(path: str) -> IO[bytes] | None:
             window = zstd.DecompressionParameter.window_log_max  # raised for `zstd --long`
             options = {window: window.bounds()[1]}
             kind, reader, corrupt = "zstd", zstd.ZstdFile(source, options=options), (zstd.ZstdError,)
+        elif head == _ZIP:
+            kind, reader, corrupt = "zip", _open_in_zip(path, source), (zipfile.BadZipFile, zlib.error)
         else:
             _refuse_archive(path, source)
             return None
@@ -85,6 +90,25 @@ def _decompress(path: str) -> IO[bytes] | None:
             ) from None
     _refuse_archive(path, target)
     return target
+
+
+def _open_in_zip(path: str, source: IO[bytes]) -> IO[bytes]:
+    """Open the only database in a zip archive. Other files, such as RKE's cluster state, are ignored."""
+    try:
+        archive, found = zipfile.ZipFile(source), []
+        for entry in archive.infolist():
+            with archive.open(entry) as file:
+                if file.read(20)[16:] == _BOLT_MAGIC:
+                    found.append(entry)
+    except (zipfile.BadZipFile, zlib.error, EOFError, ValueError):
+        raise CorruptError(path, source.tell(), "the zip-compressed file is truncated or corrupt") from None
+    except RuntimeError:
+        raise BackupError(
+            f"{path} has a password or an unsupported compression method; extract the snapshot file from it first"
+        ) from None
+    if len(found) != 1:
+        raise BackupError(f"{path} contains {len(found) or 'no'} etcd databases; extract the file to use from it first")
+    return archive.open(found[0])
 
 
 def _refuse_archive(path: str, file: IO[bytes]) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import Final
 
+from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.cli.etcdctl.access import simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdutl.compressed import SnapshotDisk
@@ -24,6 +25,7 @@ from quorate.ops.backup.store import atomic_file
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
+from quorate.ops.offline.status import digest_of
 from quorate.runtime.disk import OsDisk
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
@@ -48,6 +50,10 @@ def run(context: Context) -> None:
         if os.path.isfile(url):
             _from_snapshot_file(context, url, target, wants_json)
             return
+        if context.on("skip-hash-check"):
+            raise bad_args(
+                "--skip-hash-check applies only to a snapshot file, and the argument is not an existing file"
+            )
         restored = _to_file(context, url, target, output) if output else _to_data_dir(context, url, target, data_dir)
     except BackupError as error:
         hint = "; move its content aside, or choose another directory" if "not empty" in str(error) else ""
@@ -86,11 +92,33 @@ def _from_snapshot_file(context: Context, path: str, target: Target, wants_json:
         )
     bump = context.number("bump-revision") if "bump-revision" in context.changed else BUMP
     with opened(context, path):
-        cluster_id = restore_member_from_file(SnapshotDisk(path, 0), _options(context, path), bump)
+        disk, options = SnapshotDisk(path, 0), _options(context, path)
+        with closing(disk.open(path, read_only=True)) as file:
+            size = file.size()
+            _check_size(path, size, options.skip_hash_check)
+            if options.skip_hash_check:
+                digest = digest_of(file, size - DIGEST_BYTES if has_digest(size) else size)
+                if digest != file.read_at(DIGEST_BYTES, size - DIGEST_BYTES):
+                    # The end of this file does not identify its state, and the cluster ID must.
+                    options.initial_cluster_token += f"-{digest.hex()}"
+        cluster_id = restore_member_from_file(disk, options, bump)
+    if not has_digest(size):
+        warn("a copied database lacks any writes that were only in the WAL; restore all members from this one copy")
     data_dir = context.text("data-dir")
     fields = {"data_dir": data_dir, "bump_revision": bump, "cluster_id": f"{cluster_id:x}"}
     text = f"Created {clean(data_dir)} for cluster {cluster_id:x}, with the revision raised by {bump}."
     context.print(f"{json.dumps(fields) if wants_json else text}\n")
+
+
+def _check_size(path: str, size: int, skip_hash_check: bool) -> None:
+    if size <= DIGEST_BYTES:
+        problem = "is too short to be a snapshot" if size else "is empty"
+        raise BackupError(f"{path} {problem}; download or copy it again, or use another backup")
+    if not has_digest(size) and not skip_hash_check:
+        raise BackupError(
+            f"{path} has no checksum. If it is a copy of member/snap/db, add --skip-hash-check. "
+            "Otherwise it is truncated, or is not a snapshot"
+        )
 
 
 def _options(context: Context, path: str = "") -> RestoreOptions:
@@ -107,6 +135,7 @@ def _options(context: Context, path: str = "") -> RestoreOptions:
         cluster or ",".join(f"{name}={url}" for url in peer_urls),
         context.text("initial-cluster-token"),
         peer_urls,
+        skip_hash_check=context.on("skip-hash-check"),
         resolve=resolve_host,
     )
 
@@ -122,7 +151,11 @@ def _as_text(context: Context, target: Target, restored: Restored) -> str:
     if "," in context.text("initial-cluster"):
         time_us = target.time_us
         point = f"--revision={restored.revision}" if time_us is None else f"--to={show_time(time_us, 'microseconds')}"
-        lines.append("Restore the other members with these flags, and check that they print the same cluster:")
+        lines.append("Run the same command on each other member, with its own --name. All must print this cluster.")
+        if time_us is None:
+            lines.append("If one does not, empty its directory, and select the state with these flags:")
+        else:
+            lines.append("Replace --to with these flags, because a relative or local time can differ there:")
         lines.append(f"  --history={restored.history} {point} --bump-revision={restored.bump}")
     return "".join(f"{line}\n" for line in lines)
 

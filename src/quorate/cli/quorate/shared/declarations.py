@@ -14,3 +14,4 @@ HISTORY_FLAG = text("history", "name or number of the archive's history to use, 
 WORK_DIR_FLAG = text("work-dir", "directory for temporary files (default: $TMPDIR, or /var/tmp)")
 TO_FLAG = text("to", 'time to go back to, such as "10 minutes ago", 14:05:30 or 2026-12-21T14:05:30Z')
 REVISION_FLAG = number("revision", "revision to go back to")
+BEFORE_DELETE_FLAG = text("before-delete", "go back to just before this key was last deleted")

@@ -1,0 +1,71 @@
+"""`quorate restore FILE`, with the files that other tools leave behind."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import json
+import zipfile
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.e2e.backup.harness import content_of_file, fails, succeeds
+from tests.support.oracle import running
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+
+@pytest.fixture(scope="module")
+def database() -> bytes:
+    with running("upstream") as member:
+        with BlockingClient(member.endpoint, timeout_s=30) as client:
+            client.put("key", "first value")
+        member.stop()
+        return Path(member.data_dir, "member/snap/db").read_bytes()
+
+
+def zipped(*contents: bytes) -> bytes:
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.mkdir("backup")
+        for number, content in enumerate(contents):
+            archive.writestr(f"backup/{number}", content)
+    return file.getvalue()
+
+
+def restored_cluster(path: Path, content: bytes, *flags: str) -> str:
+    path.write_bytes(content)
+    output = succeeds("restore", path, f"--data-dir={path}.d", "-w", "json", *flags)
+    assert list(content_of_file(Path(f"{path}.d/member/snap/db")).keys) == [b"key"]
+    return json.loads(output)["cluster_id"]
+
+
+def test_different_copies_of_a_database_give_different_clusters(database: bytes, tmp_path: Path) -> None:
+    copies = {"a": database, "b": zipped(database), "c": database.replace(b"first value", b"other value")}
+    a, b, c = (restored_cluster(tmp_path / name, content, "--skip-hash-check") for name, content in copies.items())
+    assert a == b != c
+
+
+def test_a_zip_gives_the_same_cluster_as_the_snapshot_in_it(database: bytes, tmp_path: Path) -> None:
+    snapshot = database + sha256(database).digest()
+    cluster = restored_cluster(tmp_path / "plain", snapshot)
+    assert restored_cluster(tmp_path / "zip", zipped(b"{}", snapshot)) == cluster
+    assert restored_cluster(tmp_path / "unchecked", snapshot, "--skip-hash-check") == cluster
+
+
+def test_unusable_files_are_explained(database: bytes, tmp_path: Path) -> None:
+    for content, problem in [
+        (b"", "is empty"),
+        (gzip.compress(b""), "is empty"),
+        (b"Not Found", "too short"),
+        (database, "add --skip-hash-check"),
+        (zipped(database)[:-30], "truncated"),
+        (zipped(b"{}"), "contains no etcd databases"),
+        (zipped(database, database), "contains 2 etcd databases"),
+    ]:
+        (tmp_path / "file").write_bytes(content)
+        assert problem in fails("restore", tmp_path / "file", f"--data-dir={tmp_path}/data")
+        assert not (tmp_path / "data").exists()
