@@ -69,7 +69,7 @@ async def history(
                 step = Revision(PUT, pair.mod_revision, pair.version, pair.create_revision, pair.lease, pair.value)
             else:
                 since = since or max(found.revision - SEARCHED_REVISIONS, 1)
-                deleted = await _last_deletion(client, key, since, revision or found.revision)
+                deleted = await last_deletion(client, key, since, revision or found.revision)
                 if not deleted:
                     found.searched = since if since > 1 else 0
                     return found
@@ -84,7 +84,7 @@ async def history(
     return found
 
 
-async def _last_deletion(client: Client, key: bytes, since: int, until: int) -> int:
+async def last_deletion(client: Client, key: bytes, since: int, until: int) -> int:
     """Return the last revision from `since` on that deleted a key that is absent at `until`, or 0 if there is none.
 
     Raises CompactedError if the search reaches the compacted revision first.

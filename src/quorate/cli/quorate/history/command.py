@@ -6,6 +6,7 @@ import base64
 import json
 import re
 import sys
+from collections import deque
 from collections.abc import Sequence
 
 from quorate.base.gotext import encode
@@ -15,14 +16,22 @@ from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.etcdctl.timespec import show_time
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
-from quorate.cli.framework.terminal import CYAN, GREEN, RED, columns, paint
+from quorate.cli.framework.terminal import CYAN, GREEN, RED, clean, columns, paint
+from quorate.cli.quorate.shared.archive import opened, source_of
 from quorate.cli.quorate.shared.hints import show_key, undo_command
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError
+from quorate.ops.backup import objects
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.key_changes import search, value_at
+from quorate.ops.backup.target import Target, choose_history, locate
 from quorate.ops.keys.changes import Changes, changes_under
 from quorate.ops.keys.history import DELETE, History, Revision, history
 from quorate.ops.keys.rendering import difference
 from quorate.ops.keys.times import times_of
+
+_MORE = "older changes exist; raise --limit to see more\n"
 
 
 def run(context: Context) -> None:
@@ -46,35 +55,74 @@ def run(context: Context) -> None:
         if has_prefix:
             changed = await changes_under(client, key, limit=limit, since=since)
             times = await times_of(client, [change.revision for change in changed.changes])
-            return _changes_json(key, changed, times) if wants_json else _changes_text(context, changed, times)
+            if wants_json:
+                return json.dumps(_changes_json(key, changed, times)) + "\n"
+            return _changes_text(context, changed, times, _changes_end(changed))
         if span:
-            return await _difference(client, key, *span)
+            return _difference(span, [await _value(client, key, revision) for revision in span])
         found = await history(client, key, limit=limit, since=since)
         times = await times_of(client, [step.mod_revision for step in found.revisions])
-        return as_json(key, found, times) if wants_json else as_text(found, times)
+        return json.dumps(as_json(key, found, times)) + "\n" if wants_json else as_text(found, times)
 
-    context.print(ask(context, fetch))
+    if url := source_of(context):
+        with opened(context, url) as archive:
+            text = _from_archive(context, archive, key, span, wants_json)
+    else:
+        text = ask(context, fetch)
+    context.print(text)
+
+
+def _from_archive(
+    context: Context, archive: Archive, key: bytes, span: tuple[int, int] | None, wants_json: bool
+) -> str:
+    histories = load_histories(archive.store)
+    chosen = choose_history(histories, Target(history=context.text("history")))
+    if span:
+        points = [locate(archive, [chosen], Target(revision=max(revision, 1))) for revision in span]
+        return _difference(span, [value_at(archive, point, key) for point in points])
+    has_prefix = "prefix" in context.changed
+    found = search(
+        archive, chosen, key, prefix=has_prefix, limit=context.number("limit"), since=context.number("since")
+    )
+    ends = f"the archive ends at revision {found.last}"
+    if (window := chosen.windows()[-1]).last == found.last:
+        ends += f" ({objects.show_time(window.end_us)})"
+    notes = [ends, *found.notes]
+    if others := [each.name for each in histories if each is not chosen]:
+        notes.append(f"this is the history {chosen.name}; --history selects another: {', '.join(others)}")
+    times = [each.written_s for each in found.seen]
+    changes = Changes(found.last, found.first, False, deque(each.change for each in found.seen), found.more)
+    steps = [each.step for each in found.seen if each.step]
+    if wants_json:
+        of_key = History(steps, found.more, found.first, found.last)
+        fields = _changes_json(key, changes, times) if has_prefix else as_json(key, of_key, times)
+        return json.dumps({**fields, "archive_history": chosen.name, "notes": notes}) + "\n"
+    end = "".join(f"{clean(note)}\n" for note in notes) + (_MORE if found.more else "")
+    if has_prefix:
+        return _changes_text(context, changes, times, end)
+    return (as_text(History(steps), times) if steps else "no changes of this key found\n") + end
 
 
 def _span(wanted: str) -> tuple[int, int]:
-    """Parse --diff into (old, new). If only one revision is given, old is 0, which means the revision before new."""
+    """Parse --diff into (old, new). If only one revision is given, old is the revision before it."""
     match = re.fullmatch(r"(?:(\d+)\.\.)?(\d+)", wanted)
     if match is None or not int(match[2]):
         raise bad_args(f"invalid --diff {wanted!r}: expected two revisions (8..12) or one (12)")
-    return int(match[1] or 0), int(match[2])
+    return int(match[1] or 0) or int(match[2]) - 1, int(match[2])
 
 
-async def _difference(client: Client, key: bytes, old: int, new: int) -> str:
-    """Return the colored diff of a key's value between two revisions."""
-    values = []
-    for revision in (old or new - 1, new):
-        try:
-            pair = await client.get(key, revision=revision) if revision else None
-        except CompactedError:
-            text = f"revision {revision} is compacted; `quorate history KEY` lists the remaining revisions"
-            raise ExitError(ERROR, text) from None
-        values.append(pair.value if pair else b"")
-    lines = difference(values[0], values[1], f"revision {old or new - 1}", f"revision {new}")
+async def _value(client: Client, key: bytes, revision: int) -> bytes:
+    try:
+        pair = await client.get(key, revision=revision) if revision else None
+    except CompactedError:
+        text = f"revision {revision} is compacted; `quorate history KEY` lists the remaining revisions"
+        raise ExitError(ERROR, f"{text}, and --from URL reads a backup") from None
+    return pair.value if pair else b""
+
+
+def _difference(span: tuple[int, int], values: list[bytes]) -> str:
+    """Return the colored diff of a key's values at two revisions."""
+    lines = difference(values[0], values[1], f"revision {span[0]}", f"revision {span[1]}")
     return "".join([paint(line, _COLOURS.get(line[:1], ""), sys.stdout) + "\n" for line in lines])
 
 
@@ -104,14 +152,14 @@ def as_text(found: History, times: Sequence[float | None]) -> str:
 
 def _lines(older: Revision | None, step: Revision) -> str:
     """Return the number of added and removed lines, or "" if the previous value is unknown."""
-    if step.kind == DELETE or (older is None and step.version > 1):
+    if step.kind == DELETE or (older.version if older else 0) != step.version - 1:
         return ""
     changed = difference(older.value if older else b"", step.value)[2:]
     return f"+{sum(line[0] == '+' for line in changed)} -{sum(line[0] == '-' for line in changed)}"
 
 
-def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
-    """Format the history as JSON. As in `get -w json`, keys and values are base64, and the field names match."""
+def as_json(key: bytes, found: History, times: Sequence[float | None]) -> dict[str, object]:
+    """Return the JSON output. As in `get -w json`, keys and values are base64, and the field names match."""
     entries = []
     for step, time_s in zip(found.revisions, times, strict=True):
         about: dict[str, str | int | float] = {"type": step.kind.upper(), "mod_revision": step.mod_revision}
@@ -122,20 +170,20 @@ def as_json(key: bytes, found: History, times: Sequence[float | None]) -> str:
             about |= {"lease": step.lease, "value": base64.b64encode(step.value).decode()}
         entries.append(about)
     whole = {"key": base64.b64encode(key).decode(), "revision": found.revision, "history": entries}
-    return json.dumps({**whole, "more": found.more, "searched_since": found.searched}) + "\n"
+    return {**whole, "more": found.more, "searched_since": found.searched}
 
 
-def _changes_text(context: Context, found: Changes, times: Sequence[float | None]) -> str:
-    """Format one line per revision, and the command that undoes the likely mistake."""
-    end = ""
+def _changes_end(found: Changes) -> str:
+    """Say why the search of a cluster ended."""
     if found.more:
-        end = "older changes exist; raise --limit to see more\n"
-    elif found.compacted:
-        end = (
-            f"the history up to revision {found.first - 1} is compacted; `quorate undo --from` reads it from a backup\n"
-        )
-    elif found.first > 2:
-        end = f"searched back to revision {found.first}; use --since to search further back\n"
+        return _MORE
+    if found.compacted:
+        return f"the history up to revision {found.first - 1} is compacted; --from URL reads it from a backup\n"
+    return f"searched back to revision {found.first}; use --since to search further back\n" if found.first > 2 else ""
+
+
+def _changes_text(context: Context, found: Changes, times: Sequence[float | None], end: str) -> str:
+    """Format one line per revision, then `end`, and the command that undoes the likely mistake."""
     if not found.changes:
         return f"no changes found under this prefix\n{end}"
     rows = [("REVISION", "WRITTEN", "PUTS", "DELETES", "FIRST KEY")]
@@ -144,7 +192,8 @@ def _changes_text(context: Context, found: Changes, times: Sequence[float | None
         rows.append((str(change.revision), written, str(change.puts), str(change.deletes), show_key(change.key)))
     suspect = _likely_mistake(found)
     scope = ("prefix", context.text("prefix")) if context.text("prefix") else ("all-keys", None)
-    command = undo_command(context, [scope, ("revision", str(suspect - 1))])
+    source = [(name, context.text(name)) for name in ("from", "identity", "history") if name in context.changed]
+    command = undo_command(context, [scope, ("revision", str(suspect - 1)), *source])
     hint = f"To undo a change and all later ones, give the revision before it. For revision {suspect}:"
     return f"{columns(rows, '><>><')}{end}\n{hint}\n  {command}\n"
 
@@ -160,11 +209,11 @@ def _likely_mistake(found: Changes) -> int:
     return suspect.revision
 
 
-def _changes_json(prefix: bytes, found: Changes, times: Sequence[float | None]) -> str:
+def _changes_json(prefix: bytes, found: Changes, times: Sequence[float | None]) -> dict[str, object]:
     entries = []
     for change, time_s in zip(found.changes, times, strict=True):
         about = {"revision": change.revision, "puts": change.puts, "deletes": change.deletes}
         written = {} if time_s is None else {"written": round(time_s, 1)}
         entries.append({**about, **written, "key": base64.b64encode(change.key).decode()})
     whole = {"prefix": base64.b64encode(prefix).decode(), "revision": found.revision, "changes": entries}
-    return json.dumps({**whole, "more": found.more, "searched_since": found.first, "compacted": found.compacted}) + "\n"
+    return {**whole, "more": found.more, "searched_since": found.first, "compacted": found.compacted}

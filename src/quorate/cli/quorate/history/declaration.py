@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import number, text
+from quorate.cli.quorate.shared.declarations import HISTORY_FLAG, IDENTITY_FLAG
 
 HISTORY = Command(
     "history [options] {<key> | --prefix <prefix>}",
@@ -14,9 +15,13 @@ HISTORY = Command(
         number("limit", "maximum number of revisions to show", 100),
         text("prefix", "list the revisions that changed keys with this prefix"),
         number("since", "search back to this revision for deletions, or with --prefix (default: the last 10000)"),
+        text("from", "backup archive to search instead of the cluster"),
+        IDENTITY_FLAG,
+        HISTORY_FLAG,
     ],
     long="List the revisions of a key, newest first. With --prefix, list the revisions that changed keys under a "
-    'prefix, to find the one to give to "quorate undo". Revisions that have been compacted are no longer available.',
+    'prefix, to find the one to give to "quorate undo". The cluster has no revisions before its last compaction. '
+    "--from finds them in a backup archive, and searches all of it unless you give --since.",
     example="""\
 # List the revisions
 quorate history /config/app
@@ -25,5 +30,8 @@ quorate history /config/app
 quorate history /config/app --diff=8..12
 
 # Find the revision that deleted keys under a prefix
-quorate history --prefix=/config/""",
+quorate history --prefix=/config/
+
+# The same after a compaction, or while the cluster is down
+quorate history --prefix=/config/ --from=/var/backups/etcd""",
 )

@@ -20,7 +20,7 @@ from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.process import STOP_SIGNALS
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
-from quorate.cli.quorate.shared.archive import ProgressLine, explained, opened, target_of, warn
+from quorate.cli.quorate.shared.archive import ProgressLine, explained, opened, source_of, target_of, warn
 from quorate.cli.quorate.shared.hints import plural, undo_command
 from quorate.cli.quorate.shared.interrupt import cancel_on_stop_signals
 from quorate.cli.quorate.undo.text import as_json, plan_text, result_text
@@ -36,7 +36,6 @@ from quorate.ops.backup.undo.source import Origin, Source
 from quorate.ops.probe.access import Access
 
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
-_NEEDS: Final = {"identity": "from", "history": "from", "etcd-prefix": "namespace"}
 _OWNERS_WARNING: Final = (
     "restart kube-controller-manager between the deletion and this undo. Its garbage collector remembers deleted "
     "owners, and may otherwise delete the objects that have one again"
@@ -48,9 +47,14 @@ def run(context: Context) -> None:
     context.expect(0, "undo accepts no arguments; use --prefix PREFIX, and --from URL for an archive")
     scope, target, wants_json = _scope_of(context), _target_of(context), simple_or_json(context)
     _check_flags(context)
+    if target.before_delete and scope.is_namespace(target.before_delete):
+        raise bad_args(
+            "Kubernetes deletes a namespace's own key last, so --before-delete would bring back an empty namespace; "
+            "`quorate history KEY` shows when the deletion began; give the revision before that with --revision"
+        )
     access, scratch = access_of(context), Scratch(context.text("work-dir"))
     with closing(Plan(scope, scratch, math.ceil(context.seconds("lease-ttl")))) as plan:
-        url = context.text("from")
+        url = source_of(context)
         with explained(), opened(context, url) if url else nullcontext() as archive, _requests(access) as progress:
             origin = asyncio.run(_plan(access, plan, target, archive, scratch, progress))
         if scope.namespaces and plan.actions[RECREATE].count:
@@ -86,19 +90,19 @@ def _scope_of(context: Context) -> Scope:
 
 def _target_of(context: Context) -> Target:
     target = target_of(context)
-    if target.time_us is None and not target.revision:
-        raise bad_args("undo needs --revision N or --to TIME; `quorate history --prefix` lists the revisions")
+    if target.time_us is None and not target.revision and not target.before_delete:
+        raise bad_args(
+            "undo needs --revision N or --to TIME, or else --before-delete KEY; "
+            "`quorate history --prefix` lists the revisions"
+        )
     if target.time_us is not None and target.time_us > now_us():
         raise bad_args(f"invalid --to: {show_time(target.time_us)} is in the future")
     return target
 
 
 def _check_flags(context: Context) -> None:
-    for name, needed in _NEEDS.items():
-        if name in context.changed and needed not in context.changed:
-            raise bad_args(f"--{name} applies only together with --{needed}")
-    if "from" in context.changed and not context.text("from"):
-        raise bad_args("--from is empty; it needs the archive's directory or URL")
+    if "etcd-prefix" in context.changed and "namespace" not in context.changed:
+        raise bad_args("--etcd-prefix applies only together with --namespace")
     if "lease-ttl" in context.changed and context.seconds("lease-ttl") < 1:
         raise bad_args("--lease-ttl must be at least 1s")
 

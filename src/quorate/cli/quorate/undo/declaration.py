@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import Flag, Kind, seconds, switch, text
-from quorate.cli.quorate.shared.declarations import HISTORY_FLAG, IDENTITY_FLAG, REVISION_FLAG, TO_FLAG, WORK_DIR_FLAG
+from quorate.cli.quorate.shared.declarations import (
+    BEFORE_DELETE_FLAG,
+    HISTORY_FLAG,
+    IDENTITY_FLAG,
+    REVISION_FLAG,
+    TO_FLAG,
+    WORK_DIR_FLAG,
+)
 
 _REPEATED = Kind(" string", lambda value: [value])  # not split at commas, which a key may contain
 
@@ -19,6 +26,7 @@ UNDO = Command(
         switch("all-keys", "undo the whole keyspace"),
         REVISION_FLAG,
         TO_FLAG,
+        BEFORE_DELETE_FLAG,
         text("from", "backup archive to read if the cluster has compacted the revision"),
         IDENTITY_FLAG,
         HISTORY_FLAG.replace(usage="name or number of the archive's history to use, even if it is another cluster's"),
@@ -35,6 +43,9 @@ UNDO = Command(
     example="""\
 # Undo everything that happened under a prefix after revision 48212
 quorate undo --prefix=/config/ --revision=48212
+
+# Return a prefix to just before one of its keys was deleted
+quorate undo --prefix=/config/ --before-delete=/config/db
 
 # Bring back a Kubernetes namespace, from a backup if necessary
 quorate undo --namespace=shop --to="20 minutes ago" --from=/var/backups/etcd""",

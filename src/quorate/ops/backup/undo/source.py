@@ -4,22 +4,26 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, PermissionDeniedError
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.agent.lineage import divergence, position_of
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.catalog import History, history_names, load_histories, read_tip
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
+from quorate.ops.backup.records import Head
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Point, Target, choose_history, locate
 from quorate.ops.backup.undo.scope import Progress, Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
-from quorate.ops.keys.history import oldest_revision
+from quorate.ops.keys.history import last_deletion, oldest_revision
 from quorate.ops.keys.times import UnknownTimeError, revision_at
+
+SEARCHED_REVISIONS: Final = 100_000  # of the cluster, for a deletion; each costs one read
 
 OldKey = tuple[bytes, bytes, int, int]
 """A key, its value, its lease and its create revision."""
@@ -55,13 +59,15 @@ class Source:
     async def read(self, scratch: Scratch, progress: Progress) -> Sorter[OldKey]:
         """Return the keys, and complete `origin`."""
         archive, point = self._archive, None
-        if archive is not None:
+        if archive is not None and (self._target.history or not await self._is_own(archive)):
             await self._choose(load_histories(archive.store))
-        if self._target.time_us is not None:
+        if self._target.before_delete is not None:
+            point = await self._find_deletion(self._target.before_delete)
+        elif self._target.time_us is not None:
             if archive is None:
                 await self._ask_time(self._target.time_us)
             else:
-                point = self._locate(archive)
+                point = await self._locate(archive)
         if not self.origin.foreign:
             with suppress(CompactedError):
                 return await self._from_cluster(Sorter(scratch), progress)
@@ -72,17 +78,28 @@ class Source:
                 f"revision {self.origin.revision} is compacted; the oldest revision that the cluster still has is "
                 f"{oldest}. To go further back, give a backup archive with --from URL"
             )
-        return self._from_archive(Sorter(scratch), archive, point or self._locate(archive))
+        point = point or await self._locate(archive)
+        return self._from_archive(Sorter(scratch), archive, point)
+
+    async def _is_own(self, archive: Archive) -> bool:
+        """Return whether the archive has a history of this cluster, without listing its snapshots and segments.
+
+        This matters even if the cluster has the revision: a number from another cluster's archive means nothing here.
+        """
+        for name in reversed(history_names(archive.store)):
+            if not await self._divergence(name, read_tip(archive.store, name)):
+                return True
+        return False
 
     async def _choose(self, histories: list[History]) -> None:
         """Keep the history that the target names, or else the histories of this cluster."""
         if self._target.history:
             self._usable = [choose_history(histories, self._target)]
-            self.origin.foreign = bool(why := await self._divergence(self._usable[0]))
+            self.origin.foreign = bool(why := await self._divergence(self._usable[0].name, self._usable[0].head))
             if why:
                 self.origin.warnings.append(f"using the history {self._usable[0].name}, although {why}")
             return
-        reasons = [await self._divergence(history) for history in histories]
+        reasons = [await self._divergence(history.name, history.head) for history in histories]
         for history, why in zip(histories, reasons, strict=True):
             (self._others if why else self._usable).append(history)
         if not self._usable:
@@ -92,9 +109,9 @@ class Source:
                 f"To copy its keys into this cluster anyway, add --history={name}"
             )
 
-    async def _divergence(self, history: History) -> str:
+    async def _divergence(self, name: str, head: Head) -> str:
         try:
-            return await divergence(self._client, await position_of(self._client), history.name, history.head)
+            return await divergence(self._client, await position_of(self._client), name, head)
         except PermissionDeniedError:
             await self._client.range(self._scope.probe, count_only=True)  # a failed login is reported as such
             return "only a user with the root role can check that it is this cluster's"
@@ -109,7 +126,33 @@ class Source:
             ) from None
         self.origin.revision, self.origin.time_us = found.revision, int(found.at * SECOND_US)
 
-    def _locate(self, archive: Archive) -> Point:
+    async def _find_deletion(self, key: bytes) -> Point | None:
+        """Set the revision before a key's last deletion. Return its point if it was found in the archive."""
+        unsearched = 0
+        if not self.origin.foreign:
+            deleted, unsearched = await _search_cluster(self._client, key)
+            if deleted:
+                self.origin.revision = deleted - 1
+                return None
+        text = f"the cluster has no deletion of the key {key.decode(errors='backslashreplace')!r}"
+        if unsearched == 1:
+            raise UndoError(f"{text}; give a whole key, not a prefix")
+        if self._archive is None:
+            raise UndoError(
+                f"{text} after revision {unsearched}; give a whole key, not a prefix. To search further back, give a "
+                "backup archive with --from URL. `quorate history KEY --since=1` searches all uncompacted revisions"
+            )
+        point = await self._locate(self._archive)
+        if point.history.revision < unsearched:
+            raise UndoError(
+                f"{text} after revision {unsearched}, and the archive ends at revision {point.history.revision}, so "
+                f"the last deletion may be in between; for the last archived one, use --revision {point.revision}"
+            )
+        return point
+
+    async def _locate(self, archive: Archive) -> Point:
+        if not self._usable:
+            await self._choose(load_histories(archive.store))
         try:
             point = locate(archive, self._usable, self._target)
         except ArchiveError as error:
@@ -120,6 +163,7 @@ class Source:
                 f"{error}. To use another cluster's history, or one from before a restore, give --history: {names}"
             ) from None
         self.origin.revision = point.revision
+        self.origin.warnings += filter(None, [point.warning])
         return point
 
     async def _from_cluster(self, keys: Sorter[OldKey], progress: Progress) -> Sorter[OldKey]:
@@ -146,3 +190,13 @@ class Source:
             self.origin.history, self.origin.time_us = point.history.name, state.time_us
             self.origin.warnings += map(str, state.damaged.values())
         return keys
+
+
+async def _search_cluster(client: Client, key: bytes) -> tuple[int, int]:
+    """Return the revision of a key's last deletion or 0, and the revision after which the search is complete."""
+    while True:
+        found = await client.range(key, keys_only=True)
+        absent = found.kvs[0].create_revision - 1 if found.kvs else found.header.revision
+        oldest = await oldest_revision(client, key, max(absent - SEARCHED_REVISIONS, 1), absent)
+        with suppress(CompactedError):
+            return await last_deletion(client, key, oldest + 1, absent), oldest
