@@ -54,7 +54,7 @@ def wipe(member):
 def refusal(path, member, *flags):
     before = listing(path)
     error = fails("backup", "run", path, "--endpoints", member.endpoint, *flags)
-    assert listing(path) == before
+    assert listing(path) == before | {each: each.read_bytes() for each in path.glob("*/refusals/*")}
     return error
 
 

@@ -398,13 +398,14 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
         before = files_in(archive)
 
         # Without --backup-restore-if-empty, a member that lost its data starts empty but with its old cluster ID. Its
-        # backup agent must leave the existing archive unchanged.
+        # backup agent must add nothing to the archive but the record of its refusal.
         shutil.rmtree(original.data_dir)
         original.start()
         until(lambda: "is not this cluster's" in log_of(original), why=original.log_tail)
         assert original.metric("quorate_backup_active") == 0
         original.stop()
-        assert files_in(archive) == before
+        (record,) = archive.glob("*/refusals/*")
+        assert files_in(archive) == before | {record: record.read_bytes()}
 
     member.flags = [*backup, RESTORE]
     assert "is encrypted; set --backup-identity" in refusal(member)
@@ -464,8 +465,8 @@ def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:
 def test_when_two_backup_agents_both_upload_only_one_goes_to_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     async def polls_until_relief(own: str, other: str) -> int:
         heads = Mock(side_effect=[[Head(other, time_us=number, snapshot="any")] for number in range(10)])
-        monkeypatch.setattr(standby, "read_heads", heads)
-        await standby.Standby(MagicMock(), Mock(), NullLog()).wait_for_relief(Mock(head=Head(own)))
+        monkeypatch.setattr(standby, "read_heads_after", heads)
+        await standby.Standby(MagicMock(), Mock(), NullLog()).wait_for_relief(MagicMock(head=Head(own)))
         return heads.call_count
 
     monkeypatch.setattr(standby, "TICK_S", 0)

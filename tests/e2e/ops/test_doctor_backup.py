@@ -106,13 +106,26 @@ def test_retention_gaps_and_superseded_backups_cause_no_warning(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(("reason", "cause"), [("gap", "compacted them"), ("age", "objects are missing")])
-def test_only_recent_gaps_are_reported(tmp_path: Path, reason: str, cause: str) -> None:
+def test_missing_objects_stay_reported_and_a_compaction_gap_only_for_a_day(
+    tmp_path: Path, reason: str, cause: str
+) -> None:
     history = FakeHistory(tmp_path, 7, T).window(5 * DAY, 4 * DAY).window(3 * DAY, 60, reason).finish()
-    assert archived(tmp_path) == []
+    assert len(archived(tmp_path)) == (reason != "gap")
     history.window(30, 1, reason).finish()
     (text,) = archived(tmp_path)
     assert text.startswith("the backup has a gap; revisions 401 to 499 cannot be restored")
     assert cause in text
+
+
+def test_upload_time_in_the_future_does_not_hide_a_dead_agent() -> None:
+    (text,) = problems(reporting(replace(GOOD, upload_s=T + 3 * DAY, verification_s=T + 3 * DAY)))
+    assert "3 days in the future" in text
+
+
+def test_snapshot_that_never_completes_is_reported_without_an_error(tmp_path: Path) -> None:
+    history = FakeHistory(tmp_path, 7, T).window(DAY, 1)
+    history.finish(snapshot_due_us=history.head.time_us - 3 * HOUR * 10**6)
+    assert archived(tmp_path) == ["the backup agent has not completed a snapshot that was due 3 hours ago"]
 
 
 def test_archive_without_a_snapshot_is_reported_after_a_grace_period(tmp_path: Path) -> None:

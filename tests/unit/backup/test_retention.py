@@ -123,7 +123,9 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
     could, can = restorable(before, corrupt), restorable(after, corrupt)
     assert max(can) == max(could)
     since_us = now_us - policy.get("all", 0)
-    times = [(each.time_us, each.revision) for each in before.snapshots] + [(s.end_us, s.last) for s in before.segments()]
+    times = [(each.time_us, each.revision) for each in before.snapshots] + [
+        (s.end_us, s.last) for s in before.segments()
+    ]
     current_then = max([revision for time_us, revision in times if time_us <= since_us], default=0)
     assert {revision for revision in could if revision >= current_then} <= can
 

@@ -26,6 +26,7 @@ from quorate.ops.backup.objects import (
     Snapshot,
     history_number,
     parse_name,
+    show_revisions,
     snapshot_named,
 )
 from quorate.ops.backup.records import WRITERS, Head, Horizon, Refusal
@@ -67,8 +68,7 @@ class Gap:
     reason: str
 
     def __str__(self) -> str:
-        revisions = f"revision {self.first}" if self.first == self.last else f"revisions {self.first} to {self.last}"
-        return f"{revisions} cannot be restored: {GAP_REASONS[self.reason]}"
+        return f"{show_revisions(self.first, self.last)} cannot be restored: {GAP_REASONS[self.reason]}"
 
 
 @dataclass
@@ -145,12 +145,21 @@ class History:
         part = replace(self, snapshots=[s for s in self.snapshots if s >= snapshot], listed=runs, part_of=self)
         return self if part.gaps(part.windows()) else part
 
-    def segments(self, first: int = 0, last: int = FOREVER, *, reverse: bool = False) -> Iterator[Segment]:
+    def segments(self, first: int = 0, last: int = FOREVER) -> Iterator[Segment]:
         """Iterate in order over the segments that end at `first` or later, and begin at `last` or earlier."""
-        order = -1 if reverse else 1
-        for run in self.runs[::order]:
+        for run in self.runs:
             if run.last >= first and run.first <= last:
-                yield from (each for each in run.segments()[::order] if each.last >= first and each.first <= last)
+                yield from (each for each in run.segments() if each.last >= first and each.first <= last)
+
+    def changes_backward(self) -> Iterator[Segment]:
+        """Iterate over the segments that have revisions, from the one that ends last."""
+        pending: list[Segment] = []
+        for run in sorted(self.runs, key=lambda each: -each.last):
+            while pending and pending[-1].last > run.last:
+                yield pending.pop()
+            pending += [each for each in run.segments() if each.last >= each.first]
+            pending.sort(key=lambda each: each.last)
+        yield from reversed(pending)
 
     def without(self, names: Collection[str]) -> History:
         """Return the history as it would be without some snapshots and segments."""

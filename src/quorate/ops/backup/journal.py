@@ -113,7 +113,9 @@ def read_heads(store: Store, history: str, damaged: list[DamagedError], limit: i
     first = [each for each in store.entries(f"{history}/{WRITERS}") if _FIRST_HEAD.fullmatch(each.name)]
     first.sort(key=lambda each: -each.modified_s)
     checkpoint = list(list_records(store, history, CHECKPOINTS))[-1:]
-    later = list_records(store, history, HEADS, checkpoint[0].number - OVERLAP_US if checkpoint else 0)
+    later = list(list_records(store, history, HEADS, checkpoint[0].number - OVERLAP_US if checkpoint else 0))
+    if checkpoint and not later:
+        damaged.append(MissingError(f"{history}/{HEADS}/*.json"))
     series = _by_author(sorted([*checkpoint, *later])) + [[each.name] for each in first[:limit]]
     return _read_newest(store, Head, series, damaged)
 

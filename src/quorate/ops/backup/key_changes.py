@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import groupby, takewhile
 
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.catalog import GAP_REASONS, History
 from quorate.ops.backup.errors import DamagedError, IdentityError
 from quorate.ops.backup.frames import EVENTS, changes_in
-from quorate.ops.backup.objects import SECOND_US, show_time
+from quorate.ops.backup.objects import SECOND_US, show_revisions, show_time
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.target import Point
 from quorate.ops.keys.changes import Change
@@ -50,10 +50,10 @@ class Found:
 
 def search(archive: Archive, history: History, key: bytes, *, prefix: bool, limit: int, since: int) -> Found:
     """Return the last `limit` changes from the revision `since` on. Raises ArchiveError."""
-    segments = sorted((s for s in history.segments if s.last >= max(s.first, since)), key=lambda each: -each.last)
+    segments = takewhile(lambda each: each.last >= since, history.changes_backward())
+    total, done = sum(each.size for each in history.runs if each.last >= since), 0
     found = Found(history.revision + 1, history.revision)
     by_revision: dict[int, Seen] = {}
-    total, done = sum(each.size for each in segments), 0
     try:
         for segment, content in archive.segments(segments):
             if len(by_revision) > limit and segment.last < found.first:
@@ -103,12 +103,8 @@ def _matches(content: SegmentContent, key: bytes, prefix: bool) -> Iterator[Seen
             yield seen
 
 
-def _revisions(first: int, last: int) -> str:
-    return f"revision {first}" if first == last else f"revisions {first} to {last}"
-
-
 def _gap(history: History, first: int, last: int) -> str:
-    text = f"the archive lacks the changes of {_revisions(first, last)}"
+    text = f"the archive lacks the changes of {show_revisions(first, last)}"
     gaps = [gap for gap in history.gaps(history.windows()) if gap.first <= last and first <= gap.last]
     return f"{text}, after {show_time(gaps[0].start_us)}: {GAP_REASONS[gaps[0].reason]}" if gaps else text
 
@@ -129,7 +125,7 @@ def _untimed(seen: list[Seen]) -> Iterator[str]:
         if period:
             revisions = [each.change.revision for each in group]
             start, end = map(show_time, period)
-            which = _revisions(revisions[-1], revisions[0])
+            which = show_revisions(revisions[-1], revisions[0])
             yield f"{which}: written between {start} and {end}, while no agent was watching"
 
 

@@ -143,6 +143,11 @@ def show_time(time_us: int, timespec: str = "seconds") -> str:
     return to_datetime(time_us).astimezone().isoformat(timespec=timespec).replace("+00:00", "Z")
 
 
+def show_revisions(first: int, last: int) -> str:
+    """Format a range of revisions."""
+    return f"revision {first}" if first == last else f"revisions {first} to {last}"
+
+
 def show_duration(duration_us: float) -> str:
     """Format a duration roughly, in the largest unit of which it has two."""
     units = ((DAY_US, "days"), (HOUR_US, "hours"), (60 * SECOND_US, "minutes"))

@@ -9,13 +9,13 @@ from itertools import islice
 from typing import Final
 
 from quorate.ops.backup import succession, timeline
-from quorate.ops.backup.archive import Archive, SegmentContent
+from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import EXPIRED, GAP_REASONS, MISSING, History, Window
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import EVENTS, changes_in
-from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, history_number, show_time
+from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, history_number, show_revisions, show_time
 
 NAMING_SEGMENTS: Final = 8  # how many segments to read for the name of a missing object
 
@@ -139,7 +139,8 @@ def _why_not(archive: Archive, history: History, windows: list[Window], revision
         if gap.first <= revision <= gap.last:
             name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
             cause = MissingError(name) if name else GAP_REASONS[gap.reason]
-            return f"revisions {gap.first} to {gap.last} are a gap in the archive: {cause}"
+            verb = "is" if gap.first == gap.last else "are"
+            return f"{show_revisions(gap.first, gap.last)} {verb} a gap in the archive: {cause}"
     if revision <= history.revision:
         return "a later snapshot is uploaded, but the changes before it are not"
     return "it is newer than the archive's newest revision"
@@ -220,14 +221,16 @@ def _check_observed(archive: Archive, history: History, revision: int, time_us: 
 
 def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
     """Return the revision of a key's most recent deletion."""
-    segments = (each for each in history.segments(reverse=True) if each.last >= each.first)
     total, done, deleted = sum(each.size for each in history.runs), 0, 0
-    for segment, content in archive.segments(segments):
-        if found := _deletions(history, segment, content, key):
-            # A longer segment of another writer may begin earlier and end later.
-            for other, more in archive.segments(history.segments(segment.last + 1, segment.first)):
-                found += _deletions(history, other, more, key)
-            deleted = max(found)
+    for segment, content in archive.segments(history.changes_backward()):
+        if isinstance(content, DamagedError):
+            raise unrestorable(
+                history.without([segment.name]), segment.last, f"the search for the key stopped: {content}"
+            )
+        frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
+        found = [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]
+        if found:
+            deleted = found[-1]
             break
         done += segment.size
         archive.progress("Searching for the deletion", done, total)
@@ -243,10 +246,3 @@ def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
             f"{history.revision}; give a whole key, not a prefix, and use --history to search an earlier history"
         )
     return deleted
-
-
-def _deletions(history: History, segment: Segment, content: SegmentContent | DamagedError, key: bytes) -> list[int]:
-    if isinstance(content, DamagedError):
-        raise unrestorable(history.without([segment.name]), segment.last, f"the search for the key stopped: {content}")
-    frames = [each.payload for each in content.frames if each.kind == EVENTS and key in each.payload]
-    return [each.revision for data in frames for each in changes_in(data) if each.deleted and each.key == key]

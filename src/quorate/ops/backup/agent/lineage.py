@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from quorate import errors
@@ -91,10 +91,9 @@ async def read_witness(client: Client, history: str, revision: int) -> str:
 
 async def fit_of(client: Client, position: Position, history: str, head: Head) -> Fit:
     """Compare the cluster with a history that has got as far as `head`."""
-    fit = compare(position, history, head, "")
-    if fit.objection or not head.witness:
-        return fit
-    return compare(position, history, head, await read_witness(client, history, head.revision))
+    fit = compare(position, history, replace(head, history_id=""), "")
+    witness = await read_witness(client, history, head.revision) if head.witness and not fit.objection else ""
+    return compare(position, history, head, witness)
 
 
 async def divergence(client: Client, position: Position, history: str, head: Head) -> str:

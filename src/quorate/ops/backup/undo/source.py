@@ -11,10 +11,9 @@ from quorate.client.errors import CompactedError, PermissionDeniedError
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.agent.lineage import divergence, position_of
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, history_names, load_histories, read_tip
+from quorate.ops.backup.catalog import History, load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
-from quorate.ops.backup.records import Head
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Point, Target, choose_history, locate
@@ -59,15 +58,15 @@ class Source:
     async def read(self, scratch: Scratch, progress: Progress) -> Sorter[OldKey]:
         """Return the keys, and complete `origin`."""
         archive, point = self._archive, None
-        if archive is not None and (self._target.history or not await self._is_own(archive)):
-            await self._choose(load_histories(archive.store))
+        if archive is not None:  # even if the cluster has the revision, the archive may be another cluster's
+            await self._choose(load_histories(archive.store, archive.progress))
         if self._target.before_delete is not None:
             point = await self._find_deletion(self._target.before_delete)
         elif self._target.time_us is not None:
             if archive is None:
                 await self._ask_time(self._target.time_us)
             else:
-                point = await self._locate(archive)
+                point = self._locate(archive)
         if not self.origin.foreign:
             with suppress(CompactedError):
                 return await self._from_cluster(Sorter(scratch), progress)
@@ -78,28 +77,18 @@ class Source:
                 f"revision {self.origin.revision} is compacted; the oldest revision that the cluster still has is "
                 f"{oldest}. To go further back, give a backup archive with --from URL"
             )
-        point = point or await self._locate(archive)
+        point = point or self._locate(archive)
         return self._from_archive(Sorter(scratch), archive, point)
-
-    async def _is_own(self, archive: Archive) -> bool:
-        """Return whether the archive has a history of this cluster, without listing its snapshots and segments.
-
-        This matters even if the cluster has the revision: a number from another cluster's archive means nothing here.
-        """
-        for name in reversed(history_names(archive.store)):
-            if not await self._divergence(name, read_tip(archive.store, name)):
-                return True
-        return False
 
     async def _choose(self, histories: list[History]) -> None:
         """Keep the history that the target names, or else the histories of this cluster."""
         if self._target.history:
             self._usable = [choose_history(histories, self._target)]
-            self.origin.foreign = bool(why := await self._divergence(self._usable[0].name, self._usable[0].head))
+            self.origin.foreign = bool(why := await self._divergence(self._usable[0]))
             if why:
                 self.origin.warnings.append(f"using the history {self._usable[0].name}, although {why}")
             return
-        reasons = [await self._divergence(history.name, history.head) for history in histories]
+        reasons = [await self._divergence(history) for history in histories]
         for history, why in zip(histories, reasons, strict=True):
             (self._others if why else self._usable).append(history)
         if not self._usable:
@@ -109,9 +98,9 @@ class Source:
                 f"To copy its keys into this cluster anyway, add --history={name}"
             )
 
-    async def _divergence(self, name: str, head: Head) -> str:
+    async def _divergence(self, history: History) -> str:
         try:
-            return await divergence(self._client, await position_of(self._client), name, head)
+            return await divergence(self._client, await position_of(self._client), history.name, history.head)
         except PermissionDeniedError:
             await self._client.range(self._scope.probe, count_only=True)  # a failed login is reported as such
             return "only a user with the root role can check that it is this cluster's"
@@ -142,7 +131,7 @@ class Source:
                 f"{text} after revision {unsearched}; give a whole key, not a prefix. To search further back, give a "
                 "backup archive with --from URL. `quorate history KEY --since=1` searches all uncompacted revisions"
             )
-        point = await self._locate(self._archive)
+        point = self._locate(self._archive)
         if point.history.revision < unsearched:
             raise UndoError(
                 f"{text} after revision {unsearched}, and the archive ends at revision {point.history.revision}, so "
@@ -150,9 +139,7 @@ class Source:
             )
         return point
 
-    async def _locate(self, archive: Archive) -> Point:
-        if not self._usable:
-            await self._choose(load_histories(archive.store))
+    def _locate(self, archive: Archive) -> Point:
         try:
             point = locate(archive, self._usable, self._target)
         except ArchiveError as error:
@@ -163,7 +150,7 @@ class Source:
                 f"{error}. To use another cluster's history, or one from before a restore, give --history: {names}"
             ) from None
         self.origin.revision = point.revision
-        self.origin.warnings += filter(None, [point.warning])
+        self.origin.warnings += point.warnings
         return point
 
     async def _from_cluster(self, keys: Sorter[OldKey], progress: Progress) -> Sorter[OldKey]:
