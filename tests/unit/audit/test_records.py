@@ -6,8 +6,6 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from quorate.base.units import SECOND
 from quorate.client import ops
@@ -16,7 +14,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.runtime.audit.search import search
-from quorate.server.audit.lines import Clock, Counter
+from quorate.server.audit.lines import Clock
 from quorate.server.audit.origin import Origin
 from quorate.server.audit.rules import is_selected, parse_rules
 from quorate.server.shared import entry as kinds
@@ -235,14 +233,6 @@ def test_range_delete_is_skipped_only_if_skip_rules_cover_the_whole_range(
 def test_invalid_rule_gives_a_specific_error(rules: str, text: str) -> None:
     with pytest.raises(ValueError, match=text):
         parse_rules(rules)
-
-
-@given(st.lists(st.integers(0, 3000) | st.integers(0, 1 << 63)))
-def test_cached_number_encoder_handles_any_sequence(numbers: list[int]) -> None:
-    counter = Counter(b"n", b"s")
-    for number in numbers:
-        tail = counter.tail(number)
-        assert counter.head + tail == b"n%ds" % number
 
 
 def test_timestamp_encoder_handles_out_of_order_times() -> None:

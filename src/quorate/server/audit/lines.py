@@ -27,9 +27,6 @@ NEW_HISTORY: Final = "new_history"
 
 # Changes exactly the bytes that need an escape in JSON.
 _PLAIN: Final = bytes([byte if 0x20 <= byte < 0x7F and byte not in b'"\\' else 0x3F for byte in range(256)])
-_UNPADDED: Final = [b"%d" % number for number in range(1000)]
-_PADDED: Final = [b"%03d" % number for number in range(1000)]
-_MILLISECONDS: Final = [b'%03dZ"' % number for number in range(1000)]
 
 
 def is_plain(data: bytes) -> bool:
@@ -57,28 +54,6 @@ def lease_field(lease: int) -> bytes:
     return b',"lease":"%016x"' % lease if lease else b""
 
 
-class Counter:
-    """Encodes a slowly growing number as `head` plus three digits from a table, which is faster than formatting it."""
-
-    def __init__(self, prefix: bytes, suffix: bytes = b"") -> None:
-        self.head = prefix
-        self._prefix = prefix
-        self._base = 0
-        self._unpadded = [tail + suffix for tail in _UNPADDED] if suffix else _UNPADDED
-        self._padded = [tail + suffix for tail in _PADDED] if suffix else _PADDED
-        self._tails = self._unpadded
-
-    def tail(self, number: int) -> bytes:
-        """Update `head`, and return the bytes that follow it, including the suffix."""
-        low = number - self._base
-        if low < 0 or low >= 1000:
-            low = number % 1000
-            self._base = number - low
-            self.head = self._prefix + b"%d" % (number // 1000) if self._base else self._prefix
-            self._tails = self._padded if self._base else self._unpadded
-        return self._tails[low]
-
-
 class Clock:
     """Encodes the start of a line, up to its time. The date is formatted once per second."""
 
@@ -96,7 +71,7 @@ class Clock:
                 text = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
                 self._head = f'{{"v":{VERSION},"time":"{text}.'.encode()
             self._unix_ms = unix_ms
-            self._stamp = self._head + _MILLISECONDS[unix_ms % 1000]
+            self._stamp = self._head + b'%03dZ"' % (unix_ms % 1000)
         return self._stamp
 
 

@@ -56,19 +56,13 @@ class Origin:
         self._fields += text_field("member", f"{member:x}" if member else "")
         self._user = ""
         self._who = self._fields
-        self._suffix = b""
-        self._joined = self._fields
 
-    def who(self, user: str, suffix: bytes = b"") -> bytes:
-        """Return the fields that name the caller, and `suffix`. The member's own requests have no user, not root."""
+    def who(self, user: str) -> bytes:
+        """Return the fields that name the caller. The member's own requests have no user, not root."""
         if user is not self._user and user != self._user and not self.internal:
             self._user = user
             self._who = text_field("user", user) + self._fields
-            self._joined = self._who + self._suffix
-        if suffix is not self._suffix:
-            self._suffix = suffix
-            self._joined = self._who + suffix
-        return self._joined
+        return self._who
 
 
 def _encode(text: str) -> bytes:

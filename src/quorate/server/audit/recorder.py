@@ -3,8 +3,6 @@
 Contract: a line has at most one key or range, so a transaction or a lease revocation gives several lines, numbered by
 `part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
 not made again. No failure in here stops the member.
-
-`put` is on the hot path: it only copies cached bytes into the buffer, which is faster than joining a list of them.
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, RequestHeader
 from quorate.raft.types import ConfChange, Entry
 from quorate.server.audit import describe, lines
-from quorate.server.audit.lines import Clock, Counter, Position, is_plain, key_field, lease_field, text_field
+from quorate.server.audit.lines import Clock, Position, is_plain, key_field, lease_field, text_field
 from quorate.server.audit.origin import Origin, Origins
 from quorate.server.audit.rules import Rule, is_selected
 from quorate.server.kv.writes import Change
@@ -104,10 +102,6 @@ class Recorder:
         self._recorded_index = 0  # the file has the lines up to this entry and part
         self._recorded_part = 0
         self._clock = Clock()
-        self._revisions = Counter(b',"revision":')
-        self._put_revisions = Counter(b',"revision":', _PUT)
-        self._txn_revisions = Counter(b',"revision":', _TXN_PUT)
-        self._indexes = Counter(b',"term":0,"index":')
         # The current entry, or the last one.
         self._term = 0
         self._index = 0
@@ -192,9 +186,7 @@ class Recorder:
 
     def begin(self, entry: Entry, user: str, origin: Origin | None, unix_ms: int) -> None:
         """Note who proposed the entry that is applied next, and when."""
-        if entry.term != self._term:
-            self._term = entry.term
-            self._indexes = Counter(b',"term":%d,"index":' % entry.term)
+        self._term = entry.term
         self._index = entry.index
         self._before = self._store.current_rev
         self._part = 0
@@ -214,7 +206,7 @@ class Recorder:
     def put(self, kind: int, key: bytes, lease: int) -> None:
         """Record a successful Put or Txn whose only change is this put. It is faster than `applied`."""
         method = "Put" if kind == kinds.PUT else "Txn"
-        revision = self._revision = self._store.current_rev
+        self._revision = self._store.current_rev
         if self._index <= self._recorded_index:
             return
         if self.rules and not self._is_wanted(method, key, b""):
@@ -223,14 +215,9 @@ class Recorder:
             self._add(self._head() + _fields(method, Change(key, b"", lease, -1), True) + _OK + lines.END)
             return
         end = b'"' + lease_field(lease) + _OK + lines.END if lease else _PUT_END
-        buffer, indexes = self._buffer, self._indexes
-        revisions = self._put_revisions if kind == kinds.PUT else self._txn_revisions
-        index, rev = indexes.tail(self._index), revisions.tail(revision)
-        buffer.write(self._clock.stamp(self._unix_ms))
-        buffer.write(self._origin.who(self._user, indexes.head))
-        buffer.write(index)
-        buffer.write(revisions.head)
-        buffer.write(rev)
+        buffer = self._buffer
+        buffer.write(self._head())
+        buffer.write(_PUT if kind == kinds.PUT else _TXN_PUT)
         buffer.write(key)
         buffer.write(end)
         self._added()
@@ -298,9 +285,8 @@ class Recorder:
         return not self.rules or is_selected(self.rules, method, user, self._origin.cert, key, end)
 
     def _head(self) -> bytes:
-        index, rev = self._indexes.tail(self._index), self._revisions.tail(self._revision)
-        who = self._origin.who(self._user, self._indexes.head)
-        return b"".join([self._clock.stamp(self._unix_ms), who, index, self._revisions.head, rev])
+        position = b',"term":%d,"index":%d,"revision":%d' % (self._term, self._index, self._revision)
+        return self._clock.stamp(self._unix_ms) + self._origin.who(self._user) + position
 
     def conf_change(self, entry: Entry, change: ConfChange, error: RpcError | None) -> None:
         """Record an applied configuration change. Its entry has no header, so the caller is not known."""
