@@ -148,7 +148,7 @@ class MaintenanceService:
             text = "" if version is None else version.cluster()
             return self._server.current_header() + pb.DowngradeResponse(version=text).SerializeToString()
 
-        self._server.versions.downgrade(request.action, target, answer(call, response))
+        self._server.versions.downgrade(request.action, target, answer(call, response), call)
 
     def snapshot(self, call: ServerCall, _: pb.SnapshotRequest) -> None:
         # The storage version in the database. Below 3.6 there is none.

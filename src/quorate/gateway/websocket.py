@@ -54,6 +54,7 @@ class _TunneledRequest(HttpRequest):
         token = _authorization(outer)
         headers = [] if token is None else [(b"authorization", token)]
         super().__init__(b"POST", outer.target, headers, outer.peer, outer.version)
+        self.common_name = outer.common_name
         self.traffic = outer.traffic
         self._outer = outer
 

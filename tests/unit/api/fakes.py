@@ -405,7 +405,7 @@ class FakeServer(Server):
         self.cluster_requests.append(("move", target_id))
         then(self.outcome)
 
-    def downgrade(self, action, version, then):
+    def downgrade(self, action, version, then, call):
         self.cluster_requests.append(("downgrade", action, version))
         then(self.outcome)
 

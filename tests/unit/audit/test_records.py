@@ -10,6 +10,7 @@ import pytest
 from quorate.base.units import SECOND
 from quorate.client import ops
 from quorate.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
+from quorate.gateway.websocket import _TunneledRequest
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
@@ -19,6 +20,7 @@ from quorate.server.audit.origin import Origin
 from quorate.server.audit.rules import is_selected, parse_rules
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.config import ServerConfig
+from quorate.wire.web import HttpRequest
 from tests.unit.audit.harness import Audited, Call
 from tests.unit.server.harness import Node
 
@@ -106,6 +108,35 @@ def test_lease_revocation_without_client_info_is_not_attributed_to_root(
     node.server.node.propose([entry.SerializeToString()])
     node.loop.advance(SECOND)
     assert node.table("method", "user")[-1] == ("LeaseEnd", recorded)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"compaction": {"revision": 1}},
+        {"alarm": {"action": "ACTIVATE", "alarm": "NOSPACE"}},
+        {"downgrade_info_set": {}},
+    ],
+)
+def test_possibly_automatic_request_without_client_info_is_not_attributed_to_root(node: Audited, fields: dict) -> None:
+    entry = InternalRaftRequest(header=RequestHeader(ID=1, username="root"), **fields)
+    node.server.node.propose([entry.SerializeToString()])
+    node.loop.advance(SECOND)
+    assert [line.get("user") for line in node.lines() if "method" in line] == [None]
+
+
+def test_downgrade_records_name_the_caller(node: Audited) -> None:
+    for action in (pb.DowngradeRequest.ENABLE, pb.DowngradeRequest.CANCEL):
+        node.loop.advance(SECOND)
+        node.server.versions.downgrade(action, "3.6", lambda _: None, Call(cert="alice"))
+    node.loop.advance(SECOND)
+    assert [line.get("cert") for line in node.lines() if line.get("method") == "Downgrade"] == ["alice", "alice"]
+
+
+def test_websocket_request_keeps_the_certificate_name() -> None:
+    upgrade = HttpRequest(b"GET", b"/v3/kv/put", [], "192.0.2.7:4000", b"1.1")
+    upgrade.common_name = "alice"
+    assert _TunneledRequest(upgrade).common_name == "alice"
 
 
 def test_failed_write_is_recorded_with_a_bounded_key(node: Audited) -> None:

@@ -42,6 +42,7 @@ _PUT: Final = b',"method":"Put","op":"put","key":"'
 _TXN_PUT: Final = b',"method":"Txn","op":"put","key":"'
 _PUT_END: Final = b'","outcome":"ok"}\n'
 _OK: Final = b',"outcome":"ok"'
+_AUTOMATIC: Final = (kinds.LEASE_REVOKE, kinds.COMPACTION, kinds.ALARM, kinds.DOWNGRADE_INFO_SET)
 _DENIALS: Final = (errors.PERMISSION_DENIED_ERROR, errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.AUTH_FAILED)
 
 
@@ -200,8 +201,8 @@ class Recorder:
             self.begin(entry, user, None, 0)
         else:
             self.begin(entry, user, self.origins.of_header(header.quorate_origin), header.quorate_unix_ms)
-        if kind == kinds.LEASE_REVOKE and user == "root" and not self._origin.member:
-            self._user = ""  # a leader revokes expired leases as root, so this does not show that root did it
+        if user == "root" and not self._origin.member and kind in _AUTOMATIC:
+            self._user = ""  # a member makes these requests as root, so this does not show that root did it
 
     def put(self, kind: int, key: bytes, lease: int) -> None:
         """Record a successful Put or Txn whose only change is this put. It is faster than `applied`."""

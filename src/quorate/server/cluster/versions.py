@@ -32,6 +32,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import CLUSTER_VERSION_SET, DOWNGRADE_INFO_SET
 from quorate.storage import schema
 from quorate.version import ETCD_VERSION
+from quorate.wire.rpc import ServerCall
 
 MONITOR_NS: Final = 4 * SECOND
 
@@ -125,11 +126,11 @@ class Versions:
             self._log.info(_MONITOR, "the cluster has been downgraded", **fields)
             self._proposer.propose(DOWNGRADE_INFO_SET, DowngradeInfoSetRequest(enabled=False))
 
-    def downgrade(self, action: int, text: str, then: Callback) -> None:
+    def downgrade(self, action: int, text: str, then: Callback, call: ServerCall | None = None) -> None:
         """Validate (0), enable (1) or cancel (2) a downgrade."""
-        self._reads.when_current(lambda: self._downgrade(action, text, then), then)
+        self._reads.when_current(lambda: self._downgrade(action, text, then, call), then)
 
-    def _downgrade(self, action: int, text: str, then: Callback) -> None:
+    def _downgrade(self, action: int, text: str, then: Callback, call: ServerCall | None) -> None:
         cluster = self._cluster
         if action == 2:
             if not cluster.downgrade.enabled:
@@ -137,7 +138,7 @@ class Versions:
                 self._log.warn(_CALLER, "failed to cancel downgrade", error=error)
                 then(None)
                 return
-            self._proposer.propose(DOWNGRADE_INFO_SET, DowngradeInfoSetRequest(enabled=False), then)
+            self._proposer.propose(DOWNGRADE_INFO_SET, DowngradeInfoSetRequest(enabled=False), then, call)
             return
         if action not in (0, 1):
             then(errors.UNKNOWN_METHOD)
@@ -157,4 +158,4 @@ class Versions:
             then(None)
         else:
             request = DowngradeInfoSetRequest(enabled=True, ver=str(target))
-            self._proposer.propose(DOWNGRADE_INFO_SET, request, then)
+            self._proposer.propose(DOWNGRADE_INFO_SET, request, then, call)

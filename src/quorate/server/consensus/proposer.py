@@ -17,11 +17,13 @@ from quorate.interfaces import Callback, Completion
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, TxnRequest
 from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG, PROPOSALS_MAX
 from quorate.server.apply.applier import Applier
+from quorate.server.audit.origin import OnBehalf
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.quota import Quota
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.alarm import NOSPACE
 from quorate.server.shared.components import ServerComponents
+from quorate.wire.rpc import ServerCall
 
 _NO_LIMIT: Final = (1 << 63) - 1
 
@@ -42,6 +44,20 @@ class _Own(Completion):
 
     def fail(self, error: RpcError) -> None:
         """It was refused, or never applied."""
+        self._then(error)
+
+
+class _ForCall(OnBehalf):
+    """Passes the outcome of a request that a client's call has caused to a callback."""
+
+    def __init__(self, call: ServerCall, then: Callback) -> None:
+        super().__init__(call)
+        self._then = then
+
+    def complete(self, _response: bytes) -> None:
+        self._then(None)
+
+    def fail(self, error: RpcError) -> None:
         self._then(error)
 
 
@@ -139,9 +155,11 @@ class Proposer:
 
     # -- The member's own requests. `then` is called once the request is applied or has failed.
 
-    def propose(self, kind: int, request: Message, then: Callback = _ignore) -> None:
-        """Queue one of the member's own requests."""
-        if self._raft.stopping:
+    def propose(self, kind: int, request: Message, then: Callback = _ignore, call: ServerCall | None = None) -> None:
+        """Queue one of the member's own requests. If a client's `call` has caused it, the entry names that client."""
+        if call is not None:
+            self.submit(kind, request, request.SerializeToString(), _ForCall(call, then))
+        elif self._raft.stopping:
             then(errors.STOPPED)
         else:
             self._add_own(kind, request, then, False)
