@@ -17,7 +17,7 @@ from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.runtime.audit.search import search
 from quorate.server.audit.lines import Clock
 from quorate.server.audit.origin import Origin
-from quorate.server.audit.rules import is_selected, parse_rules
+from quorate.server.audit.rules import is_selected, parse_rules, rule_warnings
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpRequest
@@ -264,6 +264,28 @@ def test_range_delete_is_skipped_only_if_skip_rules_cover_the_whole_range(
 def test_invalid_rule_gives_a_specific_error(rules: str, text: str) -> None:
     with pytest.raises(ValueError, match=text):
         parse_rules(rules)
+
+
+@pytest.mark.parametrize(
+    ("rules", "text"),
+    [
+        ("record prefix=/a/,/b/; skip", 'including ","'),
+        ("record prefix=/a/*; skip", 'including "*"'),
+        ("record prefix=^/a/; skip", 'including "^"'),
+        ("record prefix=\u201c/a/\u201d; skip", "matched literally"),
+        ("skip user=alice,bob", "one rule for each user"),
+        ("record prefix=/a/ method=Compact; skip", "never matches"),
+        ("skip prefix=/a/; record prefix=/a/b/ method=Put", "rule 2 is hidden by rule 1"),
+    ],
+)
+def test_misleading_rule_is_accepted_with_a_warning(rules: str, text: str) -> None:
+    (warning,) = rule_warnings(parse_rules(rules))
+    assert text in warning
+
+
+def test_ordinary_rules_give_no_warning() -> None:
+    rules = "record user=system:a@b.c; skip prefix='/é x/' method=Put,Txn; record prefix='/é x/'; skip"
+    assert rule_warnings(parse_rules(rules)) == []
 
 
 def test_timestamp_encoder_handles_out_of_order_times() -> None:

@@ -30,7 +30,7 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.server.audit.lines import Position, gap_line
 from quorate.server.audit.recorder import Batch, Recorder, Sink
-from quorate.server.audit.rules import Rule, parse_rules
+from quorate.server.audit.rules import Rule, parse_rules, rule_warnings
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
 
@@ -223,6 +223,8 @@ class AuditLog:
     def __init__(self, settings: MemberSettings, loop: UvLoop, log: Log) -> None:
         """Check the settings and open the file. Raises StartError."""
         self._rules = _checked_rules(settings)
+        for warning in rule_warnings(self._rules):
+            log.warn(_CALLER, "--audit-log-rules may not select the intended records", detail=warning)
         self._recorder: Recorder | None = None
         self._newest: tuple[Position | None, int] = (None, 0)
         files = AuditFiles(settings.audit_log, settings.audit_log_max_bytes)

@@ -65,6 +65,7 @@ _KINDS: Final[dict[int, tuple[str, Callable[[Any], str]]]] = {
     kinds.DOWNGRADE_INFO_SET: ("Downgrade", lambda it: f"to version {it.ver}" if it.enabled else "end"),
 }
 
+KEY_METHODS: Final = ("Put", "DeleteRange", "Txn", "LeaseRevoke", LEASE_EXPIRE, LEASE_END)
 METHODS: Final = sorted(
     [name for name, _ in _KINDS.values()]
     + [LEASE_EXPIRE, LEASE_END, "MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"]

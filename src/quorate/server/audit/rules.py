@@ -7,13 +7,16 @@ The first rule whose conditions all hold decides. A record that no rule matches 
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import Final
 
 from quorate.base.gotext import encode, quote
-from quorate.server.audit.describe import METHODS
+from quorate.server.audit.describe import KEY_METHODS, METHODS
 
 _EXAMPLE: Final = 'for example "skip prefix=/events/; skip user=monitor method=Put,Txn"'
+# The signs of a list, a pattern, a negation, an unexpanded variable, or typographic quotes and spaces.
+_NOT_LITERAL: Final = re.compile(r"[,*?|\[{$\u00a0\u200b\u2018-\u201e]|^[\^!~=]")
 
 
 class Rule:
@@ -24,6 +27,11 @@ class Rule:
         self.prefix = b""
         self.user = ""
         self.methods: list[str] = []
+
+    def covers(self, other: Rule) -> bool:
+        """Return whether this rule's conditions hold whenever those of `other` do."""
+        methods = set(other.methods or METHODS) <= set(self.methods or METHODS)
+        return methods and self.user in ("", other.user) and other.prefix.startswith(self.prefix)
 
     def matches(self, method: str, user: str, cert: str | None, key: bytes, end: bytes) -> bool:
         if self.methods and method not in self.methods:
@@ -66,6 +74,24 @@ def parse_rules(text: str) -> list[Rule]:
         except ValueError as error:
             raise ValueError(f"rule {number} ({quote(' '.join(words))}): {error}") from None
     return rules
+
+
+def rule_warnings(rules: list[Rule]) -> list[str]:
+    """Describe the valid rules that probably do not do what was meant."""
+    warnings = []
+    for number, rule in enumerate(rules, 1):
+        for name, value in (("prefix", rule.prefix.decode(errors="replace")), ("user", rule.user)):
+            if found := _NOT_LITERAL.search(value):
+                warnings.append(
+                    f"rule {number}: {name}={quote(value)} is matched literally, including {quote(found[0])}; "
+                    f"lists and patterns are not supported, so write one rule for each {name}"
+                )
+        if rule.prefix and rule.methods and not any(method in KEY_METHODS for method in rule.methods):
+            warnings.append(f"rule {number} never matches, because its methods have no key; remove the prefix")
+        for before, earlier in enumerate(rules[: number - 1], 1):
+            if earlier.record != rule.record and earlier.covers(rule):
+                warnings.append(f"rule {number} is hidden by rule {before}, because the first match decides; swap them")
+    return warnings
 
 
 def _split(text: str) -> list[list[str]]:
