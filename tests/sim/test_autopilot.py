@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from quorate.base.units import MILLISECOND, SECOND
+from quorate.client import ops
 from quorate.errors import NO_SPACE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_peer_pb2 import Poll
@@ -21,8 +24,8 @@ VALUE = b"v" * 20_000
 class Cluster:
     """A simulated three-member cluster with autopilot enabled, and one client."""
 
-    def __init__(self, quota: int = QUOTA) -> None:
-        plan = Plan(1, 3)
+    def __init__(self, quota: int = QUOTA, seed: int = 1) -> None:
+        plan = Plan(seed, 3)
         plan.autopilot, plan.quotas = True, [quota]
         plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND // 10, 0
         plan.sync_ns = plan.job_ns = MILLISECOND // 10
@@ -53,6 +56,26 @@ class Cluster:
         for _ in range(40):
             revision = self.put("key").rev
         self.call(pb.CompactionRequest(revision=revision))
+
+    def age(self) -> int:
+        """Leave partly filled pages, and then some history. Return the revision at which the history begins."""
+        for batch in range(10):
+            puts = [ops.put(f"{'temp' if at % 5 < 2 else 'keep'}/{batch}/{at}", "v" * 500) for at in range(120)]
+            self.call(pb.TxnRequest(success=puts))
+        self.call(pb.DeleteRangeRequest(key=b"temp/", range_end=b"temp0"))
+        revision = self.put("key").rev
+        self.call(pb.CompactionRequest(revision=revision, physical=True))
+        for _ in range(5):
+            self.put("key")
+        self.run(1)
+        return revision
+
+    def restart(self, nodes: list[Node], percent: int) -> None:
+        """Restart members with a quota of which the data takes `percent`."""
+        self.world.plan.quotas = [self.server.backend.size_of_data() * 100 // percent]
+        for node in nodes:
+            node.kill()
+            node.start()
 
     def alarm(self, member_id: int, kind: str = "NOSPACE") -> None:
         self.call(pb.AlarmRequest(action="ACTIVATE", memberID=member_id, alarm=kind))
@@ -208,7 +231,7 @@ def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:
     assert cluster.warnings() == {}
 
 
-def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None:
+def test_under_nospace_history_is_compacted_once_a_defragmentation_was_not_enough() -> None:
     cluster = Cluster(QUOTA // 2)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("quorate.server.autopilot.poll.Poller.begin", lambda *_: None)
@@ -220,7 +243,8 @@ def test_under_nospace_history_is_compacted_before_any_defragmentation() -> None
         for node in cluster.world.nodes.values():
             node.member()[0].quota.limit_bytes = node.member()[0].backend.size_of_data()
     cluster.run(8)
-    assert [each.action for each in cluster.journal.actions][:5] == ["compact", *["defragment"] * 3, "disarm"]
+    actions = [each.action for each in cluster.journal.actions]
+    assert actions[:6] == ["defragment", "compact", *["defragment"] * 3, "disarm"]
     assert cluster.put("key").error is None
 
 
@@ -279,3 +303,84 @@ def test_learner_is_auto_promoted_only_if_requested_and_started(marked: bool) ->
     cluster.run(5)
     assert cluster.server.cluster.member(added).name == node.name
     assert cluster.server.cluster.member(added).is_learner is not marked
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_history_stays_after_restarts_if_a_defragmentation_is_enough(seed: int) -> None:
+    rng = random.Random(seed)
+    cluster = Cluster(100 * QUOTA, seed)
+    revision = cluster.age()
+    nodes = list(cluster.world.nodes.values())
+    if seed % 2:
+        cluster.server.autopilot.enabled = False
+        cluster.alarm(cluster.leader.member_id)
+    cluster.restart(nodes, rng.randrange(91, 105))
+    for node in rng.choices(nodes, k=rng.randrange(3)):
+        cluster.run(rng.uniform(0, 2))
+        node.kill()
+        cluster.run(rng.uniform(0, 6))
+        node.start()
+    cluster.run(15)
+    for server, _ in [node.member() for node in nodes]:
+        assert server.store.compact_rev == revision
+        assert server.backend.size() < 0.9 * server.quota.limit_bytes
+    assert cluster.put("key").error is None
+
+
+@pytest.mark.parametrize("alarm", [False, True])
+def test_compaction_replaces_a_blocked_defragmentation_only_to_prevent_nospace(
+    monkeypatch: pytest.MonkeyPatch, alarm: bool
+) -> None:
+    monkeypatch.setattr("quorate.server.autopilot.policy.BLOCKED_S", 5)
+    cluster = Cluster(100 * QUOTA)
+    cluster.age()
+    cluster.run(20)  # The measured growth decays.
+    cluster.followers[0].kill()
+    if alarm:
+        cluster.alarm(cluster.leader.member_id)
+    cluster.server.quota.limit_bytes = cluster.server.backend.size_of_data() * 100 // 96
+    cluster.run(4)
+    assert not cluster.journal.actions
+    cluster.run(4)
+    assert bool(cluster.actions("compact")) is not alarm
+
+
+def test_voter_that_restarts_with_a_small_quota_causes_no_compaction() -> None:
+    cluster = Cluster(100 * QUOTA)
+    cluster.age()
+    cluster.restart(cluster.followers[:1], 200)
+    cluster.run(10)
+    assert cluster.actions("compact") == []
+    assert "looks like a mistake" in cluster.warnings()["small-quota"]
+
+
+@pytest.mark.parametrize("percent", [130, 200])
+def test_learner_with_a_small_quota_causes_no_compaction_and_is_promoted_once_corrected(percent: int) -> None:
+    cluster = Cluster(100 * QUOTA)
+    cluster.age()
+    node = cluster.world.new_node()
+    node.joining = True
+    cluster.call(pb.MemberAddRequest(peerURLs=[node.url], isLearner=True), headers={b"quorate-promote": b"auto"})
+    cluster.restart([node], percent)
+    cluster.run(10)
+    assert cluster.actions("compact") == cluster.actions("promote") == []
+    assert node.name in cluster.warnings()["small-quota"]
+    node.member()[0].quota.limit_bytes = 100 * QUOTA
+    cluster.run(3)
+    assert cluster.actions("promote") == [(node.member_id, "done")]
+    assert cluster.warnings() == {}
+
+
+def test_periodic_compactions_cause_another_defragmentation_only_if_the_space_stays_free(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("quorate.server.autopilot.policy.LASTING_S", 10)
+    cluster = Cluster(2 * QUOTA)
+    for _ in range(4):
+        revision = max(cluster.put("key").rev for _ in range(30))
+        cluster.run(2)
+        cluster.call(pb.CompactionRequest(revision=revision))
+        cluster.run(4)
+    assert len(cluster.actions("defragment")) == 3
+    cluster.run(10)
+    assert len(cluster.actions("defragment")) == 6

@@ -44,6 +44,7 @@ class Backend(BatchedDb):
         self.defrag_seconds: Histogram = Histogram(DEFRAG_SECONDS)
         self.hash_seconds: Histogram = Histogram(HASH_SECONDS)
         self.snapshot_seconds: Histogram = Histogram(SNAPSHOT_SECONDS)
+        self.defragmented = False  # whether the file is the result of a defragmentation by this process
         self._defrag: Defragmentation | None = None
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
@@ -78,6 +79,7 @@ class Backend(BatchedDb):
     def _defragmented(self, error: Exception | None) -> None:
         defrag, self._defrag = self._defrag, None
         if error is None and defrag is not None:
+            self.defragmented = not self.adopting
             self.defrag_seconds.observe(defrag.took_ns / 1e9)
 
     # -- adopting a received database
@@ -90,6 +92,7 @@ class Backend(BatchedDb):
         nothing may be written. Errors go to `loop.fatal`.
         """
         self.adopting = True
+        self.defragmented = False
         self.build_rest()
         if self._defrag is not None:
             self._defrag.cancel(REPLACED)

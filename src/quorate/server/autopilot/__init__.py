@@ -7,7 +7,7 @@ Reading order:
     agent       every member's side: reports its state, and defragments on command
     poll        the leader's side: one round of requests to all members
     defrag      chooses the next member to defragment, and follows the outcome
-    space       the quota warning, and compaction
+    space       the quota warnings, and compaction
     alarms      disarms NOSPACE
     driver      runs the rounds, and promotes learners
 """

@@ -74,6 +74,9 @@ class Agent:
             disk_free = components.disk.free_space(components.backend.path)
         except OSError:
             disk_free = 0
+        # Nothing shows how full the pages are in a file from an earlier process or from the leader.
+        known = components.backend.defragmented
+        deleted = components.store.compactor.bytes_deleted - self._defragmented if known else components.backend.size()
         return MemberReport(
             member_id=components.member_id,
             enabled=components.config.autopilot,
@@ -85,7 +88,7 @@ class Agent:
             disk_free=disk_free,
             compact_revision=components.store.compact_rev,
             compacting=self.compacting(),
-            deleted=components.store.compactor.bytes_deleted - self._defragmented,
+            deleted=deleted,
             defragmenting=components.backend.defragmenting,
             finished_ticket=self._finished_ticket,
             error=self._error,

@@ -33,6 +33,8 @@ class RollingDefrag:
         self._journal = journal
         self._done: set[int] = set()  # the members that have had their turn in this pass over the cluster
         self._backoff: dict[int, tuple[int, int]] = {}  # by member ID: its length, and when it ends
+        # For each member that was defragmented as FRAGMENTED: when it last was not fragmented.
+        self._dense_ns: dict[int, int] = {}
         self._healthy_ns = components.loop.monotonic_ns()  # when no defragmentation last waited for an unhealthy member
 
     def reset(self) -> None:
@@ -42,6 +44,7 @@ class RollingDefrag:
         self.running = None
         self._done.clear()
         self._healthy_ns = self._components.loop.monotonic_ns()
+        self._dense_ns = {each: self._healthy_ns for each in self._dense_ns if self._components.cluster.member(each)}
 
     def follow(self, current: Round) -> None:
         """Record the outcome of the running defragmentation, if it has ended."""
@@ -59,7 +62,10 @@ class RollingDefrag:
             self._back_off(member_id)
         else:
             self._journal.end(action, "done", f"now {human_bytes(report.size)}")
-            if before.size - report.size < policy.GAIN_MIN_BYTES:
+            if action.reason == policy.FRAGMENTED:
+                self._dense_ns[member_id] = current.started_ns
+            still_due = policy.defrag_reason(report, 0, bool(current.alarms))
+            if still_due and before.size - report.size < policy.GAIN_MIN_BYTES:
                 self._back_off(member_id)
             else:
                 self._backoff.pop(member_id, None)
@@ -77,7 +83,7 @@ class RollingDefrag:
         for member_id, report in sorted(current.reports.items()):
             if not report.enabled or report.defragmenting:
                 continue
-            if not policy.defrag_reason(report, growth, bool(current.alarms)):
+            if not self._is_worthwhile(member_id, policy.defrag_reason(report, growth, bool(current.alarms)), now_ns):
                 continue
             if report.disk_free < policy.disk_needed(report):
                 text = (
@@ -94,6 +100,14 @@ class RollingDefrag:
             text = f"defragmentation waits for {journal.name(unhealthy[0])}, which is down, lagging or corrupt."
             journal.warn("unhealthy", unhealthy[0], f"{text} Run `quorate doctor`.")
         return []
+
+    def _is_worthwhile(self, member_id: int, reason: str, now_ns: int) -> bool:
+        """Return whether to act on `reason`. The pages that a periodic compaction frees are soon needed again."""
+        if member_id not in self._dense_ns or reason == policy.QUOTA:
+            return bool(reason)
+        if not reason:
+            self._dense_ns[member_id] = now_ns
+        return now_ns - self._dense_ns[member_id] >= policy.LASTING_S * SECOND
 
     def choose(self, current: Round, growth: float, due: list[MemberReport]) -> dict[int, int]:
         """Begin the next defragmentation, unless one is running. Return the tickets to send with the next poll."""

@@ -1,8 +1,10 @@
 """Autopilot's thresholds, as pure functions of a member's report. `growth` is in bytes per second.
 
 The quota limits the size of the file, and only a defragmentation reduces that. But a compaction stops the file from
-growing, because new writes reuse the pages that it frees. During a defragmentation no further pages become free. Under
-load, autopilot therefore compacts first, and defragments only if the free pages last until the copy is complete.
+growing, because new writes reuse the pages that it frees. During a defragmentation no further pages become free.
+
+A compaction cannot be undone, so it waits for a defragmentation that might be enough, unless writes would be refused
+meanwhile (`may_compact`). It is never done for a quota that looks like a mistake (`has_wrong_quota`).
 """
 
 from __future__ import annotations
@@ -20,11 +22,15 @@ TARGET_PERCENT: Final = 60  # in use after a compaction,
 TARGET_MIN_PERCENT: Final = 40  # or down to this, if the next one would otherwise be due within URGENT_S
 ROOM_PERCENT: Final = 5  # must be left before NOSPACE is disarmed
 COMPACT_GAIN_PERCENT: Final = 1  # the smallest gain that is worth a compaction
+OVERSHOOT_PERCENT: Final = 110  # writes in flight can take a database this far,
+OVERSHOOT_BYTES: Final = 256 << 20  # or this much further in the worst case
 
 GAIN_MIN_BYTES: Final = 64 << 10  # ordinary commits leave about this much free, even in a new file
 
 URGENT_S: Final = 5  # compact before FULL_PERCENT if the quota would be reached within this time
-GROWING_S: Final = 60  # compact before defragmenting if the quota would be reached within this time
+GROWING_S: Final = 60  # prepare a compaction if the quota would be reached within this time
+BLOCKED_S: Final = 600  # how long a member without room waits for a defragmentation that cannot start
+LASTING_S: Final = 3600  # a member that is fragmented again must stay so for this long
 PACE: Final = 4  # above TARGET_PERCENT, a compaction scans this many records for each new put
 DEFRAG_BYTES_PER_S: Final = 50_000_000  # a low estimate
 
@@ -71,9 +77,28 @@ def needs_compaction(report: MemberReport, growth: float, alarm: bool) -> bool:
     return excess(report, 0) > 0 and (full or _blocks(report, alarm) or fills_within(report, growth, URGENT_S))
 
 
-def compacts_first(report: MemberReport, growth: float, alarm: bool) -> bool:
-    """Return whether a needed compaction cannot wait to see what a defragmentation gains."""
-    return _blocks(report, alarm) or fills_within(report, growth, GROWING_S)
+def may_compact(report: MemberReport, growth: float, alarm: bool, blocked_s: float) -> bool:
+    """Return whether a needed compaction may start.
+
+    `blocked_s` is how long it has waited, or 0 while a defragmentation is running or about to start.
+    """
+    if _is_urgent(report, growth) or not (report.defragmenting or defrag_reason(report, growth, alarm)):
+        return True
+    if alarm or not blocked_s:  # only a defragmentation ends NOSPACE
+        return False
+    return fills_within(report, growth, GROWING_S) or (blocked_s >= BLOCKED_S and report.in_use >= room_limit(report))
+
+
+def _is_urgent(report: MemberReport, growth: float) -> bool:
+    """Return whether a compaction after a defragmentation would come too late."""
+    return fills_within(report, growth, URGENT_S + report.in_use / DEFRAG_BYTES_PER_S)
+
+
+def has_wrong_quota(report: MemberReport, learner: bool, smaller: bool) -> bool:
+    """Return whether a member's quota looks like a mistake. `smaller` says that another one may be larger."""
+    if learner and smaller:
+        return excess(report, 0) > 0
+    return report.in_use > share(report, OVERSHOOT_PERCENT) + (0 if smaller else OVERSHOOT_BYTES)
 
 
 def _blocks(report: MemberReport, alarm: bool) -> bool:
@@ -87,7 +112,7 @@ def defrag_reason(report: MemberReport, growth: float, alarm: bool) -> str:
     blocked = alarm and not has_room(report)
     if blocked or report.size >= share(report, FULL_PERCENT):
         # Scattered deletions leave pages partly filled. Those count as in use, but a defragmentation merges them.
-        gain = free if fills_within(report, growth, GROWING_S) else max(free, report.deleted)
+        gain = free if _is_urgent(report, growth) else max(free, report.deleted)
         if gain >= max(GAIN_MIN_BYTES, share(report, COMPACT_GAIN_PERCENT if blocked else DEFRAG_GAIN_PERCENT)):
             return QUOTA
     large = report.size >= min(FRAGMENTED_BYTES, share(report, DEFRAG_GAIN_PERCENT))

@@ -43,6 +43,7 @@ class Space:
         self._proposing = False
         self._retry_ns = 0
         self._stuck_ns = 0  # since when a member is full with nothing to compact; 0 if none is
+        self._full_ns = 0  # since when a member needs a compaction; 0 if none does
         self._writes: RecentWrites | None = None  # being sampled
         self._prefix = ""  # the sentence of the warning that names it
         self._sampled_ns = 0
@@ -50,9 +51,38 @@ class Space:
     def reset(self) -> None:
         """Stop the scans, because the leader has changed or the member is stopping."""
         self._scan = self._writes = None
-        self._stuck_ns = 0
+        self._stuck_ns = self._full_ns = 0
 
-    # -- The warning
+    # -- Warnings
+
+    def check_quotas(self, current: Round) -> list[int]:
+        """Warn about quotas that differ or look like a mistake. Return the IDs of the members with the latter."""
+        members = self._components.cluster.member_list()
+        largest = max([policy.share(each, 100) for each in current.reports.values()], default=0)
+        complete = all(current.responded(each.id) for each in members)
+        wrong = []
+        for member in members:
+            report = current.reports.get(member.id)
+            if report is None:
+                continue
+            smaller = policy.share(report, 100) < largest
+            # A member that has not responded may have a larger quota. A learner is compared with the leader at least.
+            if policy.has_wrong_quota(report, member.is_learner, smaller or not (complete or member.is_learner)):
+                wrong.append(member.id)
+                refused = "compact for it or promote it" if member.is_learner else "compact for it"
+                text = (
+                    f"needs {_usage(report.in_use, report)}. That quota looks like a mistake, so autopilot does not "
+                    f"{refused}. Raise its --quota-backend-bytes or, if the quota is intended, run `etcdctl compact`."
+                )
+            elif smaller:
+                text = (
+                    f"has a smaller quota ({human_bytes(report.quota)}) than another member, which limits the whole "
+                    "cluster. Give all members the same --quota-backend-bytes."
+                )
+            else:
+                continue
+            self._journal.warn("small-quota", member.id, f"{self._journal.name(member.id)} {text}")
+        return wrong
 
     def warn(self, current: Round) -> None:
         """Warn about the fullest member, if it has reached WARN_PERCENT."""
@@ -80,21 +110,22 @@ class Space:
 
     # -- Compaction
 
-    def compact(self, current: Round, growth: float, last_rev: int, defrag_first: bool) -> bool:
+    def compact(self, current: Round, growth: float, last_rev: int, defragmenting: bool, ignored: list[int]) -> bool:
         """Compact if necessary, at most to `last_rev`. Return whether a compaction is being prepared or is running.
 
-        `defrag_first` says that a defragmentation is due or running, which may make a compaction unnecessary.
+        `defragmenting` says that a defragmentation is due or running. The members in `ignored` cause no compaction.
         """
         if self._proposing:
             return True
         # During a compaction the sizes are out of date, but the scan for the next one can already run.
         compacting = current.compacting(self._components.store.compact_rev)
-        reports = list(current.reports.values())
-        full = [each for each in reports if policy.needs_compaction(each, growth, bool(current.alarms))]
-        if compacting:
-            full = []
-        elif defrag_first:
-            full = [each for each in full if policy.compacts_first(each, growth, bool(current.alarms))]
+        reports = [each for each in current.reports.values() if each.member_id not in ignored]
+        alarm = bool(current.alarms)
+        full = [each for each in reports if not compacting and policy.needs_compaction(each, growth, alarm)]
+        if not compacting:
+            self._full_ns = (self._full_ns or current.started_ns) if full else 0
+        blocked_s = 0.0 if defragmenting else (current.started_ns - self._full_ns) / SECOND
+        full = [each for each in full if policy.may_compact(each, growth, alarm, blocked_s)]
         high = full or [each for each in reports if policy.nears_compaction(each, growth)]
         report = max(high, key=lambda each: (policy.excess(each, growth), -each.quota), default=None)
         if report is None:
