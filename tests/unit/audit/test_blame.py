@@ -7,6 +7,7 @@ import pytest
 from quorate.cli.quorate.blame.command import as_text
 from quorate.ops.keys.audit import ON, Findings, MemberLog
 from quorate.proto.audit_pb2 import AuditGap, AuditRecord
+from quorate.proto.rpc_pb2 import RangeResponse
 
 PUT = AuditRecord(revision=10, user="alice", method="Put", op="put", key=b"/a/k", outcome="ok")
 
@@ -26,3 +27,12 @@ def test_range_delete_is_blamed_only_if_audit_log_has_no_gap_since_the_put(gap, 
 def test_key_deleted_by_lease_expiry_is_blamed_on_the_lease():
     ended = AuditRecord(revision=20, method="LeaseEnd", lease="7", op="delete", key=b"/a/k", deleted=1, outcome="ok")
     assert first_line(ended).startswith("/a/k was deleted when lease 7 expired or was revoked")
+
+
+@pytest.mark.parametrize(
+    ("revision", "modified", "certain"), [(50, [10], True), (9, [], True), (50, [7], False), (50, [], False)]
+)
+def test_write_that_the_data_lacks_is_not_blamed(revision, modified, certain):
+    current = RangeResponse(header={"revision": revision}, kvs=[{"mod_revision": each} for each in modified])
+    text = as_text(Findings([PUT], [MemberLog("1", "m1", "", current=current)], [], {}), b"/a/k")
+    assert text.startswith("/a/k was last written by alice" if certain else "The records do not explain")

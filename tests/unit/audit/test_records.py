@@ -122,7 +122,7 @@ def test_possibly_automatic_request_without_client_info_is_not_attributed_to_roo
     entry = InternalRaftRequest(header=RequestHeader(ID=1, username="root"), **fields)
     node.server.node.propose([entry.SerializeToString()])
     node.loop.advance(SECOND)
-    assert [line.get("user") for line in node.lines() if "method" in line] == [None]
+    assert [line.get("user") for line in node.lines() if line.get("method", "MemberAdd") != "MemberAdd"] == [None]
 
 
 def test_downgrade_records_name_the_caller(node: Audited) -> None:

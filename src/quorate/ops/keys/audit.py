@@ -10,12 +10,13 @@ import asyncio
 import os
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.method import Method
-from quorate.client.methods import MEMBER_LIST
+from quorate.client.methods import MEMBER_LIST, RANGE
 from quorate.errors import INVALID_ARGUMENT, UNAVAILABLE, UNIMPLEMENTED
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.ports import connect
@@ -45,6 +46,7 @@ class MemberLog:
     gaps: list[AuditGap] = field(default_factory=list)
     cursor: str = ""  # where its search stopped; empty at the end of its log
     timed_out: bool = False  # its search stopped after SEARCH_S
+    current: pb.RangeResponse | None = None  # the key just after the search, if the search is for one key
 
 
 @dataclass
@@ -139,10 +141,14 @@ async def _search_member(access: Access, member: MemberLog, request: AuditSearch
                 member.gaps += answer.gaps
                 member.cursor = request.cursor = answer.cursor
                 if not answer.cursor or len(member.records) >= limit:
-                    return
+                    break
                 if time.monotonic() > until_s:
                     member.timed_out = True
-                    return
+                    break
+            if member.records and request.key and not request.range_end:
+                get = pb.RangeRequest(key=request.key, serializable=True, keys_only=True)
+                with suppress(EtcdError):
+                    member.current = await client.channel.unary(RANGE, get)
     except EtcdError as error:
         if isinstance(error, PermissionDeniedError) or error.code == INVALID_ARGUMENT:
             raise

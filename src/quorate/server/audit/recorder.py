@@ -3,6 +3,10 @@
 Contract: a line has at most one key or range, so a transaction or a lease revocation gives several lines, numbered by
 `part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
 not made again. No failure in here stops the member.
+
+A member that joins may find the file of the member that it replaces, or one from before a restore. It records nothing
+until it has reached the file's newest entry, and compares that entry. If its own first request comes earlier in the
+Raft log, the file is of another history.
 """
 
 from __future__ import annotations
@@ -102,6 +106,11 @@ class Recorder:
         self._timer_set = False
         self._recorded_index = 0  # the file has the lines up to this entry and part
         self._recorded_part = 0
+        self._member_id = components.member_id
+        own = components.cluster.member(components.member_id)
+        unpublished = not components.first_peers and (own is None or not own.name)
+        self._joining = unpublished or components.raft_storage.last_index() == 0
+        self._inherited: Position | None = None  # the file's newest record, until this member can compare histories
         self._clock = Clock()
         # The current entry, or the last one.
         self._term = 0
@@ -118,7 +127,9 @@ class Recorder:
     def start(self, last: Position | None, part: int) -> None:
         """Continue a file whose newest record is `part` of the entry `last`, or begin an empty one."""
         now = self._position()
-        if last is not None and not self._is_own(last):
+        if last is not None and self._joining and last.index > now.index:
+            self._inherited, self._recorded_index, self._recorded_part = last, last.index, part
+        elif last is not None and not self._is_own(last):
             self._add(lines.event_line(self._now_ms(), now, lines.NEW_HISTORY))
         elif last is not None:
             self._recorded_index, self._recorded_part = last.index, part
@@ -136,11 +147,25 @@ class Recorder:
             return last.term <= storage.snapshot().term and last.revision <= self._store.current_rev
         return last.term in (0, storage.term(last.index))
 
+    def _inherit(self, same_history: bool) -> None:
+        """Continue the file that a joining member has found. A `new_history` line also covers the skipped entries."""
+        self._inherited = None
+        if not same_history:
+            self._recorded_index = self._recorded_part = 0
+            before = Position(self._term, self._index, self._store.current_rev)
+            self._add(lines.event_line(self._now_ms(), before, lines.NEW_HISTORY))
+
     def snapshot_installed(self) -> None:
         """Record that a snapshot has replaced entries, which this member therefore never applies."""
-        reason = "the member received them in a snapshot"
-        self._add(lines.gap_line(self._now_ms(), self._revision + 1, self._position(), reason))
-        self._revision = self._store.current_rev
+        now, last, first = self._position(), self._inherited, self._revision + 1
+        self._term, self._index, self._revision = now.term, now.index, now.revision
+        if last is not None:
+            if now.index < last.index:
+                return
+            self._inherit(self._is_own(last))
+            first = last.revision + 1
+        if last is None or (self._recorded_index and first <= now.revision):
+            self._add(lines.gap_line(self._now_ms(), first, now, "the member received them in a snapshot"))
 
     def stop(self) -> None:
         self._add(lines.event_line(self._now_ms(), self._position(), lines.STOP))
@@ -187,6 +212,12 @@ class Recorder:
 
     def begin(self, entry: Entry, user: str, origin: Origin | None, unix_ms: int) -> None:
         """Note who proposed the entry that is applied next, and when."""
+        last = self._inherited
+        if last is not None:
+            if entry.index > last.index:
+                self._inherit(self._is_own(last) and last.revision == self._store.current_rev)
+            elif origin is not None and origin.member == self._member_id:
+                self._inherit(False)
         self._term = entry.term
         self._index = entry.index
         self._before = self._store.current_rev

@@ -130,11 +130,21 @@ def _last_change(found: Findings) -> AuditRecord | None:
     return None
 
 
+def _is_contradicted(record: AuditRecord, member: MemberLog) -> bool:
+    """Return whether a member's data lacks a recorded change, as after a recovery that has lost it."""
+    current = member.current
+    if current is None or current.header.revision < record.revision:
+        return False
+    return current.kvs[0].mod_revision < record.revision if current.kvs else record.op == "put"
+
+
 def _summary(key: bytes, found: Findings) -> str:
     """Answer the question in one sentence, unless missing records could make the answer wrong."""
     record = _last_change(found)
     if record is None or all(member.has_rules for member in found.members if member.state == ON):
         return ""
+    if any(_is_contradicted(record, member) for member in found.members):
+        return f"The records do not explain the present state of {show_key(key)}.\n\n"
     what = "last written" if record.op == "put" else "deleted"
     who = f"by {_user(record) or 'a client'}{f' from {_show(record.client)}' if record.client else ''}"
     if record.method == "LeaseExpire":
