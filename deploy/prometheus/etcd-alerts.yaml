@@ -174,6 +174,18 @@ groups:
             Do not disarm the alarm before you have fixed its cause. For NOSPACE, see
             `quorate doctor --explain no-space`. For CORRUPT, do not remove any member, and see
             `quorate doctor --explain corrupt`.
+      - alert: etcdAuditLogFailing
+        expr: |
+          quorate_audit_failing{job=~".*etcd.*"} == 1
+            or
+          increase(quorate_audit_dropped_total{job=~".*etcd.*"}[15m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member cannot write its audit log, or has recently dropped records.
+          description: "The audit log of {{ $labels.instance }} is incomplete."
+          runbook: >-
+            Check the free space and the latency of the disk of `--audit-log`. See `quorate doctor --explain audit-log`.
   # Continuous backup. These rules match any job with the quorate_backup_* metrics: members with --backup-url, or
   # `quorate backup run --listen-metrics`. Give that agent its own job, with "quorate-backup" and without "etcd" in its
   # name, so that the rules above do not count it as a member. Every member reports the archive's state, and an agent
@@ -181,14 +193,29 @@ groups:
   - name: etcd-backup
     rules:
       - alert: etcdBackupUploadStale
-        expr: time() - (max by (job) (max_over_time(quorate_backup_last_upload_timestamp_seconds[1h])) > 0) > 300
+        # The first part ignores times that were in the future when reported, because they would hide a dead agent.
+        expr: |
+          time() - (max by (job) (max_over_time((quorate_backup_last_upload_timestamp_seconds <= time() + 300)[1h:1m])) > 0) > 300
+            or
+          time() - max by (job) (last_over_time(quorate_backup_last_upload_timestamp_seconds[1h])) < -300
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The last backup upload is more than 5 minutes old.
-          description: "The last upload of {{ $labels.job }} was {{ $value | humanizeDuration }} ago."
+          summary: The last backup upload is more than 5 minutes old, or more than 5 minutes in the future.
+          description: "The age of the last upload of {{ $labels.job }} is {{ $value | humanizeDuration }}."
           runbook: >-
-            Newer writes are not backed up. Check that the agent is running, and read its log. See
+            Newer writes may not be backed up. Check that the agent is running, and read its log. If the age is
+            negative, check the clocks of the agent and of Prometheus. See `quorate doctor --explain continuous-backup`.
+      - alert: etcdBackupProblems
+        expr: max by (job) (quorate_backup_problems) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup agent reports problems that can keep a restore from working.
+          description: "Problems with the backup of {{ $labels.job }}: {{ $value }}."
+          runbook: >-
+            Run `quorate doctor --backup-url URL` or `quorate backup list URL`, which name them: snapshots that fail or
+            are overdue, missing objects, failing retention, or a clock that disagrees with the store's. See
             `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupNotRunning
         expr: |

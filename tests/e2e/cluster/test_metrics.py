@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from quorate.ops.backup.status import METRICS
+from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.e2e.cluster.harness import Cluster, cluster, metric_sum
@@ -59,9 +60,10 @@ MIXIN = [
 
 # A member exports these metrics only after its first alarm, or its first failure to receive from a peer.
 CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received_failures_total")
-# A member exports the backup metrics only with --backup-url, so they may be absent in these tests. The "[" is appended
-# to match the results of `missing()`, which have the form `name[matchers]`.
+# A member exports the backup metrics only with --backup-url, and the audit metrics only with --audit-log. The "[" is
+# appended to match the results of `missing()`, which have the form `name[matchers]`.
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
+AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
 
 
 def dashboard() -> list[str]:
@@ -98,7 +100,7 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
     expressions = dashboard() + alerts()
     assert len(expressions) > 40
     for expression in expressions:
-        absent = [one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP)]
+        absent = [one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP + AUDIT)]
         assert set(absent) <= {"alarm_type"}, expression
 
 

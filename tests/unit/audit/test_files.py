@@ -175,6 +175,12 @@ def test_blocked_audit_file_keeps_queue_bounded_and_delays_only_one_commit(
         sink.write(batch(revision))
         sink.before_commit()
     assert (loop.work.call_count, sink.metrics()["quorate_audit_dropped_total"]) == (1, 6)
+    monkeypatch.setattr(sink_module, "STUCK_S", 0)
+    until(lambda: sink.metrics()["quorate_audit_failing"])
+    answers = []
+    loop.aio.call_soon_threadsafe = lambda _soon, call: call()
+    sink.search(AuditSearchRequest(), answers.append)
+    assert [(gap.first_revision, gap.last_revision) for gap in until(lambda: answers)[0].gaps] == [(2, 9)]
     released.set()
     until(lambda: sink.metrics()["quorate_audit_queued_bytes"] == 0)
     monkeypatch.setattr(sink_module, "COMMIT_WAIT_S", 60)

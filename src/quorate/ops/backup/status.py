@@ -19,6 +19,7 @@ class AgentStatus:
     verification_failed: bool = False
     gaps: int = 0
     errors: int = 0
+    problems: int = 0
     error: str = ""  # what is failing now, if anything
 
 
@@ -52,6 +53,12 @@ METRICS: Final = (
     ("verification_failed", "quorate_backup_verification_failed", "gauge", "1 if the latest test restore failed."),
     ("gaps", "quorate_backup_gaps_total", "counter", "Times that a compaction overtook this agent."),
     ("errors", "quorate_backup_errors_total", "counter", "Failed operations of this agent. Each is retried."),
+    (
+        "problems",
+        "quorate_backup_problems",
+        "gauge",
+        "Problems that this agent knows of, such as failing snapshots or retention, missing objects, or a wrong clock.",
+    ),
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""
 

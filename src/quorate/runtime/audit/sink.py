@@ -37,6 +37,7 @@ from quorate.server.shared.components import ServerComponents
 QUEUE_BYTES = 32 << 20
 COMMIT_WAIT_S = 0.05
 RETRY_S = 1.0  # between attempts to write a gap line
+STUCK_S = 5.0  # a write that takes longer counts as failing
 SEARCHES_MAX: Final = 16  # waiting
 TOTAL_BYTES_MIN: Final = 4 << 20
 
@@ -90,6 +91,7 @@ class FileSink(Sink):
         self._written = 0  # lines
         self._dropped = 0  # lines
         self._loss: _Loss | None = None  # the gap that the file does not have yet
+        self._writing: tuple[float, Batch | _Loss] | None = None  # since when the thread has been writing what
         self._closing = False
         self._searches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._writer = threading.Thread(target=self._write_all, name="audit", daemon=True)
@@ -98,7 +100,9 @@ class FileSink(Sink):
 
     def metrics(self) -> dict[str, float]:
         """Return the values of FAMILIES."""
-        values = (self._written, self._dropped, self._queued_bytes, int(self._loss is not None))
+        writing = self._writing
+        failing = self._loss is not None or (writing is not None and time.monotonic() - writing[0] >= STUCK_S)
+        values = (self._written, self._dropped, self._queued_bytes, int(failing))
         return dict(zip(FAMILIES, values, strict=True))
 
     def write(self, batch: Batch) -> None:
@@ -159,6 +163,7 @@ class FileSink(Sink):
             with self._changed:
                 self._changed.wait_for(lambda: self._queue or self._closing, RETRY_S if loss else None)
                 item = self._queue.popleft() if self._queue else None
+                self._writing = None if item is None else (time.monotonic(), item)
                 closing = self._closing
             if isinstance(item, _Loss):
                 if loss is not None:
@@ -169,6 +174,7 @@ class FileSink(Sink):
                 self._files.close(sync=True)
                 return
             loss = self._loss = self._append(item, loss)
+            self._writing = None
             if item is not None:
                 with self._changed:
                     self._queued_bytes -= len(item.data) + 256
@@ -202,9 +208,15 @@ class FileSink(Sink):
         for job in iter(self._searches.get, None):
             job()
 
+    def _unwritten(self) -> _Loss | None:
+        """Return the revisions of all lines that are not in the file yet."""
+        with self._changed:
+            writing = self._writing
+            items = [each for each in (self._loss, writing[1] if writing else None, *self._queue) if each is not None]
+        return _Loss(0, items[0].first_revision, items[-1].last, "its disk is slow or stuck") if items else None
+
     def _search(self, request: AuditSearchRequest, batches: int, done: Callable[[object], None]) -> None:
-        self._wait_for(batches, _DRAIN_S)
-        loss = self._loss
+        loss = self._loss if self._wait_for(batches, _DRAIN_S) else self._unwritten()
         answer: object
         try:
             answer = search(self._files, request)

@@ -122,7 +122,7 @@ RUNBOOKS = {
     ),
     "audit-log": runbook(
         "A member cannot write its audit log",
-        meaning="The last write to a member's `--audit-log` file has failed. This is a warning.",
+        meaning="The last write to a member's `--audit-log` file has failed, or has hung for 5 s. This is a warning.",
         impact="The member keeps serving, but drops its audit records. The other members still record all writes.",
         confirm="""
             - On the member's machine, find the file and the error in the server log.
@@ -131,6 +131,7 @@ RUNBOOKS = {
         fix="""
             - Free space on that disk, or repair it. The member then continues the log, and records the gap.
             - If the log itself fills the disk, lower `--audit-log-max-bytes`.
+            - If the disk is slow or hangs, move `--audit-log` to another one.
         """,
     ),
     "slow-watchers": runbook(
