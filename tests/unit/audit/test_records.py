@@ -6,21 +6,21 @@ import json
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from quorate.base.units import SECOND
 from quorate.client import ops
 from quorate.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
+from quorate.gateway.websocket import _TunneledRequest
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.runtime.audit.search import search
-from quorate.server.audit.lines import Clock, Counter
+from quorate.server.audit.lines import Clock
 from quorate.server.audit.origin import Origin
-from quorate.server.audit.rules import is_selected, parse_rules
+from quorate.server.audit.rules import is_selected, parse_rules, rule_warnings
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.config import ServerConfig
+from quorate.wire.web import HttpRequest
 from tests.unit.audit.harness import Audited, Call
 from tests.unit.server.harness import Node
 
@@ -108,6 +108,35 @@ def test_lease_revocation_without_client_info_is_not_attributed_to_root(
     node.server.node.propose([entry.SerializeToString()])
     node.loop.advance(SECOND)
     assert node.table("method", "user")[-1] == ("LeaseEnd", recorded)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"compaction": {"revision": 1}},
+        {"alarm": {"action": "ACTIVATE", "alarm": "NOSPACE"}},
+        {"downgrade_info_set": {}},
+    ],
+)
+def test_possibly_automatic_request_without_client_info_is_not_attributed_to_root(node: Audited, fields: dict) -> None:
+    entry = InternalRaftRequest(header=RequestHeader(ID=1, username="root"), **fields)
+    node.server.node.propose([entry.SerializeToString()])
+    node.loop.advance(SECOND)
+    assert [line.get("user") for line in node.lines() if line.get("method", "MemberAdd") != "MemberAdd"] == [None]
+
+
+def test_downgrade_records_name_the_caller(node: Audited) -> None:
+    for action in (pb.DowngradeRequest.ENABLE, pb.DowngradeRequest.CANCEL):
+        node.loop.advance(SECOND)
+        node.server.versions.downgrade(action, "3.6", lambda _: None, Call(cert="alice"))
+    node.loop.advance(SECOND)
+    assert [line.get("cert") for line in node.lines() if line.get("method") == "Downgrade"] == ["alice", "alice"]
+
+
+def test_websocket_request_keeps_the_certificate_name() -> None:
+    upgrade = HttpRequest(b"GET", b"/v3/kv/put", [], "192.0.2.7:4000", b"1.1")
+    upgrade.common_name = "alice"
+    assert _TunneledRequest(upgrade).common_name == "alice"
 
 
 def test_failed_write_is_recorded_with_a_bounded_key(node: Audited) -> None:
@@ -237,12 +266,26 @@ def test_invalid_rule_gives_a_specific_error(rules: str, text: str) -> None:
         parse_rules(rules)
 
 
-@given(st.lists(st.integers(0, 3000) | st.integers(0, 1 << 63)))
-def test_cached_number_encoder_handles_any_sequence(numbers: list[int]) -> None:
-    counter = Counter(b"n", b"s")
-    for number in numbers:
-        tail = counter.tail(number)
-        assert counter.head + tail == b"n%ds" % number
+@pytest.mark.parametrize(
+    ("rules", "text"),
+    [
+        ("record prefix=/a/,/b/; skip", 'including ","'),
+        ("record prefix=/a/*; skip", 'including "*"'),
+        ("record prefix=^/a/; skip", 'including "^"'),
+        ("record prefix=\u201c/a/\u201d; skip", "matched literally"),
+        ("skip user=alice,bob", "one rule for each user"),
+        ("record prefix=/a/ method=Compact; skip", "never matches"),
+        ("skip prefix=/a/; record prefix=/a/b/ method=Put", "rule 2 is hidden by rule 1"),
+    ],
+)
+def test_misleading_rule_is_accepted_with_a_warning(rules: str, text: str) -> None:
+    (warning,) = rule_warnings(parse_rules(rules))
+    assert text in warning
+
+
+def test_ordinary_rules_give_no_warning() -> None:
+    rules = "record user=system:a@b.c; skip prefix='/é x/' method=Put,Txn; record prefix='/é x/'; skip"
+    assert rule_warnings(parse_rules(rules)) == []
 
 
 def test_timestamp_encoder_handles_out_of_order_times() -> None:

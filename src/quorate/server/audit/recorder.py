@@ -4,7 +4,9 @@ Contract: a line has at most one key or range, so a transaction or a lease revoc
 `part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
 not made again. No failure in here stops the member.
 
-`put` is on the hot path: it only copies cached bytes into the buffer, which is faster than joining a list of them.
+A member that joins may find the file of the member that it replaces, or one from before a restore. It records nothing
+until it has reached the file's newest entry, and compares that entry. If its own first request comes earlier in the
+Raft log, the file is of another history.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest, RequestHeader
 from quorate.raft.types import ConfChange, Entry
 from quorate.server.audit import describe, lines
-from quorate.server.audit.lines import Clock, Counter, Position, is_plain, key_field, lease_field, text_field
+from quorate.server.audit.lines import Clock, Position, is_plain, key_field, lease_field, text_field
 from quorate.server.audit.origin import Origin, Origins
 from quorate.server.audit.rules import Rule, is_selected
 from quorate.server.kv.writes import Change
@@ -44,6 +46,7 @@ _PUT: Final = b',"method":"Put","op":"put","key":"'
 _TXN_PUT: Final = b',"method":"Txn","op":"put","key":"'
 _PUT_END: Final = b'","outcome":"ok"}\n'
 _OK: Final = b',"outcome":"ok"'
+_AUTOMATIC: Final = (kinds.LEASE_REVOKE, kinds.COMPACTION, kinds.ALARM, kinds.DOWNGRADE_INFO_SET)
 _DENIALS: Final = (errors.PERMISSION_DENIED_ERROR, errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.AUTH_FAILED)
 
 
@@ -103,11 +106,12 @@ class Recorder:
         self._timer_set = False
         self._recorded_index = 0  # the file has the lines up to this entry and part
         self._recorded_part = 0
+        self._member_id = components.member_id
+        own = components.cluster.member(components.member_id)
+        unpublished = not components.first_peers and (own is None or not own.name)
+        self._joining = unpublished or components.raft_storage.last_index() == 0
+        self._inherited: Position | None = None  # the file's newest record, until this member can compare histories
         self._clock = Clock()
-        self._revisions = Counter(b',"revision":')
-        self._put_revisions = Counter(b',"revision":', _PUT)
-        self._txn_revisions = Counter(b',"revision":', _TXN_PUT)
-        self._indexes = Counter(b',"term":0,"index":')
         # The current entry, or the last one.
         self._term = 0
         self._index = 0
@@ -123,7 +127,9 @@ class Recorder:
     def start(self, last: Position | None, part: int) -> None:
         """Continue a file whose newest record is `part` of the entry `last`, or begin an empty one."""
         now = self._position()
-        if last is not None and not self._is_own(last):
+        if last is not None and self._joining and last.index > now.index:
+            self._inherited, self._recorded_index, self._recorded_part = last, last.index, part
+        elif last is not None and not self._is_own(last):
             self._add(lines.event_line(self._now_ms(), now, lines.NEW_HISTORY))
         elif last is not None:
             self._recorded_index, self._recorded_part = last.index, part
@@ -141,11 +147,25 @@ class Recorder:
             return last.term <= storage.snapshot().term and last.revision <= self._store.current_rev
         return last.term in (0, storage.term(last.index))
 
+    def _inherit(self, same_history: bool) -> None:
+        """Continue the file that a joining member has found. A `new_history` line also covers the skipped entries."""
+        self._inherited = None
+        if not same_history:
+            self._recorded_index = self._recorded_part = 0
+            before = Position(self._term, self._index, self._store.current_rev)
+            self._add(lines.event_line(self._now_ms(), before, lines.NEW_HISTORY))
+
     def snapshot_installed(self) -> None:
         """Record that a snapshot has replaced entries, which this member therefore never applies."""
-        reason = "the member received them in a snapshot"
-        self._add(lines.gap_line(self._now_ms(), self._revision + 1, self._position(), reason))
-        self._revision = self._store.current_rev
+        now, last, first = self._position(), self._inherited, self._revision + 1
+        self._term, self._index, self._revision = now.term, now.index, now.revision
+        if last is not None:
+            if now.index < last.index:
+                return
+            self._inherit(self._is_own(last))
+            first = last.revision + 1
+        if last is None or (self._recorded_index and first <= now.revision):
+            self._add(lines.gap_line(self._now_ms(), first, now, "the member received them in a snapshot"))
 
     def stop(self) -> None:
         self._add(lines.event_line(self._now_ms(), self._position(), lines.STOP))
@@ -192,9 +212,13 @@ class Recorder:
 
     def begin(self, entry: Entry, user: str, origin: Origin | None, unix_ms: int) -> None:
         """Note who proposed the entry that is applied next, and when."""
-        if entry.term != self._term:
-            self._term = entry.term
-            self._indexes = Counter(b',"term":%d,"index":' % entry.term)
+        last = self._inherited
+        if last is not None:
+            if entry.index > last.index:
+                self._inherit(self._is_own(last) and last.revision == self._store.current_rev)
+            elif origin is not None and origin.member == self._member_id:
+                self._inherit(False)
+        self._term = entry.term
         self._index = entry.index
         self._before = self._store.current_rev
         self._part = 0
@@ -208,13 +232,13 @@ class Recorder:
             self.begin(entry, user, None, 0)
         else:
             self.begin(entry, user, self.origins.of_header(header.quorate_origin), header.quorate_unix_ms)
-        if kind == kinds.LEASE_REVOKE and user == "root" and not self._origin.member:
-            self._user = ""  # a leader revokes expired leases as root, so this does not show that root did it
+        if user == "root" and not self._origin.member and kind in _AUTOMATIC:
+            self._user = ""  # a member makes these requests as root, so this does not show that root did it
 
     def put(self, kind: int, key: bytes, lease: int) -> None:
         """Record a successful Put or Txn whose only change is this put. It is faster than `applied`."""
         method = "Put" if kind == kinds.PUT else "Txn"
-        revision = self._revision = self._store.current_rev
+        self._revision = self._store.current_rev
         if self._index <= self._recorded_index:
             return
         if self.rules and not self._is_wanted(method, key, b""):
@@ -223,14 +247,9 @@ class Recorder:
             self._add(self._head() + _fields(method, Change(key, b"", lease, -1), True) + _OK + lines.END)
             return
         end = b'"' + lease_field(lease) + _OK + lines.END if lease else _PUT_END
-        buffer, indexes = self._buffer, self._indexes
-        revisions = self._put_revisions if kind == kinds.PUT else self._txn_revisions
-        index, rev = indexes.tail(self._index), revisions.tail(revision)
-        buffer.write(self._clock.stamp(self._unix_ms))
-        buffer.write(self._origin.who(self._user, indexes.head))
-        buffer.write(index)
-        buffer.write(revisions.head)
-        buffer.write(rev)
+        buffer = self._buffer
+        buffer.write(self._head())
+        buffer.write(_PUT if kind == kinds.PUT else _TXN_PUT)
         buffer.write(key)
         buffer.write(end)
         self._added()
@@ -298,9 +317,8 @@ class Recorder:
         return not self.rules or is_selected(self.rules, method, user, self._origin.cert, key, end)
 
     def _head(self) -> bytes:
-        index, rev = self._indexes.tail(self._index), self._revisions.tail(self._revision)
-        who = self._origin.who(self._user, self._indexes.head)
-        return b"".join([self._clock.stamp(self._unix_ms), who, index, self._revisions.head, rev])
+        position = b',"term":%d,"index":%d,"revision":%d' % (self._term, self._index, self._revision)
+        return self._clock.stamp(self._unix_ms) + self._origin.who(self._user) + position
 
     def conf_change(self, entry: Entry, change: ConfChange, error: RpcError | None) -> None:
         """Record an applied configuration change. Its entry has no header, so the caller is not known."""
