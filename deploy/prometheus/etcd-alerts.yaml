@@ -215,7 +215,7 @@ groups:
           description: "Problems with the backup of {{ $labels.job }}: {{ $value }}."
           runbook: >-
             Run `quorate doctor --backup-url URL` or `quorate backup list URL`, which name them: snapshots that fail or
-            are overdue, missing objects, failing retention, or a clock that disagrees with the store's. See
+            are overdue, missing objects, or failing retention. See
             `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupNotRunning
         expr: |

@@ -1,12 +1,13 @@
 """Continuous backup: an archive of full snapshots and of every change between them, and restores from it.
 
 Reading order:
-- The format (docs/backup-format.md): `errors`, `objects` (names), `records` (the JSON objects), `frames` (the content
-  of a segment), `codec` (compression and encryption).
+- The format (docs/backup-format.md): `errors`, `objects` (names), `clock`, `records` (the JSON objects), `frames`
+  (the content of a segment), `codec` (compression and encryption).
 - Access: `bucket` (a bucket's URL, settings and errors), `store` (directories and buckets),
-  `catalog` (what a listing shows), `scratch` (temporary files),
-  `archive` (reading objects).
-- Restoring: `target` (choosing a point), `replay` (reading its objects), `database` (bbolt files), `restore`.
+  `scratch` (temporary files), `archive` (reading objects).
+- Listing: `journal` (the JSON objects), `runs` (segments), `catalog` (windows and gaps), `summary`.
+- Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
+  `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.
 - Upkeep: `verify`, `policy`, `retention`.
 - Writing: `agent/`, and `status` (its metrics).
 - Putting keys back on a running cluster: `undo/`.

@@ -57,7 +57,7 @@ METRICS: Final = (
         "problems",
         "quorate_backup_problems",
         "gauge",
-        "Problems that this agent knows of, such as failing snapshots or retention, missing objects, or a wrong clock.",
+        "Problems that this agent knows of, such as failing snapshots, failing retention or missing objects.",
     ),
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""

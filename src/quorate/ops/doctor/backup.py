@@ -44,6 +44,7 @@ class Progress:
     running_s: float = float("inf")  # the longest that an agent can have been running
     revision: int = 0
     errors: int = 0
+    problems: int = 0
 
 
 def list_archive(store: Store, progress: ShowProgress | None = None) -> ArchiveListing:
@@ -93,6 +94,7 @@ def reported_progress(state: ClusterState) -> Progress | None:
         active=bool(active_clocks),
         running_s=max(state.now.timestamp() + clock_s - metrics.value(STARTED) for metrics, clock_s in reports),
         revision=int(value(newest, "revision")),
+        problems=int(value(newest, "problems")),
         errors=int(sum(value(metrics, "errors") for metrics, _ in reports)),
     )
 
@@ -120,6 +122,9 @@ def continuous_backup(state: ClusterState) -> Found:
     if progress:
         yield from _uploads(progress)
         yield from _verification(progress)
+        if progress.problems:
+            text = "the backup agent reports failing snapshots, failing retention or missing objects"
+            yield WARNING, text, "Run `quorate doctor --backup-url=URL`, which names the problems."
 
 
 def _agent(history: dict[str, Any]) -> Found:

@@ -75,7 +75,7 @@ def run(context: Context) -> None:
 def _from_archive(
     context: Context, archive: Archive, key: bytes, span: tuple[int, int] | None, wants_json: bool
 ) -> str:
-    histories = load_histories(archive.store)
+    histories = load_histories(archive.store, archive.progress)
     chosen = choose_history(histories, Target(history=context.text("history")))
     if span:
         points = [locate(archive, [chosen], Target(revision=max(revision, 1))) for revision in span]

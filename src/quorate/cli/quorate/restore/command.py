@@ -72,7 +72,7 @@ def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
             file = stack.enter_context(atomic_file(path, f"{os.path.basename(path)}.", ".part"))
         except OSError as error:
             raise ArchiveError(f"failed to create {path}: {reason_of(error)}") from None
-        return restore_file(archive, locate(archive, load_histories(archive.store), target), file)
+        return restore_file(archive, locate(archive, load_histories(archive.store, archive.progress), target), file)
 
 
 def _to_data_dir(context: Context, url: str, target: Target, data_dir: str) -> Restored:

@@ -94,6 +94,7 @@ class Agent:
             window_start_s=head.window_start_us / SECOND_US,
             verification_s=head.verified_us / SECOND_US,
             verification_failed=bool(head.verify_error),
+            problems=len(head.failing()) + len(head.damage),
             gaps=self._gaps,
             errors=self._errors,
             error="; ".join(f"failed to {activity}: {text}" for activity, (text, _) in self._failing.items()),

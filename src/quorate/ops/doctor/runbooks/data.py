@@ -197,10 +197,11 @@ RUNBOOKS = {
         meaning=f"""
             The last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no snapshot after
             {limit.FIRST_SNAPSHOT_S // 60} minutes, or the agent's test restore failed or has not succeeded for
-            {limit.VERIFICATION_AGE_S // 3600} hours. Doctor reads this from the metrics of members that have
-            `--backup-url`. With `quorate doctor --backup-url=URL` it reads the archive instead, and also reports gaps
-            of the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable or belongs to another
-            cluster. This is a warning. A cluster without continuous backup does not get it.
+            {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or
+            the last upload is dated in the future. Doctor reads this from the metrics of members that have
+            `--backup-url`. With `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports
+            gaps and clock jumps of the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable or
+            that another cluster uses. This is a warning. A cluster without continuous backup does not get it.
         """,
         impact="The cluster keeps serving, but a restore may lose recent writes or fail.",
         confirm="""

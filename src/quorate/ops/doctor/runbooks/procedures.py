@@ -77,6 +77,8 @@ RECOVER_QUORUM = Procedure(
           member at a time. Two voters tolerate no failure, so add the third member soon.
           {_REJOIN}
         - When the cluster is healthy, delete the copy, `$DATA_DIR/member/before-recover-*`.
+        - If the cluster has a continuous backup, and its agent now refuses the archive, follow "Resume the backups".
+          `quorate doctor --backup-url=URL` reports that.
     """),
 )
 
@@ -84,9 +86,10 @@ RESTORE_BACKUP = Procedure(
     "Restore the continuous backup",
     parse_steps(rf"""
         {_MOVE_DATA_ASIDE}
-        - On each member, set `ARCHIVE` to the archive's URL, and restore the newest state. For an earlier one, add
-          `--to TIME` or `--revision N`. Leave out `--identity` if the archive is not encrypted. Finish this step on all
-          members too, and check that they all print the same cluster.
+        - On each member, restore the newest state. `ARCHIVE` is the archive's URL. For an earlier state, add
+          `--revision N`, or use `--to TIME` on one member and the flags that it prints on the others. Leave out
+          `--identity` if the archive is not encrypted. Finish this step on all members too, and check that they all
+          print the same cluster.
           $ quorate restore "$ARCHIVE" --identity=backup.key --data-dir="$DATA_DIR" \
               --name="$NAME" --initial-cluster="$INITIAL_CLUSTER"
           $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
@@ -132,8 +135,7 @@ RESUME_BACKUPS = Procedure(
     parse_steps("""
         - On one machine, set `ARCHIVE` to the archive's URL, and add the restored cluster to the archive. The old
           backups are kept. If the archive is encrypted, add your usual `--recipient`. A bucket needs its credentials in
-          the environment. For a directory, run the command as the usual agent's user, because no other user can read
-          the new files: under systemd, put `runuser -u etcd --` before it.
+          the environment.
           $ quorate backup run "$ARCHIVE" --new-history
         - When the command logs `uploaded a full snapshot`, stop it with Ctrl-C. Members with `--backup-url` take over.
           If you use a separate agent, start it again with its usual flags.

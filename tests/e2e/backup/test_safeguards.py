@@ -1,0 +1,116 @@
+"""Tests that a rollback, a drill, a failing snapshot or a shorter policy cannot silently cost a backup.
+
+The model test of the archive covers the decisions. These tests cover the processes that act on them.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import shutil
+import subprocess
+from contextlib import closing
+
+import pytest
+
+from quorate.client import BlockingClient
+from tests.e2e.backup.harness import backing_up, member_flags, quorate, succeeds
+from tests.e2e.backup.test_member import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.support.oracle import QUORATE, Member, environment, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def listed(archive):
+    return json.loads(succeeds("backup", "list", archive, "-w", "json"))["histories"][-1]
+
+
+def test_rolled_back_member_stays_refused_and_does_not_restore_the_abandoned_state(tmp_path):
+    archive = tmp_path / "archive"
+    archive.mkdir()
+    with running("quorate", flags=[f"--backup-url={archive}", RESTORE]) as member:
+        put(member, "kept")
+        member.stop()
+        shutil.copytree(member.data_dir, tmp_path / "volume")
+        wait_archived(member.start(), put(member, "abandoned"))
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        shutil.move(tmp_path / "volume", member.data_dir)
+        member.start()
+        until(lambda: listed(archive)["conflicts"], why=member.log_tail)
+        with BlockingClient(member.endpoint) as client:
+            for _ in range(20):
+                client.lease_grant(600)
+                client.compact(client.put("later", "value").header.revision)
+        member.stop()
+        seen = len(log_of(member))
+        member.start()
+        until(lambda: "was refused before" in log_of(member)[seen:], why=member.log_tail)
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        assert "abandoned by a rollback" in refusal(member)
+    assert "its writes are not in the archive" in quorate("restore", archive, "--output", tmp_path / "out.db").stderr
+
+
+def test_drill_stays_refused_but_a_later_restore_from_a_file_resumes_the_backups(tmp_path):
+    archive, flag = tmp_path / "archive", f"--backup-url={tmp_path}/archive"
+    with running("quorate", flags=[flag]) as production, closing(Member("quorate", flags=[flag])) as drill:
+        wait_archived(production, put(production, "key"))
+        succeeds("restore", archive, "--output", tmp_path / "out.db")
+        succeeds("restore", archive, *member_flags(drill))
+        drill.start()
+        until(lambda: "is in use" in log_of(drill), why=drill.log_tail)
+        drill.stop()
+        production.stop()
+        seen = len(log_of(drill))
+        drill.start()
+        until(lambda: "is not this cluster's" in log_of(drill)[seen:], why=drill.log_tail)
+        assert histories(archive) == ["0001"]
+        shutil.rmtree(production.data_dir)
+        succeeds("restore", tmp_path / "out.db", *member_flags(production))
+        wait_archived(production.start(), put(production, "later"))
+        assert histories(archive) == ["0001", "0002"]
+
+
+def test_failing_snapshots_show_in_the_archive_and_the_metrics_until_one_succeeds(tmp_path):
+    archive, work = tmp_path / "archive", tmp_path / "work"
+    work.mkdir()
+    with running("quorate", flags=[f"--backup-url={archive}", f"--backup-work-dir={work}"]) as member:
+        wait_archived(member, put(member, "key"))
+        work.rmdir()
+        with BlockingClient(member.endpoint) as client:
+            client.role_add("reader")
+        until(lambda: member.metric("quorate_backup_problems"), why=member.log_tail)
+        assert "the agent failed to take a snapshot" in succeeds("backup", "list", archive)
+        work.mkdir()
+        until(lambda: not member.metric("quorate_backup_problems"), why=member.log_tail)
+        assert listed(archive)["failures"] == []
+
+
+def on_terminal(answer, *words):
+    """Run a command on a terminal, and return its exit status and what it showed."""
+    controller, device = pty.openpty()
+    with open(controller, "r+b", 0) as screen, open(device, "r+b", 0) as terminal:
+        screen.write(answer)
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), terminal)
+        status = subprocess.call([*QUORATE, *map(str, words)], env=environment(), timeout=60, **streams)
+        os.write(device, b"\0")
+        return status, b"".join(iter(lambda: screen.read(1), b"\0")).decode()
+
+
+def test_shorter_policy_asks_on_a_terminal_but_not_in_a_script(tmp_path):
+    archive = tmp_path / "archive"
+    with running("quorate") as member:
+        with backing_up(archive, member.endpoint, "--snapshot-interval=1s") as agent:
+            put(member, "key")
+            agent.wait(lambda history: len(history.snapshots) == 2)
+        for command in (["prune"], ["run", f"--endpoints={member.endpoint}"]):
+            status, screen = on_terminal(b"n\n", "backup", *command, archive, "--keep=all:0s")
+            assert (status, len(listed(archive)["snapshots"])) == (1, 2)
+            assert "would delete 1 snapshot" in screen
+    copy = shutil.copytree(archive, tmp_path / "copy")
+    assert on_terminal(b"y\n", "backup", "prune", archive, "--keep=all:0s")[0] == 0
+    succeeds("backup", "prune", copy, "--keep=all:0s")
+    assert [len(listed(each)["snapshots"]) for each in (archive, copy)] == [1, 1]
