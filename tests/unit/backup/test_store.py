@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.ops.backup.bucket import cause_of, is_missing_object, parse_bucket
-from quorate.ops.backup.errors import ArchiveError, StoreError
+from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.store import ABANDONED_S, Entry, is_abandoned, open_store
 
 SECRET = "hunter2-hunter2"
@@ -150,7 +150,7 @@ def test_failed_write_keeps_the_old_object(tmp_path: Path, monkeypatch: pytest.M
     store = open_store(str(tmp_path))
     store.put("a/b", io.BytesIO(b"old"))
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(StoreError, match=r"failed to write .*a/b: [Nn]o space left"):
+    with pytest.raises(FullError, match=r"failed to write .*a/b: [Nn]o space left"):
         store.put("a/b", io.BytesIO(b"new"))
     assert {path.name: path.read_bytes() for path in (tmp_path / "a").iterdir()} == {"b": b"old"}
 
@@ -160,3 +160,65 @@ def test_only_old_temporary_files_are_abandoned(tmp_path: Path) -> None:
     assert is_abandoned(Entry("a/.quorate-tmp-x", 1, now - 2 * ABANDONED_S))
     assert not is_abandoned(Entry("a/.quorate-tmp-x", 1, now))
     assert not is_abandoned(Entry("a/notes", 1, now - 2 * ABANDONED_S))
+
+
+MB = 1 << 20
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change a file's owner")
+
+
+def set_volume(monkeypatch: pytest.MonkeyPatch, total: int, free: int, inodes: int = 10**6) -> None:
+    volume = os.statvfs_result((1, 1, total, free, free, 10**6, inodes, inodes, 0, 255))
+    monkeypatch.setattr(os, "fstatvfs", lambda _: volume)
+
+
+@pytest.mark.parametrize(
+    ("total", "has_member", "reserve"),
+    [(2 * MB, False, MB // 10), (10**12, False, 512 * MB), (80 * MB, True, 40 * MB), (10**12, True, 514 * MB)],
+)
+def test_only_records_may_use_the_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total: int, has_member: bool, reserve: int
+) -> None:
+    (tmp_path / "member/snap").mkdir(parents=True)
+    (tmp_path / "member/snap/db").write_bytes(bytes(MB))
+    store = open_store(str(tmp_path / "archive"), str(tmp_path) if has_member else "")
+    set_volume(monkeypatch, total, reserve + 4)
+    store.put("h/changes/a", io.BytesIO(b"fits"))
+    with pytest.raises(FullError, match=r"h/changes/b: no space left .* must stay free"):
+        store.put("h/changes/b", io.BytesIO(b"too large"))
+    for name in ("h/heads/a", "h/retention.json"):
+        store.put(name, io.BytesIO(b"too large"))
+
+
+def test_last_inodes_are_reserved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    set_volume(monkeypatch, 10**12, 10**12, inodes=9)
+    with pytest.raises(FullError, match="only 9 inodes are free"):
+        open_store(str(tmp_path)).put("h/a", io.BytesIO())
+
+
+def test_volume_that_reports_no_size_is_usable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    set_volume(monkeypatch, 0, 0)
+    open_store(str(tmp_path)).put("h/a", io.BytesIO(b"value"))
+
+
+@as_root
+def test_root_gives_new_files_to_the_owner_of_the_archive(tmp_path: Path) -> None:
+    os.chown(tmp_path, 1234, 5678)
+    open_store(str(tmp_path)).put("h/changes/a", io.BytesIO())
+    assert [(path.stat().st_uid, path.stat().st_gid) for path in tmp_path.rglob("*")] == [(1234, 5678)] * 3
+
+
+@as_root
+def test_root_changes_nothing_through_the_links_of_another_user(tmp_path: Path) -> None:
+    archive, outside = tmp_path / "archive", tmp_path / "outside"
+    archive.mkdir()
+    (archive / "folder").symlink_to(tmp_path)
+    (archive / "file").symlink_to(outside)
+    store = open_store(str(archive))
+    store.put("folder/outside", io.BytesIO(b"old"))  # the archive is still root's own
+    os.chown(archive, 1234, 5678)
+    with pytest.raises(StoreError, match="is a symbolic link"):
+        store.put("folder/outside", io.BytesIO(b"new"))
+    with pytest.raises(StoreError, match="is a symbolic link"):
+        store.delete(["folder/outside"])
+    store.put("file", io.BytesIO(b"new"))
+    assert (outside.read_bytes(), outside.stat().st_uid) == (b"old", 0)

@@ -5,24 +5,25 @@ All methods block, may be called from several threads, and raise StoreError. A `
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shutil
 import stat
-import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
 from functools import cached_property
 from typing import IO, Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from quorate.base.fsync import sync_dir
+from quorate.base.units import human_bytes
 from quorate.errors import reason_of
 from quorate.ops.backup.bucket import OPTIONS, cause_of, is_missing_object, parse_bucket
-from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
+from quorate.ops.backup.errors import ArchiveError, FullError, MissingError, StoreError
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 5 << 20  # the smallest part of a multipart upload that S3 accepts
@@ -34,6 +35,8 @@ UPLOAD_TIMEOUT_S: Final = 180
 RETRIES: Final = 5
 RETRY_FOR_S: Final = 8  # no retry starts later than this after the first attempt
 ABANDONED_S: Final = 86400  # the age at which the temporary file of an interrupted write is deleted
+RESERVE_BYTES: Final = 512 << 20  # for a member's next WAL files and the growth of its database
+RESERVE_INODES: Final = 10_000
 _TEMPORARY: Final = ".quorate-tmp-"
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/")
 
@@ -55,7 +58,7 @@ class Store(ABC):
 
     @abstractmethod
     def put(self, name: str, file: IO[bytes]) -> None:
-        """Store the whole content of a file."""
+        """Store the whole content of a file. Raises FullError if there is no space."""
 
     @abstractmethod
     def read(self, name: str) -> Iterator[bytes]:
@@ -82,8 +85,11 @@ class Store(ABC):
         return True
 
 
-def open_store(url: str) -> Store:
-    """Return the store for a URL or a path, without accessing it. Raises ArchiveError."""
+def open_store(url: str, member_dir: str = "") -> Store:
+    """Return the store for a URL or a path, without accessing it. Raises ArchiveError.
+
+    `member_dir` is the data directory of a local member. A directory on the same volume leaves more space free.
+    """
     url = url.strip()
     found = _SCHEME.match(url)
     if not url:
@@ -93,7 +99,7 @@ def open_store(url: str) -> Store:
     if found is None and "://" in url:  # a URL in quotes must not become a local directory
         raise ArchiveError("invalid archive URL: it must start with s3://, gs://, az:// or file://, without quotes")
     if found is None:
-        return DirectoryStore(os.path.expanduser(url))
+        return DirectoryStore(os.path.expanduser(url), member_dir)
     scheme = found[1].lower()
     if scheme in OPTIONS:
         return BucketStore(url)
@@ -103,14 +109,15 @@ def open_store(url: str) -> Store:
     path = re.sub(r"^//(localhost)?(?=/)", "", url[len("file:") :])
     if path.startswith("//"):
         raise ArchiveError("invalid archive URL: a file URL needs an absolute path, as in file:///var/backups/etcd")
-    return DirectoryStore(unquote(path))
+    return DirectoryStore(unquote(path), member_dir)
 
 
 class DirectoryStore(Store):
     """A directory. obstore's own is not used, because it does not fsync, and makes its files readable by all."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, member_dir: str = "") -> None:
         self.url = os.path.abspath(path)
+        self._member_dir = member_dir
 
     @contextmanager
     def _accessing(self, action: str, name: str) -> Iterator[str]:
@@ -118,14 +125,66 @@ class DirectoryStore(Store):
         try:
             yield path
         except OSError as error:
-            raise StoreError(f"failed to {action} {path.rstrip('/')}: {reason_of(error)}") from None
+            kind = FullError if error.errno in (errno.ENOSPC, errno.EDQUOT) else StoreError
+            raise kind(f"failed to {action} {path.rstrip('/')}: {reason_of(error)}") from None
+
+    @contextmanager
+    def _folder_of(self, name: str, create: bool = False) -> Iterator[int]:
+        """Yield a descriptor of an object's folder. Root does not follow links in another user's folders."""
+        with ExitStack() as stack:
+            folder = stack.enter_context(_opened_folder(self.url))
+            for part in name.split("/")[:-1]:
+                parent, is_new, is_foreign = folder, False, _is_foreign(folder)
+                if create and not os.access(part, os.F_OK, dir_fd=parent):
+                    with suppress(FileExistsError):
+                        os.mkdir(part, 0o700, dir_fd=parent)
+                        is_new = True
+                if is_foreign and stat.S_ISLNK(os.lstat(part, dir_fd=parent).st_mode):
+                    raise StoreError(f"{part} in {self.url} is a symbolic link; run the command as the archive's owner")
+                folder = stack.enter_context(_opened_folder(part, os.O_NOFOLLOW if is_foreign else 0, parent))
+                if is_new:
+                    _inherit_owner(folder, parent)
+                    os.fsync(parent)
+            yield folder
 
     def put(self, name: str, file: IO[bytes]) -> None:
-        with self._accessing("write", name) as path:
-            _make_folder(os.path.dirname(path))
-            with atomic_file(path, _TEMPORARY) as target:
-                file.seek(0)
-                shutil.copyfileobj(file, target, CHUNK_BYTES)
+        with self._accessing("write", name):
+            size = file.seek(0, os.SEEK_END)
+            file.seek(0)
+            _make_folder(self.url)
+            with self._folder_of(name, create=True) as folder:
+                # Records may use the reserve, because they report the failure and let retention free space.
+                if size > SMALL_BYTES or not (name.endswith(".json") or "/heads/" in name):
+                    self._check_space(folder, size)
+                with _atomic_file_in(folder, os.path.basename(name), _TEMPORARY) as target:
+                    _inherit_owner(target.fileno(), folder)
+                    shutil.copyfileobj(file, target, CHUNK_BYTES)
+
+    def _check_space(self, folder: int, size: int) -> None:
+        """Raise OSError if an object would use the reserve. Every volume has one, because any may hold a member."""
+        volume = os.fstatvfs(folder)
+        total, free = volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize
+        reserve, purpose = min(RESERVE_BYTES, total // 20), ""
+        if (needed := self._member_reserve(folder, free)) > 0:
+            reserve, purpose = min(needed, total // 2), " for the member"
+        if total and free - size < reserve:  # some network file systems report no sizes
+            problem = f"{human_bytes(free)} are free, and {human_bytes(reserve)} must stay free{purpose}"
+        elif volume.f_favail < min(RESERVE_INODES, volume.f_files // 20):
+            problem = f"only {volume.f_favail} inodes are free"
+        else:
+            return
+        advice = "enlarge the volume, or run `quorate backup prune` with a shorter --keep"
+        raise OSError(errno.ENOSPC, f"no space left for {human_bytes(size)}: {problem}; {advice}")
+
+    def _member_reserve(self, folder: int, free: int) -> int:
+        """Return the space that the member needs on a folder's volume, including a defragmentation."""
+        path, needed = self._member_dir, 0
+        with suppress(OSError):
+            # Btrfs subvolumes and ZFS datasets have their own device numbers, but share their free space.
+            if path and (os.stat(path).st_dev == os.fstat(folder).st_dev or shutil.disk_usage(path).free == free):
+                needed = RESERVE_BYTES
+                needed += 2 * os.path.getsize(f"{path}/member/snap/db")
+        return needed
 
     def read(self, name: str) -> Iterator[bytes]:
         with self._accessing("read", name) as path:
@@ -150,8 +209,8 @@ class DirectoryStore(Store):
 
     def delete(self, names: Sequence[str]) -> None:
         for name in names:
-            with self._accessing("delete", name) as path, suppress(FileNotFoundError):
-                os.unlink(path)
+            with self._accessing("delete", name), suppress(FileNotFoundError), self._folder_of(name) as folder:
+                os.unlink(os.path.basename(name), dir_fd=folder)
 
 
 def is_abandoned(entry: Entry) -> bool:
@@ -165,19 +224,51 @@ def atomic_file(path: str, prefix: str, suffix: str = "") -> Iterator[IO[bytes]]
 
     `prefix` and `suffix` are parts of the temporary name. Raises OSError.
     """
-    folder = os.path.dirname(os.path.abspath(path))
-    descriptor, temporary = tempfile.mkstemp(suffix, prefix, folder)
+    parent, name = os.path.split(path)
+    with _opened_folder(parent or ".") as folder, _atomic_file_in(folder, name, prefix, suffix) as file:
+        yield file
+
+
+@contextmanager
+def _atomic_file_in(folder: int, name: str, prefix: str, suffix: str = "") -> Iterator[IO[bytes]]:
+    temporary = f"{prefix}{os.urandom(6).hex()}{suffix}"
+    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
     try:
         with open(descriptor, "w+b") as file:
             yield file
             file.flush()
             os.fsync(descriptor)
-        os.replace(temporary, path)
+        os.replace(temporary, name, src_dir_fd=folder, dst_dir_fd=folder)
     except BaseException:
         with suppress(OSError):
-            os.unlink(temporary)
+            os.unlink(temporary, dir_fd=folder)
         raise
-    sync_dir(folder)
+    os.fsync(folder)
+
+
+@contextmanager
+def _opened_folder(path: str, flags: int = 0, parent: int | None = None) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | flags, dir_fd=parent)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def _is_foreign(folder: int) -> bool:
+    """Return whether this process is root, and a folder belongs to another user."""
+    return os.geteuid() == 0 and os.fstat(folder).st_uid != 0
+
+
+def _inherit_owner(descriptor: int, folder: int) -> None:
+    """Give what root has created to the owner of its folder, whose agent could otherwise not read it."""
+    if _is_foreign(folder):
+        owner = os.fstat(folder)
+        try:
+            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+        except OSError as error:
+            if error.errno not in (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS):
+                raise  # the others come from volumes that assign owners themselves, such as NFS with root_squash
 
 
 def _names_in(path: str) -> list[str]:
