@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -57,9 +58,9 @@ class S3:
         )
         return self._client
 
-    def new_bucket(self) -> str:
+    def new_bucket(self, **settings: object) -> str:
         name = f"test-{uuid.uuid4().hex}"
-        self.client.create_bucket(Bucket=name)
+        self.client.create_bucket(Bucket=name, **settings)
         return name
 
     def url(self, bucket: str, prefix: str = "etcd") -> str:
@@ -127,12 +128,12 @@ class _Quiet(WSGIRequestHandler):
     def log(self, *_: object) -> None: ...
 
 
-def refuse(status: int, code: str, more: str = "") -> Fault:
+def refuse(status: int, code: str, more: str = "", message: str = "Injected.") -> Fault:
     """Return a fault that responds with an S3 error."""
 
     def fault(request: Request, _: Callable[[], Response]) -> Response:
         request.get_data()
-        return Response(f"<Error><Code>{code}</Code><Message>Injected.</Message>{more}</Error>", status)
+        return Response(f"<Error><Code>{code}</Code><Message>{message}</Message>{more}</Error>", status)
 
     return fault
 
@@ -142,6 +143,22 @@ def lose_response(request: Request, forward: Callable[[], Response]) -> Response
     response = forward()
     request.environ["werkzeug.socket"].shutdown(socket.SHUT_RDWR)
     return response
+
+
+def stall(seconds: float, in_body: bool) -> Fault:
+    """Return a fault that applies the request, and then is silent before the response or within its body."""
+
+    def fault(_: Request, forward: Callable[[], Response]) -> Response:
+        def body(data: bytes) -> Iterator[bytes]:
+            if in_body:
+                yield data[:1]
+            time.sleep(seconds)
+
+        response = forward()
+        response.response = body(response.get_data())
+        return response
+
+    return fault
 
 
 def cut_off(size: int) -> Fault:

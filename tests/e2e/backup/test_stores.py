@@ -27,7 +27,7 @@ from werkzeug.wrappers import Request, Response
 from quorate.client import BlockingClient
 from quorate.ops.backup import store as stores
 from quorate.ops.backup.catalog import history_names, load_histories, read_tip
-from quorate.ops.backup.errors import MissingError, StoreError
+from quorate.ops.backup.errors import FullError, LockedError, MissingError, StoreError
 from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3
 from tests.e2e.backup.harness import short_intervals, succeeds
@@ -470,3 +470,151 @@ def test_agent_leaves_no_gap_after_outages_of_the_store(moto: FaultyS3, tmp_path
         moto.fault = limited(fault, 1000, lambda request: "/snapshots/" in request.path)
         done = run(*QUORATE, "backup", "verify", url)
         assert (done.returncode, "cut off" in done.stderr, "corrupt" in done.stdout + done.stderr) == (1, True, False)
+
+
+# Buckets with rules, and stores that stall or throttle.
+
+
+def test_minio_with_object_lock_keeps_the_versions_of_deleted_objects(minio: S3) -> None:
+    bucket = minio.new_bucket(ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}}
+    minio.client.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=lock)
+    store = open_store(minio.url(bucket))
+    for name, data in [("h/a", b"value"), ("h/a", b"value"), ("h/b", LARGE)]:
+        put(store, name, data)
+        assert content(store, name) == data
+    store.delete(["h/a", "h/b"])
+    assert (names(store, "h"), len(minio.client.list_object_versions(Bucket=bucket)["Versions"])) == ([], 3)
+
+
+@pytest.mark.parametrize("data", [b"value", LARGE], ids=["small", "multipart"])
+@pytest.mark.parametrize("is_required", [True, False])
+def test_checksum_header_is_sent_only_if_it_is_required(moto: FaultyS3, data: bytes, is_required: bool) -> None:
+    def is_wrong(request: Request) -> bool:
+        return request.method == "PUT" and ("x-amz-checksum-sha256" in request.headers) != is_required
+
+    store = open_store(moto.url(moto.new_bucket()))
+    message = "Content-MD5 OR x-amz-checksum- HTTP header is required"
+    moto.fault = limited(refuse(400, "InvalidRequest", message=message), 100, is_wrong)
+    put(store, "h/a", data)
+    put(store, "h/b")
+    assert sum(request.path.endswith("h/b") for request in moto.requests) == 1
+    assert content(store, "h/a") == data
+
+
+@pytest.mark.parametrize("status", [400, 405, 501])
+def test_store_without_batch_delete_gets_single_deletes(moto: FaultyS3, status: int) -> None:
+    store = open_store(moto.url(moto.new_bucket()))
+    moto.fault = limited(refuse(status, "NotImplemented"), 100, lambda request: request.method == "POST")
+    for _ in range(2):
+        put(store, "h/a")
+        moto.requests.clear()
+        store.delete(["h/a", "h/absent"])
+        assert not store.exists("h/a")
+    assert [request.method for request in moto.requests] == ["DELETE", "DELETE", "GET"]
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "message", "expected"),
+    [
+        (403, "AccessDenied", "Access Denied because object protected by object lock.", LockedError),
+        (403, "RetentionPolicyNotMet", "", LockedError),
+        (409, "409", "This operation is not permitted as the blob is immutable due to a policy.", LockedError),
+        (409, "ObjectLockedByBucketPolicy", "", LockedError),
+        (400, "InvalidRequest", "Object is WORM protected and cannot be overwritten", LockedError),
+        (403, "AccessDenied", "not authorized for arn:aws:s3:::immutable-object-lock/retention.json", StoreError),
+    ],
+)
+def test_lock_is_distinguished_from_a_missing_permission(
+    moto: FaultyS3, status: int, code: str, message: str, expected: type
+) -> None:
+    error = f"<Error><Key>etcd/h/a</Key><Code>{code}</Code><Message>{message}</Message></Error>"
+    for fault in (refuse(status, code, message=message), lambda *_: Response(f"<DeleteResult>{error}</DeleteResult>")):
+        moto.fault = fault
+        with pytest.raises(StoreError) as raised:
+            open_store(moto.url("objectlocked")).delete(["h/a"])
+        assert raised.type is expected
+
+
+def test_immutable_bucket_accepts_a_repeated_put_of_the_same_content(moto: FaultyS3) -> None:
+    store = open_store(moto.url(moto.new_bucket()))
+    put(store, "h/a")
+    moto.fault = limited(refuse(403, "RetentionPolicyNotMet"), 100, lambda request: request.method == "PUT")
+    put(store, "h/a")
+    for other in (b"other", b"val", b"values"):
+        with pytest.raises(LockedError):
+            put(store, "h/a", other)
+
+
+@pytest.mark.parametrize("fault", [refuse(507, "XMinioStorageFull"), refuse(403, "QuotaExceeded")])
+def test_full_bucket_is_reported(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch, fault: s3.Fault) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    moto.fault = fault
+    with pytest.raises(FullError):
+        put(open_store(moto.url("bucket")), "h/a")
+
+
+def test_errors_name_the_options_for_encryption_and_virtual_hosts(moto: FaultyS3) -> None:
+    for code, hint in [("AccessDenied", "option sse"), ("PathStyleDomainForbidden", "virtual-hosted=true")]:
+        moto.fault = refuse(403, code)
+        with pytest.raises(StoreError, match=hint):
+            put(open_store(moto.url("bucket")), "h/a")
+    moto.fault = lambda *_: Response(headers={"ETag": "1"})
+    put(open_store(f"{moto.url('bucket')}&virtual-hosted=true&sse-kms-key-id=alias/etcd"), "h/a")
+    request, header = moto.requests[-1], "x-amz-server-side-encryption"
+    assert request.path == "/etcd/h/a"
+    assert (request.headers[header], request.headers[f"{header}-aws-kms-key-id"]) == ("aws:kms", "alias/etcd")
+
+
+@pytest.mark.parametrize(
+    "fault", [s3.stall(5, False), s3.stall(5, True), refuse(429, "TooManyRequests")], ids=["headers", "body", "429"]
+)
+def test_stalled_or_throttled_request_is_retried(
+    moto: FaultyS3, monkeypatch: pytest.MonkeyPatch, fault: s3.Fault
+) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    monkeypatch.setattr(stores, "RESPONSE_TIMEOUT_S", 1)
+    monkeypatch.setattr(stores, "THROTTLE_PAUSES_S", (0.01,))
+    store, results = open_store(moto.url(moto.new_bucket())), []
+    for operation in [lambda store: put(store, "h/a"), *OPERATIONS[-5:]]:
+        moto.fault = limited(fault, 1)
+        results.append(operation(store))
+    assert results == [None, b"value", True, ["h/a"], ["h"], None]
+
+
+def test_stalled_part_does_not_restart_the_upload(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRY_FOR_S", 0)
+    monkeypatch.setattr(stores, "UPLOAD_TIMEOUT_S", 3)
+    store = open_store(moto.url(moto.new_bucket()))
+    moto.fault = limited(s3.stall(10, False), 1, lambda request: request.args.get("partNumber") == "2")
+    put(store, "h/a", LARGE)
+    assert sum("uploads" in request.args for request in moto.requests) == 1
+    assert content(store, "h/a") == LARGE
+
+
+def listing(letters: str, more: str = "") -> Response:
+    row = "<Contents><Key>etcd/h/{}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+    return Response(f"<ListBucketResult>{''.join(map(row.format, letters))}{more}</ListBucketResult>")
+
+
+def test_listing_starts_after_the_offset(store_at: Opener) -> None:
+    store = store_at("a b/etcd")
+    for name in ("h/c", "h/a", "h/b", "h/d", "i/a"):
+        put(store, name)
+    assert [entry.name for entry in store.entries("h", "b")] == ["h/c", "h/d"]
+
+
+def test_failed_listing_resumes_without_duplicates(moto: FaultyS3, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stores, "RETRIES", 0)
+    responses = [listing("abc", "<NextContinuationToken>c</NextContinuationToken>"), Response("", 429), listing("abcd")]
+    moto.fault = lambda *_: responses.pop(0)
+    store = open_store(moto.url("bucket"))
+    store.page_size = 2
+    assert names(store, "h") == ["h/a", "h/b", "h/c", "h/d"]
+    assert moto.requests[-1].args["start-after"] == "etcd/h/b"
+
+
+def test_store_that_lists_out_of_order_is_refused(moto: FaultyS3) -> None:
+    moto.fault = lambda *_: listing("acb")
+    with pytest.raises(StoreError, match="does not list objects in name order"):
+        next(open_store(moto.url("bucket")).entries("h"))

@@ -72,6 +72,9 @@ def test_bad_url_is_not_taken_for_a_directory(url: str, message: str) -> None:
         (f"s3://bucket?{SECRET}", "unknown option in"),
         (f"az://container?sig={SECRET}", "unknown option 'sig'"),
         ("s3://bucket?region=a&region=b", "given twice"),
+        ("s3://bucket?virtual-hosted=yes", "expected true or false"),
+        ("s3://bucket?sse=kms", "expected AES256, aws:kms"),
+        ("s3://bucket?sse=AES256&sse-kms-key-id=a", "needs sse=aws:kms"),
         ("s3://bucket?region=", "it is empty"),
         ("s3://bucket?endpoint=host:9000", "expected http://HOST:PORT"),
         ("s3://bucket?endpoint=http://host:99999", "expected http://HOST:PORT"),
@@ -118,6 +121,12 @@ def test_only_an_http_endpoint_allows_plaintext(
     for query, endpoint in [("", HERE), (f"?endpoint={THERE}", THERE)]:
         bucket = parse_bucket(f"{scheme}://bucket{query}")
         assert (bucket.config, bucket.client_options) == ({key: endpoint}, {"allow_http": endpoint == HERE})
+
+
+@pytest.mark.parametrize("host", ["localhost:1", "bucket.localhost:1/"])
+def test_virtual_hosted_endpoint_starts_with_the_bucket(host: str) -> None:
+    bucket = parse_bucket(f"s3://bucket?virtual-hosted=true&endpoint=https://{host}")
+    assert bucket.config["aws_endpoint_url_s3"] == "https://bucket.localhost:1"
 
 
 def test_error_hides_secrets(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,6 +10,7 @@ import html
 import os
 import re
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
@@ -18,10 +19,12 @@ from quorate.ops.backup.errors import ArchiveError
 
 
 class _Option(NamedTuple):
-    """An option in a URL's query: obstore's name for it, and the variables that apply without it."""
+    """An option in a URL's query: obstore's name for it, the variables that apply without it, and its values."""
 
     key: str
-    variables: tuple[str, ...]
+    variables: tuple[str, ...] = ()
+    pattern: str = r"[\w.-]+"
+    expected: str = "a name"
 
 
 OPTIONS: Final = {
@@ -29,6 +32,9 @@ OPTIONS: Final = {
         # Not the key "endpoint", which AWS_ENDPOINT_URL_S3 would override.
         "endpoint": _Option("aws_endpoint_url_s3", ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")),
         "region": _Option("region", ("AWS_REGION", "AWS_DEFAULT_REGION")),
+        "virtual-hosted": _Option("virtual_hosted_style_request", (), "true|false", "true or false"),
+        "sse": _Option("aws_server_side_encryption", (), "AES256|aws:kms(:dsse)?", "AES256, aws:kms or aws:kms:dsse"),
+        "sse-kms-key-id": _Option("aws_sse_kms_key_id", (), r"[\w.:/-]+", "a key's ID, ARN or alias"),
     },
     "gs": {"endpoint": _Option("base_url", ("GOOGLE_BASE_URL",))},
     "az": {
@@ -60,11 +66,32 @@ _HINTS: Final = (
     ("InvalidContentType", "if the server does not use TLS, its endpoint must start with http://"),
     ("redirect without LOCATION", "add ?region=REGION to the URL, or set AWS_REGION"),
     ("Account must be specified", "add ?account=NAME to the URL, or set AZURE_STORAGE_ACCOUNT_NAME"),
+    ("PathStyle|SecondLevelDomain|[Vv]irtual[ -]?[Hh]ost(ed|ing)?[ D]", "add virtual-hosted=true to the URL"),
     ("NoSuchBucket", "create the bucket first"),
     ("ContainerNotFound", "create the container first"),
     ("InvalidAccessKeyId", "check AWS_ACCESS_KEY_ID"),
     ("SignatureDoesNotMatch", "check AWS_SECRET_ACCESS_KEY"),
 )
+
+
+class Refusal(Enum):
+    """Why a server refused a request. The values match the responses of S3, Google, Azure, R2, MinIO and Ceph."""
+
+    LOCKED = (
+        r"RetentionPolicyNotMet|UnderActiveHold|ObjectLocked|ImmutableDueTo|(blob|object) is immutable"
+        r"|WORM protected|(protected|forbidden) by object lock|subject to bucket.{1,6}s retention|under active \S+ hold"
+    )
+    FULL = r"^507 |StorageFull|QuotaExceeded|InsufficientCapacity|storage cap exceeded"
+    THROTTLED = r"^429 |SlowDown|ServerBusy"
+    NO_CHECKSUM = r"^400 .*(checksum|Content-?MD5)"
+    DENIED = r"<Code>AccessDenied<"
+    PERMANENT = r"^(?!408|429)(4\d\d|501) "
+
+    def matches(self, error: BaseException) -> bool:
+        """Return whether an error of obstore has such a response. The request's URL is not searched."""
+        text = str(error).partition("\n\nDebug source:")[0]
+        response = re.search(r"(?:status code|failed for key .*?): (.*)", text, re.DOTALL)
+        return bool(response and re.search(self.value, response[1], re.DOTALL | re.IGNORECASE))
 
 
 @dataclass
@@ -98,13 +125,27 @@ def parse_bucket(url: str) -> Bucket:
         source, value = (f"?{name}=", given[name]) if name in given else _from_environment(option)
         if name == "endpoint" and source:
             bucket.client_options["allow_http"] = _check_endpoint(source, value)
-        elif source and not re.fullmatch(r"[\w.-]+", value, re.ASCII):
-            raise ArchiveError(f"invalid {name} in {source}: {'expected a name' if value else 'it is empty'}")
+        elif source and not re.fullmatch(option.pattern, value, re.ASCII):
+            problem = f"expected {option.expected}" if value else "it is empty"
+            raise ArchiveError(f"invalid {name} in {source}: {problem}")
         if source:
             bucket.config[option.key] = value
     if scheme == "s3":
         _add_aws_variables(bucket)
+        _complete_s3_options(bucket, given)
     return bucket
+
+
+def _complete_s3_options(bucket: Bucket, given: dict[str, str]) -> None:
+    config, options = bucket.config, OPTIONS["s3"]
+    if "sse-kms-key-id" in given and config.setdefault(options["sse"].key, "aws:kms") == "AES256":
+        raise ArchiveError("the option sse-kms-key-id in the archive URL needs sse=aws:kms, not sse=AES256")
+    if given.get("virtual-hosted") == "true" and (endpoint := config.get(options["endpoint"].key)):
+        scheme, _, host = endpoint.rstrip("/").partition("://")
+        # obstore expects the bucket's name in the endpoint. An IP address has no subdomains.
+        if not host.startswith(f"{bucket.name}.") and not re.match(r"\[|[\d.]+(:|/|$)", host):
+            host = f"{bucket.name}.{host}"
+        config[options["endpoint"].key] = f"{scheme}://{host}"
 
 
 def _parse_query(scheme: str, query: str) -> dict[str, str]:
@@ -180,7 +221,8 @@ def cause_of(error: BaseException) -> str:
         reasons += reversed(re.findall(r'(?:message: |error: |General\(\s*)"([^"]+)"', details))
         text = _VAGUE.sub(lambda vague: reasons[0] if reasons else vague[0], text)
     text = "".join(each if each.isprintable() else "?" for each in " ".join(text.split()))[:_CAUSE_LENGTH_MAX]
-    return "; ".join([text.rstrip(":") or type(error).__name__, *[hint for sign, hint in _HINTS if sign in whole][:1]])
+    hints = [hint for sign, hint in _HINTS if re.search(sign, whole)]
+    return "; ".join([text.rstrip(":") or type(error).__name__, *hints[:1]])
 
 
 def _without_secrets(text: str) -> str:

@@ -10,20 +10,20 @@ import os
 import re
 import shutil
 import stat
+import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import timedelta
-from functools import cached_property
-from typing import IO, Any, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote
 
-from quorate.base.fsync import sync_dir
+from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
 from quorate.errors import reason_of
-from quorate.ops.backup.bucket import OPTIONS, cause_of, is_missing_object, parse_bucket
-from quorate.ops.backup.errors import ArchiveError, FullError, MissingError, StoreError
+from quorate.ops.backup.bucket import OPTIONS, Refusal, cause_of, is_missing_object, parse_bucket
+from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
 
 CHUNK_BYTES: Final = 1 << 20
 PART_BYTES: Final = 5 << 20  # the smallest part of a multipart upload that S3 accepts
@@ -33,12 +33,14 @@ SMALL_BYTES: Final = 256 << 10
 RESPONSE_TIMEOUT_S: Final = 20
 UPLOAD_TIMEOUT_S: Final = 180
 RETRIES: Final = 5
-RETRY_FOR_S: Final = 8  # no retry starts later than this after the first attempt
+RETRY_FOR_S: Final = 8  # obstore starts no retry of a small request later than this after the first attempt
+THROTTLE_PAUSES_S: Final = (1, 2, 4)
 ABANDONED_S: Final = 86400  # the age at which the temporary file of an interrupted write is deleted
 RESERVE_BYTES: Final = 512 << 20  # for a member's next WAL files and the growth of its database
 RESERVE_INODES: Final = 10_000
 _TEMPORARY: Final = ".quorate-tmp-"
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/")
+_T = TypeVar("_T")
 
 
 class Entry(NamedTuple):
@@ -74,7 +76,10 @@ class Store(ABC):
 
     @abstractmethod
     def delete(self, names: Sequence[str]) -> None:
-        """Delete objects. Those that do not exist are ignored."""
+        """Delete objects. Those that do not exist are ignored.
+
+        Raises LockedError if the store's retention protects one of them. Some of the others may then be deleted.
+        """
 
     def exists(self, name: str) -> bool:
         """Return whether an object exists."""
@@ -144,7 +149,7 @@ class DirectoryStore(Store):
                 folder = stack.enter_context(_opened_folder(part, os.O_NOFOLLOW if is_foreign else 0, parent))
                 if is_new:
                     _inherit_owner(folder, parent)
-                    os.fsync(parent)
+                    full_sync(parent)
             yield folder
 
     def put(self, name: str, file: IO[bytes]) -> None:
@@ -243,7 +248,7 @@ def _atomic_file_in(folder: int, name: str, prefix: str, suffix: str = "") -> It
         with suppress(OSError):
             os.unlink(temporary, dir_fd=folder)
         raise
-    os.fsync(folder)
+    full_sync(folder)
 
 
 @contextmanager
@@ -267,7 +272,7 @@ def _inherit_owner(descriptor: int, folder: int) -> None:
         try:
             os.fchown(descriptor, owner.st_uid, owner.st_gid)
         except OSError as error:
-            if error.errno not in (errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOTSUP, errno.ENOSYS):
+            if error.errno not in (errno.EPERM, errno.EACCES, *UNSUPPORTED):
                 raise  # the others come from volumes that assign owners themselves, such as NFS with root_squash
 
 
@@ -289,34 +294,43 @@ def _make_folder(path: str) -> None:
 
 
 class BucketStore(Store):
-    """A prefix in a bucket. obstore releases the GIL while it waits, and retries what is safe to retry."""
+    """A prefix in a bucket. obstore releases the GIL while it waits, and retries failures for about a second."""
 
     page_size = 1000
 
     def __init__(self, url: str) -> None:
         self._bucket = parse_bucket(url)
         self.url = url
+        self._clients: dict[tuple[object, ...], Any] = {}
+        self._lock = threading.Lock()
+        self._needed: set[Refusal] = set()  # the refusals whose workaround has succeeded
         with self._accessing("open", ""):
-            self._store = self._open(RESPONSE_TIMEOUT_S)
+            self._store = self._client(False)
 
-    @cached_property
-    def _uploader(self) -> Any:
-        return self._open(UPLOAD_TIMEOUT_S)
+    def _client(self, is_large: bool, **config: str) -> Any:
+        """Return the client for large uploads or for all other requests, with additional settings."""
+        with self._lock:
+            if (key := (is_large, *config)) not in self._clients:
+                self._clients[key] = self._open(is_large, config)
+            return self._clients[key]
 
-    def _open(self, timeout_s: float) -> Any:
+    def _open(self, is_large: bool, config: dict[str, str]) -> Any:
         from obstore.store import AzureStore, GCSStore, S3Store
 
         bucket = self._bucket
         kind: Any = {"s3": S3Store, "gs": GCSStore, "az": AzureStore}[bucket.scheme]
+        timeout_s, retries, retry_s = RESPONSE_TIMEOUT_S, RETRIES, RETRY_FOR_S
+        if is_large:  # only obstore can retry a single part
+            timeout_s, retries, retry_s = UPLOAD_TIMEOUT_S, 4 * RETRIES, 2 * UPLOAD_TIMEOUT_S
         # The default limit for a whole request is 30 s, and a download can take hours.
         timeouts = {"connect_timeout": "5s", "read_timeout": timedelta(seconds=timeout_s), "timeout": "24h"}
         backoff = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=1), "base": 2}
         return kind(
             bucket.name,
             prefix=bucket.prefix or None,
-            config=bucket.config,
+            config=bucket.config | config,
             client_options=timeouts | bucket.client_options,
-            retry_config={"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_FOR_S), "backoff": backoff},
+            retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=retry_s), "backoff": backoff},
         )
 
     @contextmanager
@@ -329,62 +343,150 @@ class BucketStore(Store):
             if action == "read" and is_missing_object(error):
                 raise MissingError(name) from None
             where = f"{name} in {self.url}" if name else self.url
-            raise StoreError(f"failed to {action} {where}: {cause_of(error)}") from None
+            text = f"failed to {action} {where}: {cause_of(error)}"
+            if Refusal.LOCKED.matches(error):
+                raise LockedError(text) from None
+            if Refusal.FULL.matches(error):
+                raise FullError(text) from None
+            if action == "write" and self._bucket.scheme == "s3" and Refusal.DENIED.matches(error):
+                text += "; check the permissions, and if the bucket requires encryption, the URL option sse"
+            raise StoreError(text) from None
+
+    def _adapting(self, request: Callable[..., None], refusal: Refusal, **workaround: str) -> None:
+        """Make a request, with other S3 settings if the server needs them. No settings suit every server."""
+        if refusal not in self._needed:
+            try:
+                request()
+            except Exception as error:
+                if self._bucket.scheme != "s3" or not refusal.matches(error) or Refusal.LOCKED.matches(error):
+                    raise
+            else:
+                return
+        request(**workaround)
+        self._needed.add(refusal)
 
     def put(self, name: str, file: IO[bytes]) -> None:
-        with self._accessing("write", name):
+        def upload(**config: str) -> None:
             size = file.seek(0, os.SEEK_END)
             file.seek(0)
-            store = self._store if size <= SMALL_BYTES else self._uploader
-            if size <= PART_BYTES:
-                store.put(name, file.read(), use_multipart=False)
+            client = self._client(size > SMALL_BYTES, **config)
+            if size <= SMALL_BYTES:
+                _retried(client.put, name, file.read(), use_multipart=False)
+            elif size <= PART_BYTES:
+                client.put(name, file.read(), use_multipart=False)
             else:
                 chunks = iter(lambda: file.read(CHUNK_BYTES), b"")
-                store.put(name, chunks, chunk_size=max(PART_BYTES, size // PARTS_MAX + 1), max_concurrency=2)
+                client.put(name, chunks, chunk_size=max(PART_BYTES, size // PARTS_MAX + 1), max_concurrency=2)
+
+        with self._accessing("write", name):
+            try:
+                self._adapting(upload, Refusal.NO_CHECKSUM, checksum_algorithm="sha256")
+            except Exception as error:
+                # If only the response to an earlier attempt was lost, an immutable bucket refuses this one.
+                if not (Refusal.PERMANENT.matches(error) and self._has(name, file)):
+                    raise
+
+    def _has(self, name: str, file: IO[bytes]) -> bool:
+        """Return whether an object exists with the content of a file."""
+        file.seek(0)
+        try:
+            return all(chunk == file.read(len(chunk)) for chunk in self.read(name)) and not file.read(1)
+        except ArchiveError:
+            return False
 
     def read(self, name: str) -> Iterator[bytes]:
         """Resume an interrupted download as long as it makes progress. obstore does so only within RETRY_FOR_S."""
         with self._accessing("read", name):
-            response = self._store.get(name)
-            size, version, done = response.meta["size"], response.meta["e_tag"], 0
-            while True:
-                start = done
-                try:
-                    for chunk in response.stream(CHUNK_BYTES):
-                        done += len(chunk)
-                        yield bytes(chunk)
-                except Exception:
-                    if done == start or not version:
-                        raise
-                if done == size:
+            meta, chunk, rest = _retried(self._start_download, name, None)
+            size, version, done = meta["size"], meta["e_tag"], 0
+            while chunk:
+                done += len(chunk)
+                yield chunk
+                if done >= size:
                     return
-                if done == start:
-                    raise EOFError(f"the download ended after {done} of {size} bytes")
-                response = self._store.get(name, options={"range": (done, size), "if_match": version})
+                try:
+                    chunk = next(rest)
+                except Exception:
+                    if not version:
+                        raise
+                    _, chunk, rest = _retried(self._start_download, name, {"range": (done, size), "if_match": version})
+            if done < size:
+                raise EOFError(f"the download ended after {done} of {size} bytes")
+
+    def _start_download(self, name: str, options: object) -> tuple[dict[str, Any], bytes, Iterator[bytes]]:
+        response = self._store.get(name, options=options)
+        chunks = map(bytes, response.stream(CHUNK_BYTES))
+        return response.meta, next(chunks, b""), chunks
 
     def entries(self, folder: str, after: str = "") -> Iterator[Entry]:
-        offset = f"{folder}/{after}"
+        offset, previous, start = f"{folder}/{after}", "", len(folder) + 1
+        pages: Any = None
+
+        def next_page() -> Any:
+            nonlocal pages, offset, previous
+            if pages is None:
+                offset, previous = max(offset, previous), ""
+                pages = self._store.list(folder, offset=offset if offset[start:] else None, chunk_size=self.page_size)
+            try:
+                return next(pages, None)
+            except Exception:
+                pages = None  # a listing that has failed would appear to be complete
+                raise
+
         with self._accessing("list", folder):
-            for page in self._store.list(folder, offset=offset if after else None, chunk_size=self.page_size):
-                for each in page:  # some servers ignore the offset
-                    if each["path"] > offset and each["path"].rpartition("/")[0] == folder:
-                        yield Entry(each["path"], each["size"], each["last_modified"].timestamp())
+            while page := _retried(next_page):
+                found = []
+                for each in page:
+                    if (name := each["path"]).rfind("/") + 1 != start:
+                        continue
+                    if name < previous:
+                        raise ValueError("the store does not list objects in name order, so it cannot hold an archive")
+                    previous = name
+                    if name > offset:  # some servers ignore the offset
+                        found.append(tuple.__new__(Entry, (name, each["size"], each["last_modified"].timestamp())))
+                del page
+                yield from found
 
     def folders(self) -> list[str]:
         with self._accessing("list", ""):
-            return list(self._store.list_with_delimiter()["common_prefixes"])
+            return list(_retried(self._store.list_with_delimiter)["common_prefixes"])
 
     def delete(self, names: Sequence[str]) -> None:
-        with self._accessing("delete from", ""):
-            if not self._delete(list(names)):  # only S3 ignores missing objects
+        def delete(**config: str) -> None:
+            client = self._client(False, **config)
+            if not _delete(client, list(names)):  # only S3 ignores missing objects
                 for name in names:
-                    self._delete(name)
+                    _delete(client, [name])
 
-    def _delete(self, names: str | list[str]) -> bool:
+        with self._accessing("delete from", ""):
+            self._adapting(delete, Refusal.PERMANENT, disable_bulk_delete="true")
+
+
+def _delete(client: Any, names: list[str]) -> bool:
+    """Delete objects, and return False if the request stopped at a missing one."""
+    try:
+        _retried(client.delete, names)
+    except FileNotFoundError as error:
+        if not is_missing_object(error):
+            raise
+        return False
+    return True
+
+
+def _retried(request: Callable[..., _T], *args: object, **kwargs: object) -> _T:
+    """Make a request. Retry it once if it stalls, and after pauses if it is throttled.
+
+    Longer retries in obstore would not cover a batch deletion, or a listing that stalls after its headers.
+    """
+    pauses_s, has_stalled = iter(THROTTLE_PAUSES_S), False
+    while True:
+        begun_s = time.monotonic()
         try:
-            self._store.delete(names)
-        except FileNotFoundError as error:
-            if not is_missing_object(error):
+            return request(*args, **kwargs)
+        except Exception as error:
+            if not has_stalled and time.monotonic() - begun_s >= RESPONSE_TIMEOUT_S:
+                has_stalled = True
+            elif Refusal.THROTTLED.matches(error) and (pause_s := next(pauses_s, 0)):
+                time.sleep(pause_s)
+            else:
                 raise
-            return False
-        return True
