@@ -159,6 +159,7 @@ bench-attacks: build .venv/.dev $(ETCD) ## Measure other clients' latency beside
 
 bench-backup: build .venv/.dev ## Measure the backup agent and a restore: KIND=quorate or upstream
 	$(MODULE) bench.backup --kind $(or $(KIND),quorate)
+	$(MODULE) bench.large_archive
 
 bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites and after NOSPACE: RUNS="name ..."
 	$(MODULE) bench.autopilot $(RUNS)
