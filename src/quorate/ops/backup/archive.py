@@ -9,17 +9,24 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import IO
+from functools import partial
+from itertools import chain, islice
+from typing import IO, Final
 
 from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.ops.backup import codec
-from quorate.ops.backup.catalog import READERS
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, StoreError
 from quorate.ops.backup.frames import HEADER, Frame, read_frames
 from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
 from quorate.ops.backup.records import check_format
-from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.scratch import IN_MEMORY_BYTES, Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
+
+READERS: Final = 8  # concurrent downloads
+SMALL_READERS: Final = 96  # the same for small segments in a bucket; at 50 ms each, up to 1,920 a second
+SMALL_SEGMENT_BYTES: Final = 128 << 10
+AHEAD_MIN, AHEAD_MAX = 8, 512  # segments; the read-ahead starts small, because a search often stops early
+AHEAD_BYTES: Final = 4 << 20
 
 Progress = Callable[[str, int, int], None]
 """Called with the name of a stage, the bytes that are done, and the stage's total."""
@@ -69,28 +76,38 @@ class Archive:
                 raise StoreError(f"failed to read {where}: the response was cut off at {done} of {item.size} bytes")
             raise DamagedError(item.name, "is corrupt: SHA-256 checksum mismatch")
 
-    def fetch(self, item: Snapshot | Segment) -> IO[bytes]:
-        """Return a temporary file with the zstd data of an object."""
-        encrypted = item.name.endswith(ENCRYPTED)
-        if encrypted and not self.identities:
+    def _stored(self, item: Snapshot | Segment) -> IO[bytes]:
+        if item.name.endswith(ENCRYPTED) and not self.identities:
             raise ArchiveError(f"the archive {self.store.url} is encrypted; pass the secret key with --identity FILE")
-        with ExitStack() as on_failure, ExitStack() as always:
-            result = on_failure.enter_context(self.scratch.buffer())
-            stored = always.enter_context(self.scratch.buffer()) if encrypted else result
-            self.download(item, stored.write)
-            stored.seek(0)
-            if encrypted and not codec.decrypt(stored, result, self.identities):
+        return self._filled(item.size, lambda file: self.download(item, file.write))
+
+    def _decrypted(self, item: Snapshot | Segment, stored: IO[bytes]) -> IO[bytes]:
+        def decrypt(file: IO[bytes]) -> None:
+            if not codec.decrypt(stored, file, self.identities):
                 raise IdentityError(
                     f"wrong identity: it cannot decrypt {item.name}; "
                     "`quorate backup list` shows the public keys that the archive is encrypted to"
                 )
-            result.seek(0)
-            on_failure.pop_all()
-            return result
+
+        if not item.name.endswith(ENCRYPTED):
+            return stored
+        with stored:
+            return self._filled(item.size, decrypt)
+
+    def _filled(self, size: int, fill: Callable[[IO[bytes]], None]) -> IO[bytes]:
+        file = self.scratch.buffer(size)
+        try:
+            fill(file)
+            file.seek(0)
+        except BaseException:
+            file.close()
+            raise
+        return file
 
     def snapshot(self, snapshot: Snapshot) -> IO[bytes]:
         """Return a temporary file with an ordinary etcd snapshot, whose own checksum was checked."""
-        with ExitStack() as on_failure, self.fetch(snapshot) as packed, _unpacking(snapshot, packed) as source:
+        packed = self._decrypted(snapshot, self._stored(snapshot))
+        with packed, ExitStack() as on_failure, _unpacking(snapshot, packed) as source:
             result = on_failure.enter_context(self.scratch.file())
             digest, tail = hashlib.sha256(), b""
             while chunk := source.read(CHUNK_BYTES):
@@ -106,25 +123,42 @@ class Archive:
             return result
 
     def segments(self, segments: Iterable[Segment]) -> Iterator[tuple[Segment, SegmentContent | DamagedError]]:
-        """Read segments in order, and download a few ahead."""
-        ahead: deque[tuple[Segment, Future[IO[bytes]]]] = deque()
+        """Read segments in order. Those that are downloaded ahead are decrypted and decompressed one by one."""
         rest = iter(segments)
-        pool = ThreadPoolExecutor(READERS)
+        first = list(islice(rest, 3))
+        if len(first) < 3:
+            for segment in first:
+                yield self._read(segment, partial(self._stored, segment))
+        else:
+            yield from self._read_ahead(chain(first, rest))
+
+    def _read_ahead(self, segments: Iterator[Segment]) -> Iterator[tuple[Segment, SegmentContent | DamagedError]]:
+        ahead: deque[tuple[Segment, Future[IO[bytes]]]] = deque()
+        limit, size = AHEAD_MIN, 0
+        # Large segments get few threads, because malloc keeps freed buffers for each thread.
+        few, many = ThreadPoolExecutor(READERS), ThreadPoolExecutor(SMALL_READERS)
         try:
             while True:
-                while len(ahead) < READERS and (following := next(rest, None)) is not None:
-                    ahead.append((following, pool.submit(self.fetch, following)))
+                while len(ahead) < limit and size < AHEAD_BYTES and (following := next(segments, None)) is not None:
+                    pool = many if self.store.page_size and following.size <= SMALL_SEGMENT_BYTES else few
+                    ahead.append((following, pool.submit(self._stored, following)))
+                    size += min(following.size, IN_MEMORY_BYTES)  # a larger one is streamed to a file
                 if not ahead:
                     return
                 segment, fetching = ahead.popleft()
-                try:
-                    yield segment, _parse(segment, fetching.result())
-                except DamagedError as error:
-                    yield segment, error
+                limit, size = min(limit + 3, AHEAD_MAX), size - min(segment.size, IN_MEMORY_BYTES)
+                yield self._read(segment, fetching.result)
         finally:
-            pool.shutdown(wait=False, cancel_futures=True)
+            for pool in (few, many):
+                pool.shutdown(wait=False, cancel_futures=True)
             for _, fetching in ahead:
                 fetching.add_done_callback(_discard)
+
+    def _read(self, segment: Segment, stored: Callable[[], IO[bytes]]) -> tuple[Segment, SegmentContent | DamagedError]:
+        try:
+            return segment, _parse(segment, self._decrypted(segment, stored()))
+        except DamagedError as error:
+            return segment, error
 
 
 def _discard(fetching: Future[IO[bytes]]) -> None:

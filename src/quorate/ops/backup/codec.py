@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Sequence
+from functools import lru_cache
 from types import ModuleType
 from typing import IO, Any, Final
 
@@ -105,7 +106,7 @@ def decrypt(source: IO[bytes], target: IO[bytes], identities: Sequence[str]) -> 
     """Decrypt the rest of a file, and return whether one of the identities could. Raises OSError or ArchiveError."""
     age, sink = _age(), _Sink(target)
     try:
-        age.decrypt_io(source, sink, [age.x25519.Identity.from_str(each) for each in identities])
+        age.decrypt_io(source, sink, _parse_identities(*identities))
     except age.DecryptError:
         return False
     except OSError as error:
@@ -116,6 +117,11 @@ def decrypt(source: IO[bytes], target: IO[bytes], identities: Sequence[str]) -> 
         sink.check()
     target.flush()
     return True
+
+
+@lru_cache(maxsize=1)
+def _parse_identities(*identities: str) -> list[Any]:
+    return [_age().x25519.Identity.from_str(each) for each in identities]
 
 
 class _Sink:

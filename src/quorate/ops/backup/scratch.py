@@ -29,8 +29,10 @@ class Scratch:
         except OSError as error:
             raise self.failure(error) from None
 
-    def buffer(self) -> IO[bytes]:
-        """Return a new file that stays in memory while it is small."""
+    def buffer(self, expected: int = 0) -> IO[bytes]:
+        """Return a new file that stays in memory while it is small, unless its `expected` size is large."""
+        if expected > IN_MEMORY_BYTES:
+            return tempfile.TemporaryFile(dir=self.path)
         return tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES, dir=self.path)
 
     def require(self, size: int) -> None:

@@ -26,6 +26,7 @@ from quorate.ops.backup.bucket import OPTIONS, Refusal, cause_of, is_missing_obj
 from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
 
 CHUNK_BYTES: Final = 1 << 20
+DOWNLOAD_CHUNK_BYTES: Final = 64 << 10  # at least; each concurrent download holds several chunks
 PART_BYTES: Final = 5 << 20  # the smallest part of a multipart upload that S3 accepts
 PARTS_MAX: Final = 10_000
 SMALL_BYTES: Final = 256 << 10
@@ -93,7 +94,7 @@ class Store(ABC):
 def open_store(url: str, member_dir: str = "") -> Store:
     """Return the store for a URL or a path, without accessing it. Raises ArchiveError.
 
-    `member_dir` is the data directory of a local member. A directory on the same volume leaves more space free.
+    `member_dir` is a local member's data directory, or `member` in it. An archive on that volume leaves more free.
     """
     url = url.strip()
     found = _SCHEME.match(url)
@@ -188,7 +189,8 @@ class DirectoryStore(Store):
             # Btrfs subvolumes and ZFS datasets have their own device numbers, but share their free space.
             if path and (os.stat(path).st_dev == os.fstat(folder).st_dev or shutil.disk_usage(path).free == free):
                 needed = RESERVE_BYTES
-                needed += 2 * os.path.getsize(f"{path}/member/snap/db")
+                member = f"{path}/member" if os.path.isdir(f"{path}/member") else path
+                needed += 2 * os.path.getsize(f"{member}/snap/db")
         return needed
 
     def read(self, name: str) -> Iterator[bytes]:
@@ -415,7 +417,7 @@ class BucketStore(Store):
 
     def _start_download(self, name: str, options: object) -> tuple[dict[str, Any], bytes, Iterator[bytes]]:
         response = self._store.get(name, options=options)
-        chunks = map(bytes, response.stream(CHUNK_BYTES))
+        chunks = map(bytes, response.stream(DOWNLOAD_CHUNK_BYTES))
         return response.meta, next(chunks, b""), chunks
 
     def entries(self, folder: str, after: str = "") -> Iterator[Entry]:
