@@ -72,7 +72,7 @@ class Agent:
         self._access = access
         self._settings = settings
         self._log = log
-        self._store = open_store(settings.url)
+        self._store = open_store(settings.url, settings.member_dir)
         self._standby = Standby(access, self._store, log) if settings.supervised else None
         self._writer: Writer | None = None
         self._gaps = self._errors = 0
