@@ -182,7 +182,7 @@ def set_volume(monkeypatch: pytest.MonkeyPatch, total: int, free: int, inodes: i
 
 @pytest.mark.parametrize(
     ("total", "has_member", "reserve"),
-    [(2 * MB, False, MB // 10), (10**12, False, 512 * MB), (80 * MB, True, 40 * MB), (10**12, True, 514 * MB)],
+    [(80 * MB, False, 4 * MB), (10**12, False, 512 * MB), (80 * MB, True, 40 * MB), (10**12, True, 514 * MB)],
 )
 def test_only_records_may_use_the_reserve(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total: int, has_member: bool, reserve: int
@@ -204,8 +204,9 @@ def test_last_inodes_are_reserved(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         open_store(str(tmp_path)).put("h/a", io.BytesIO())
 
 
-def test_volume_that_reports_no_size_is_usable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    set_volume(monkeypatch, 0, 0)
+@pytest.mark.parametrize("total", [0, 2 * MB])
+def test_tiny_or_unsized_volume_has_no_reserve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, total: int) -> None:
+    set_volume(monkeypatch, total, min(total, 5))
     open_store(str(tmp_path)).put("h/a", io.BytesIO(b"value"))
 
 

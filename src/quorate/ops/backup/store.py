@@ -38,6 +38,7 @@ RETRY_FOR_S: Final = 8  # obstore starts no retry of a small request later than 
 THROTTLE_PAUSES_S: Final = (1, 2, 4)
 ABANDONED_S: Final = 86400  # the age at which the temporary file of an interrupted write is deleted
 RESERVE_BYTES: Final = 512 << 20  # for a member's next WAL files and the growth of its database
+RESERVE_VOLUME_MIN: Final = 64 << 20  # a smaller volume cannot hold a member with its WAL
 RESERVE_INODES: Final = 10_000
 _TEMPORARY: Final = ".quorate-tmp-"
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):/")
@@ -167,13 +168,13 @@ class DirectoryStore(Store):
                     shutil.copyfileobj(file, target, CHUNK_BYTES)
 
     def _check_space(self, folder: int, size: int) -> None:
-        """Raise OSError if an object would use the reserve. Every volume has one, because any may hold a member."""
+        """Raise OSError if an object would use the reserve. A volume may also hold a member that is not known."""
         volume = os.fstatvfs(folder)
         total, free = volume.f_blocks * volume.f_frsize, volume.f_bavail * volume.f_frsize
-        reserve, purpose = min(RESERVE_BYTES, total // 20), ""
+        reserve, purpose = min(RESERVE_BYTES, total // 20) if total >= RESERVE_VOLUME_MIN else 0, ""
         if (needed := self._member_reserve(folder, free)) > 0:
             reserve, purpose = min(needed, total // 2), " for the member"
-        if total and free - size < reserve:  # some network file systems report no sizes
+        if reserve and free - size < reserve:  # some network file systems report a size of 0
             problem = f"{human_bytes(free)} are free, and {human_bytes(reserve)} must stay free{purpose}"
         elif volume.f_favail < min(RESERVE_INODES, volume.f_files // 20):
             problem = f"only {volume.f_favail} inodes are free"
