@@ -172,6 +172,7 @@ class Runner:
 
     def agent(self, arguments: list[str], client: BlockingClient) -> dict[str, str]:
         """Count the requests of an agent while a key changes."""
+
         def write_until(is_done: Callable[[str, float], bool]) -> tuple[Counter[str], float]:
             self._bucket.counts, begun_s = Counter(), time.perf_counter()
             while not is_done(log := self._log.read_text(), elapsed_s := time.perf_counter() - begun_s):
