@@ -9,7 +9,8 @@ Quorate can read it. The bucket is in this process's memory, and delays each res
 The agent continues the archive while a key changes four times a second. Its day is extrapolated as the sum of:
 
 - a steady minute, times 1,440;
-- 48 times what a test restore adds to that, just after a snapshot, with retention of the oldest hour;
+- 48 times what a test restore adds to that, just after a snapshot, with retention of the oldest hour. The full
+  listing in it counts only as often as the agent makes one, except with --source;
 - 24 times 1,800 downloads of a segment, because every second test restore is half an hour after its snapshot.
 
 The database has 100 keys, so the bytes exclude nearly all of a real cluster's snapshots.
@@ -39,6 +40,7 @@ from bench.backup import ENVIRONMENT, PATIENCE_S, QUORATE, show
 from bench.memory_s3 import MemoryS3
 from quorate.base.snapshot_file import import_zstd
 from quorate.client import BlockingClient
+from quorate.ops.backup.agent.upkeep import SURVEYED_PER_S
 from quorate.proto import rpc_pb2 as pb
 from tests.support.oracle import Member, running
 
@@ -170,8 +172,10 @@ class Runner:
             assert (process.returncode, str(revision) in output.replace(",", "")) == (0, True), output
         return f"{wall_s:.1f} s ({cpu_s:.1f} s CPU), {peak_kb * 1024 / 1e6:.0f} MB; {describe(self._bucket.counts)}"
 
-    def agent(self, arguments: list[str], client: BlockingClient) -> dict[str, str]:
-        """Count the requests of an agent while a key changes."""
+    def agent(
+        self, arguments: list[str], client: BlockingClient, survey: Counter[str], segments: int
+    ) -> dict[str, str]:
+        """Count the requests of an agent while a key changes. `survey` is the cost of one full listing."""
 
         def write_until(is_done: Callable[[str, float], bool]) -> tuple[Counter[str], float]:
             self._bucket.counts, begun_s = Counter(), time.perf_counter()
@@ -192,6 +196,7 @@ class Runner:
         test -= _scaled(steady, test_s / steady_s)
         segment = Counter(GET=1, downloaded=850, uploaded=600)  # the averages of a restore
         day = _scaled(steady, DAY_S / steady_s) + _scaled(test, 48) + _scaled(segment, 24 * 1800)
+        day -= _scaled(survey, 48 - min(SURVEYED_PER_S * DAY_S / segments, 48))
         rows = {"start": start, "test restore and retention": test, "steady minute": steady, "day": day}
         return {name: describe(counts) for name, counts in rows.items()}
 
@@ -228,7 +233,9 @@ def main() -> None:
         show(f"{args.segments:,} segments, {1000 * DELAY_S:.0f} ms per request", rows)
         if "agent" in args.rows:
             arguments = ["backup", "run", bucket.url, endpoints, f"--recipient={builder.recipient}"]
-            show("An agent that continues this archive", runner.agent(arguments, client))
+            runner.command(commands["list"], builder.revision)
+            survey = Counter() if args.source else bucket.counts
+            show("An agent that continues this archive", runner.agent(arguments, client, survey, args.segments))
 
 
 if __name__ == "__main__":

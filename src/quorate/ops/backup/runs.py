@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from itertools import islice, pairwise, takewhile
+from itertools import pairwise, takewhile
 from typing import Final
 
 from quorate.ops.backup import codec
@@ -14,7 +14,7 @@ from quorate.ops.backup.objects import CHANGES, ENCRYPTED, FOREVER, SEGMENT, Seg
 from quorate.ops.backup.store import Entry, Store
 
 RUN_SEGMENTS: Final = 1000
-LISTERS: Final = 16
+LISTERS: Final = 12
 NEAR_REVISIONS: Final = 1000  # most segments have fewer revisions
 FAR_REVISIONS: Final = 50_000  # nearly all segments have fewer revisions
 
@@ -91,14 +91,11 @@ def list_runs(
     store: Store, history: str, start: int, stop: int, splits: Sequence[int] = (), progress: Progress = no_progress
 ) -> list[Run]:
     """Like `entries_between`. A long listing is divided at some of the revisions `splits`, to run in parallel."""
-    entries = entries_between(store, history, start, stop)
     splits = sorted({each for each in splits if start < each < stop})
-    if not store.page_size or not splits:
-        return list(runs_of(entries))
-    if len(page := list(islice(entries, store.page_size))) < store.page_size:
-        return list(runs_of(page))
-    step = len(splits) // LISTERS + 1
-    ranges = list(pairwise([start, *splits[step - 1 :: step], stop]))
+    if not store.page_size or not splits or splits[-1] - start < 2 * store.page_size:
+        return list(runs_of(entries_between(store, history, start, stop)))
+    bounds = [start, *splits]
+    ranges = list(pairwise([*sorted({bounds[at * len(bounds) // LISTERS] for at in range(LISTERS)}), stop]))
     runs: list[Run] = []
     with ThreadPoolExecutor(LISTERS) as pool:
         for done, part in enumerate(pool.map(lambda each: list_runs(store, history, *each), ranges), 1):

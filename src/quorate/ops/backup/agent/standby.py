@@ -30,6 +30,7 @@ from quorate.ops.probe.access import Access
 
 LEADER_POLL_S: Final = 0.25
 ARCHIVE_POLL_S: Final = 2 * TICK_S
+CALM_POLL_S: Final = 5 * TICK_S  # while another agent is uploading; stores charge as much for a listing as for a write
 CHANGES_TO_YIELD: Final = 3  # see `wait_for_relief`
 
 
@@ -46,20 +47,20 @@ class Standby:
 
     async def wait_for_turn(self, report: Report) -> None:
         """Return when this agent should upload."""
-        changed_s = read_s = time.monotonic() - ARCHIVE_POLL_S
-        patience_s = ARCHIVE_POLL_S + STALE_S + random.uniform(0, 2 * TICK_S)
+        changed_s = read_at_s = time.monotonic()
+        patience_s = STALE_S + random.uniform(0, 2 * TICK_S)
         async with self._access.client() as client:
             while True:
                 is_leader, can_serve, cluster_id = await _role(client)
                 if is_leader:
                     return
-                if cluster_id and time.monotonic() >= read_s + ARCHIVE_POLL_S:
-                    read_s, before = time.monotonic(), self.tip
+                if cluster_id and time.monotonic() >= read_at_s:
+                    read_at_s, before = time.monotonic() + ARCHIVE_POLL_S, self.tip
                     try:
                         await in_thread(self._read_tip, cluster_id)
                     except ArchiveError as error:
                         report("read the archive", error)
-                        changed_s = time.monotonic() - ARCHIVE_POLL_S  # after an outage, the others need time too
+                        changed_s = time.monotonic()  # after an outage, the others need time too
                         continue
                     report("read the archive", None)
                     if self.tip.stopped and self.tip.writer != self._tried and can_serve:
@@ -67,8 +68,9 @@ class Standby:
                         self._log.info(CALLER, "the uploading agent has stopped; taking over")
                         return
                     if self.tip != before or not can_serve:
-                        changed_s = time.monotonic() - ARCHIVE_POLL_S
+                        changed_s = time.monotonic()
                         if before.writer and can_serve:
+                            read_at_s = changed_s + CALM_POLL_S
                             report("start backing up", None)
                     elif time.monotonic() >= changed_s + patience_s:
                         self._log.info(CALLER, "no other agent is uploading; taking over")
