@@ -55,7 +55,7 @@ class Admission:
                 return history.name, tip if history is last else replace(tip, resumed_us=steady_us + 1)
         self._check_new_history(histories, position, fits[last.name].objection)
         name = history_name(history_number(histories[-1].name) + 1, position.cluster_id)
-        return name, Head(keep=last.head.keep, steady_us=steady_us)
+        return name, Head(keep=last.head.keep, steady_us=steady_us, clock_us=last.head.clock_us)
 
     def _check_new_history(self, histories: Sequence[History], position: Position, objection: str) -> None:
         """A cluster starts a new history only if somebody restored it, and the archived cluster has stopped."""
