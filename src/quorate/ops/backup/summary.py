@@ -22,6 +22,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
     head, windows = history.head, history.windows()
     verified = head if head.verified_us else max([head, *history.heads], key=lambda each: each.verified_us)
     is_latest = history is succession.latest(histories)
+    steady_us = max(each.steady_us for each in histories)
     return {
         "name": history.name,
         "cluster_id": f"{history_cluster(history.name):x}",
@@ -33,10 +34,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
         "earlier_recipients": _earlier_recipients(history),
         "keep": head.keep,
         "windows": [_span(each) for each in windows],
-        "gaps": [
-            {**_span(each), "reason": each.reason, "explanation": GAP_REASONS[each.reason]}
-            for each in history.gaps(windows)
-        ],
+        "gaps": [_gap(each, history, steady_us) for each in history.gaps(windows)],
         "unobserved": [
             {"start": _time(start_us), "end": _time(end_us)}
             for start_us, end_us in head.unobserved_us
@@ -78,6 +76,12 @@ def _earlier_recipients(history: History) -> list[dict[str, Any]]:
         {"recipients": list(recipients), "first_revision": min(found), "last_revision": max(found)}
         for recipients, found in revisions.items()
     ]
+
+
+def _gap(gap: Gap, history: History, steady_us: int) -> dict[str, Any]:
+    ended_us = next((each.steady_us for each in history.snapshots if each.revision > gap.last), steady_us)
+    age_s = (steady_us - ended_us) // SECOND_US
+    return {**_span(gap), "reason": gap.reason, "explanation": GAP_REASONS[gap.reason], "age_s": age_s}
 
 
 def _span(span: Window | Gap) -> dict[str, Any]:

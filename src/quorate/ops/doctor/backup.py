@@ -111,7 +111,7 @@ def continuous_backup(state: ClusterState) -> Found:
         yield from _keys(history, progress.now_s)
         yield from _agent(history)
         for each in archive.histories:
-            yield from _content(each, progress.now_s)
+            yield from _content(each)
     elif archive and archive.error:
         advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
         yield WARNING, f"cannot read the backup archive: {archive.error}", advice
@@ -135,8 +135,8 @@ def _agent(history: dict[str, Any]) -> Found:
             yield WARNING, step["text"], f"{CHECK_CLOCKS} Restore points near that time with --revision, not --to."
 
 
-def _content(history: dict[str, Any], now_s: float) -> Found:
-    yield from _gaps(history, now_s)
+def _content(history: dict[str, Any]) -> Found:
+    yield from _gaps(history)
     if problems := history["problems"]:
         more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
         yield WARNING, f"in the backup archive, {problems[0]}{more}", VERIFY
@@ -189,7 +189,7 @@ def _verification(progress: Progress) -> Found:
         yield WARNING, f"no test restore of the backup has succeeded for {_duration(unverified_s)}", READ_LOG
 
 
-def _gaps(history: dict[str, Any], now_s: float) -> Found:
+def _gaps(history: dict[str, Any]) -> Found:
     """Report the newest gap of each kind. Missing objects count until they expire, and a compaction for a day."""
     for reason, advice in (
         ("compacted", "Keep the agent running, and keep more history (--auto-compaction-retention)."),
@@ -198,8 +198,7 @@ def _gaps(history: dict[str, Any], now_s: float) -> Found:
         gaps = [
             each
             for each in history["gaps"]
-            if each["reason"] == reason
-            and (reason == "missing" or now_s - (_seconds(each["end"]) or now_s) < thresholds.RECENT_GAP_S)
+            if each["reason"] == reason and (reason == "missing" or each["age_s"] < thresholds.RECENT_GAP_S)
         ]
         if gaps:
             text = "revisions {first_revision} to {last_revision} cannot be restored: {explanation}".format(**gaps[-1])
