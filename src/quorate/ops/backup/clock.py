@@ -72,11 +72,18 @@ class Clock:
         self._last = now
         return now
 
-    def advance_to(self, steady_us: int) -> None:
-        """Catch up with a writer that was running during a part of this archive's downtime."""
+    def steady_at(self, wall_us: int) -> int:
+        """Convert a time of the previous writer. If its clock had been set back, the time before that jump counts."""
+        now = self._last
+        passed = [each.before_us for each in self.jumps if each.after_us <= wall_us < each.before_us <= now.wall_us]
+        return now.steady_us - max(now.wall_us - max([wall_us, *passed]), 0)
+
+    def advance_to(self, steady_us: int) -> int:
+        """Catch up with a writer that was running during a part of this archive's downtime. Return the difference."""
         ahead_us = max(steady_us - self._sample().steady_us, 0)
         self._offset_us += ahead_us
         self._last = self._last._replace(steady_us=self._last.steady_us + ahead_us)
+        return ahead_us
 
     def _sample(self) -> Instant:
         while True:  # a pause of the process between the two readings would look like a jump

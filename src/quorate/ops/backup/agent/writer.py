@@ -81,7 +81,8 @@ class Writer:
         self._sealed: deque[_Batch] = deque()
         self._last: Revisions | None = None
         self._marks: deque[tuple[Instant, list[int]]] = deque(maxlen=MARKS_MAX)
-        self._current_us = tip.time_us  # the last time at which all changes are known to have been received
+        # The last steady time at which all changes are known to have been received.
+        self._current_us = self.clock.steady_at(tip.time_us)
         self._key = self._next_key = ""
         self._recipients = settings.recipients
         self._head_names: deque[str] = deque()
@@ -103,7 +104,6 @@ class Writer:
         jumps, now = self.clock.jumps, self.clock.read(self.revision)
         if self.clock.jumps is not jumps:
             self._seal()
-        self._current_us = min(self._current_us, now.wall_us)
         return now
 
     async def start(self) -> None:
@@ -148,7 +148,7 @@ class Writer:
         """Catch up with the steady time of other writers, and delete own heads that are superseded."""
         start_us = self.now().steady_us
         for each in await in_thread(list, journal.list_records(self.store, self.history, journal.HEADS, start_us)):
-            self.clock.advance_to(each.number)
+            self._current_us += self.clock.advance_to(each.number)
         names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
         if names and start_us >= self._delete_at_us:
             try:
@@ -158,7 +158,7 @@ class Writer:
 
     def skip_to(self, revision: int, witness: str) -> None:
         """Continue after a revision, because those up to it are not available. A snapshot must follow."""
-        self._current_us = self.now().wall_us
+        self._current_us = self.now().steady_us
         self._seal()
         self._sealed.append(_Batch(revision + 1, revision, witness, after_gap=True))
         self._open = _Batch(revision + 1, revision, witness)
@@ -171,12 +171,13 @@ class Writer:
 
     async def add_revisions(self, revisions: Revisions) -> None:
         """Add changes, and then wait while too much is not uploaded yet."""
-        time_us, batch = self.now().wall_us, self._open
+        (time_us, steady_us), batch = self.now(), self._open
         for marked, raft in self._marks:
-            if raft[2] <= batch.last and marked.wall_us <= time_us:
-                self._current_us = max(self._current_us, marked.wall_us)
-        if time_us > self._current_us + TOLERANCE_US:  # the agent was stopped, paused, disconnected or behind
-            batch.unobserved_us = [min([self._current_us, *batch.unobserved_us]), time_us]
+            if raft[2] <= batch.last:
+                self._current_us = max(self._current_us, marked.steady_us)
+        if steady_us > self._current_us + TOLERANCE_US:  # the agent was stopped, paused, disconnected or behind
+            start_us = time_us - (steady_us - self._current_us)
+            batch.unobserved_us = [min([start_us, *batch.unobserved_us]), time_us]
         self._last, batch.last = revisions, revisions.last
         self._append(Frame(EVENTS, time_us, revisions.last, revisions.data), time_us)
         while self._open.size >= SEGMENT_BYTES:
@@ -219,7 +220,7 @@ class Writer:
         await self._upload_sealed()
         while self._marks and self._marks[0][1][2] <= self.head.revision:
             (self.head.time_us, self.head.seen_us), self.head.raft = self._marks.popleft()
-            self._current_us = max(self._current_us, self.head.time_us)
+            self._current_us = max(self._current_us, self.head.seen_us)
         await self._write_head()
 
     async def _upload_sealed(self) -> None:
@@ -238,7 +239,7 @@ class Writer:
                 head.segment = name
                 head.change_bytes += batch.size
                 if period := batch.unobserved_us:
-                    earlier = [each for each in head.unobserved_us if each[0] != period[0]]
+                    earlier = [each for each in head.unobserved_us if abs(each[0] - period[0]) > SECOND_US]
                     head.unobserved_us = [*earlier, period][-PERIODS_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
