@@ -53,6 +53,7 @@ async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reas
         await in_thread(plain.close)
         stored, tail, suffix = await in_thread(writer.prepare, packed, spare)
         name = snapshot_name(writer.history, revision, taken.wall_us, reason, f"{taken.steady_us:019}-{tail}") + suffix
+        await writer.record_jumps(revision)
         await in_thread(writer.store.put, name, stored)
         snapshot = Snapshot(
             revision, taken.steady_us, taken.wall_us, name, reason, writer.head.writer, stored.seek(0, 2)

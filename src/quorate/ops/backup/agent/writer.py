@@ -234,6 +234,7 @@ class Writer:
             else:
                 batch.packed = batch.packed or await in_thread(self._pack, batch, head.segment, head.snapshot)
                 name, stored = batch.packed
+                await self.record_jumps(batch.first - 1)
                 # Each attempt has its own file objects, because the thread of a canceled one may still be reading.
                 await in_thread(self.store.put, name, io.BytesIO(stored))
                 head.segment = name
@@ -243,6 +244,12 @@ class Writer:
                     head.unobserved_us = [*earlier, period][-PERIODS_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
+
+    async def record_jumps(self, revision: int) -> None:
+        """Store the clock's jumps up to a revision. Without them, a restore misreads the times of later objects."""
+        if any(each.revision <= revision and each not in self.written.jumps for each in self.clock.jumps):
+            self.head.jumps = self.clock.jumps
+            await self._write_head()
 
     def _stamped(self) -> Head:
         now = self.now()
