@@ -118,6 +118,6 @@ def steps_near(history: History, epoch: Epoch, time_us: int) -> list[Jump]:
     if start is _BEGINNING:
         steady_us = end.steady_us - (end.before_us - time_us)
     else:
-        steady_us = start.steady_us + max(time_us - start.after_us, 0)
+        steady_us = min(start.steady_us + max(time_us - start.after_us, 0), history.steady_us)
     distances = [(abs(each.steady_us - steady_us), each) for each in history.head.jumps if each.is_step]
     return [jump for distance_us, jump in sorted(distances) if distance_us < SUSPECT_US]
