@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_history
 from quorate.ops.backup.clock import Instant
-from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
+from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
 from quorate.ops.backup.policy import DEFAULT_POLICY, parse_policy
 from quorate.ops.backup.records import Horizon, encode_record, horizon_name
 from quorate.ops.backup.retention import prune
-from quorate.ops.backup.store import Entry, Store
+from tests.support.fakes.store import MemoryStore
 
 HISTORY = "0001-00000000000000aa"
 TAIL = f"0123456789ab-{hashlib.sha256(b'content').hexdigest()[:16]}"
@@ -27,35 +27,6 @@ HOUR_US = 3600 * SECOND_US
 FOREIGN = ["notes.txt", f"{HISTORY}/snapshots/mine.db", f"{HISTORY}/changes/0-1.log.zst", f"{HISTORY}/writers/x.json"]
 # For each retention rule, the length of the ISO timestamp prefix that identifies a period ("2027-01" for a month).
 PERIODS = {"hourly": 13, "daily": 10, "monthly": 7, "yearly": 4}
-
-
-class MemoryStore(Store):
-    url = "memory"
-
-    def __init__(self):
-        self.objects = dict.fromkeys(FOREIGN, b"foreign") | {horizon_name(HISTORY): encode_record(Horizon())}
-        self.deletions_left = 10**9
-
-    def put(self, name, file):
-        self.objects[name] = file.read()
-
-    def read(self, name):
-        if name not in self.objects:
-            raise MissingError(name)
-        yield self.objects[name]
-
-    def entries(self, folder, after=""):
-        return iter([Entry(name, 1, 0) for name in sorted(self.objects) if f"{folder}/{after}" < name < f"{folder}0"])
-
-    def folders(self):
-        return [HISTORY]
-
-    def delete(self, names):
-        for name in names:
-            if not self.deletions_left:
-                raise StoreError("interrupted")
-            self.deletions_left -= 1
-            self.objects.pop(name, None)
 
 
 steps = st.lists(
@@ -76,6 +47,9 @@ policies = st.dictionaries(
 def build(steps):
     """Return a store, the time of its last object, and the names of its corrupt snapshots."""
     store, time_us, revision, corrupt = MemoryStore(), START_US, 1, set()
+    for name in FOREIGN:
+        store.add(name, b"foreign")
+    store.add(horizon_name(HISTORY), encode_record(Horizon()))
     for kind, seconds, count in [("snapshot", 0, 0), *steps]:
         time_us += seconds * SECOND_US
         if kind == "changes":
@@ -152,7 +126,7 @@ def test_prune_keeps_what_the_policy_and_a_restore_need(steps, policy, idle_h):
 def test_interrupted_prune_deletes_only_objects_that_it_recorded_as_expired(steps, first, second, deletions):
     store, time_us, corrupt = build(steps)
     before = listed(store)
-    for policy, store.deletions_left in ((first, deletions), (second, 10**9)):
+    for policy, store.changes_left in ((first, deletions), (second, 10**9)):
         with suppress(StoreError):
             prune_at(store, policy, time_us=time_us)
         after = listed(store)
@@ -182,6 +156,27 @@ def test_repeated_prunes_keep_the_snapshot_that_was_newest_at_each_midnight(step
         for days_ago in range(30):
             earlier = [each for each in snapshots if each.time_us < (now_us // day_us - days_ago) * day_us]
             assert not earlier or earlier[-1].name in store.objects
+
+
+@seed(43)
+@given(steps, policies, st.sampled_from([0, 50, 1000]))
+def test_prune_of_a_store_that_stays_full_loses_nothing_that_its_record_needs(steps, policy, idle_h):
+    steps = [step for step in steps if step[0] != "corrupt snapshot"]
+    (usual, time_us, _), (full, _, _) = build(steps), build(steps)
+    now_us = time_us + idle_h * HOUR_US
+    prune_at(usual, policy, now_us)
+    for full.is_full in (True, True, False):
+        with suppress(FullError):
+            prune_at(full, policy, now_us)
+    assert listed(full).windows() == listed(usual).windows()
+
+
+def test_prune_frees_space_in_a_full_store():
+    store, time_us, _ = build([("changes", 60, 1), ("snapshot", 60, 0)] * 3)
+    store.is_full = True
+    with pytest.raises(FullError):
+        prune_at(store, parse_policy("all:1h"), time_us + 2 * HOUR_US)
+    assert restorable(listed(store), set()) == {4}
 
 
 def test_policy_ignores_case_spaces_and_a_trailing_comma():

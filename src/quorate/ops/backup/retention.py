@@ -16,7 +16,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import DamagedError, FullError, LockedError
-from quorate.ops.backup.objects import CHANGES, SECOND_US, SNAPSHOTS, Snapshot, now_us, parse_name
+from quorate.ops.backup.objects import CHANGES, DAY_US, SECOND_US, SNAPSHOTS, Snapshot, now_us, parse_name
 from quorate.ops.backup.policy import Policy, base_for, periodic
 from quorate.ops.backup.records import WRITERS, Horizon, head_name
 from quorate.ops.backup.runs import entries_between, list_runs, start_for
@@ -46,20 +46,27 @@ def archive_time(histories: Sequence[History]) -> Instant:
 def prune(archive: Archive, history: History, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
     """Apply a policy to a history. Raises ArchiveError."""
     store, horizon = archive.store, _decide(archive, history, policy, now)
-    is_recorded = dry_run or (horizon == history.horizon and not history.damaged)
-    if not is_recorded:
+    result = Pruned(history.name, horizon.base_snapshot)
+    if not dry_run and (horizon != history.horizon or history.damaged):
         try:
             journal.write_horizon(store, history.name, horizon)
-            is_recorded = True
         except FullError:
-            pass
-    result = _delete_expired(history, horizon, dry_run)
-    if not dry_run:
-        for names in [*journal.superseded(store, history.name, history.head), _leftovers(history, horizon)]:
-            _delete(store, names)
-    if not is_recorded:
-        journal.write_horizon(store, history.name, horizon)
+            cautious = _with_evidence(history, horizon)
+            _delete_expired(history, cautious, result, dry_run)
+            journal.write_horizon(store, history.name, horizon)
+            history = replace(history, snapshots=[each for each in history.snapshots if not cautious.expires(each)])
+    _delete_expired(history, horizon, result, dry_run)
     return result
+
+
+def _with_evidence(history: History, horizon: Horizon) -> Horizon:
+    """Also keep the objects that `_note_changes` has just read, in case the store stays too full for the record."""
+    kept, changes = list(horizon.kept), {}
+    for snapshot, following in pairwise(history.snapshots):
+        if snapshot.name in horizon.until_us and snapshot.name not in history.horizon.until_us:
+            kept.append(following.name)
+            changes[snapshot.name] = [snapshot.revision + 1] * 2
+    return replace(horizon, kept=kept, kept_changes=changes | horizon.kept_changes)
 
 
 def _decide(archive: Archive, history: History, policy: Policy, now: Instant) -> Horizon:
@@ -81,17 +88,22 @@ def _decide(archive: Archive, history: History, policy: Policy, now: Instant) ->
             corrupt.add(base.name)
     # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
     wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:]}
+    replaced = {each.revision for each in wanted.difference(intact)}
+    wanted.update(each for each in intact if each.revision in replaced)
     kept = [each.name for each in known if base is None or each >= base or each in wanted]
     horizon = Horizon(
         base.name if base else "",
         kept,
         {name: each for name, each in previous.kept_changes.items() if name in kept},
         {name: each for name, each in previous.until_us.items() if name in kept},
-        [name for name in kept if name in corrupt],
     )
     if base is not None and base.name != previous.base:
         oldest = previous.base_snapshot or intact[0]
         _note_changes(history, [each for each in intact if oldest <= each <= base], horizon)
+    # The snapshot after kept changes shows for how long the last of them was current.
+    ends = {last for _, last in horizon.kept_changes.values()}
+    horizon.kept = [each.name for each in known if each.name in kept or each.revision in ends]
+    horizon.corrupt = [name for name in horizon.kept if name in corrupt]
     return horizon
 
 
@@ -99,17 +111,22 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
     """Before the changes between snapshots expire, record when each kept snapshot stopped being current.
 
     If the next snapshot came late, as after failed uploads or an outage, only the changes have the states in between.
-    They are then kept with the snapshot.
+    They are then kept with the snapshot. So are changes that begin with a gap, so that a lost segment stays reported.
     """
     store, head = history.store, history.head
     start, splits = start_for(store, history.name, snapshots[0].revision), [each.revision for each in snapshots[1:-1]]
     expiring = replace(history, listed=list_runs(store, history.name, start, snapshots[-1].revision + 1, splits))
     for snapshot, following in pairwise(snapshots):
         revisions = [snapshot.revision + 1, following.revision]
-        change = next(expiring.segments(*revisions), None) if snapshot.name in horizon.kept else None
-        if change is None or snapshot.revision == following.revision:
+        if snapshot.name not in horizon.kept or snapshot.revision == following.revision:
             continue
-        late = [start_us for start_us, end_us in head.unobserved_us if start_us < change.start_us <= end_us]
+        change = next(expiring.segments(*revisions), None)
+        if change is None or change.first > revisions[0]:
+            if not history.damaged:  # without the previous record, expired segments look lost
+                horizon.kept_changes[snapshot.name] = revisions
+            continue
+        # Late changes arrive at the end of such a period. If the clock was ahead, others have times within it.
+        late = [start for start, end in head.unobserved_us if max(start, end - DAY_US) < change.start_us <= end]
         until_us = min([change.start_us, *late])
         if change.first == revisions[0]:
             horizon.until_us[snapshot.name] = until_us - 1
@@ -117,11 +134,16 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
             horizon.kept_changes[snapshot.name] = revisions
 
 
-def _delete_expired(history: History, horizon: Horizon, dry_run: bool) -> Pruned:
-    store, base = history.store, horizon.base_snapshot
-    result = Pruned(history.name, base)
-    if base is None:
-        return result
+def _delete_expired(history: History, horizon: Horizon, result: Pruned, dry_run: bool) -> None:
+    if base := horizon.base_snapshot:
+        _delete_data(history, horizon, base, result, dry_run)
+    if not dry_run:
+        for names in [*journal.superseded(history.store, history.name, history.head), _leftovers(history, horizon)]:
+            _delete(history.store, names)
+
+
+def _delete_data(history: History, horizon: Horizon, base: Snapshot, result: Pruned, dry_run: bool) -> None:
+    store = history.store
     segments = (parse_name(each.name, each.size) for each in entries_between(store, history.name, 0, base.revision + 2))
     for items in (segments, history.snapshots):
         expired = (each for each in items if each is not None and horizon.expires(each))
@@ -133,7 +155,6 @@ def _delete_expired(history: History, horizon: Horizon, dry_run: bool) -> Pruned
             result.snapshots += count
             result.segments += len(batch) - count
             result.size += sum(each.size for each in batch)
-    return result
 
 
 def _leftovers(history: History, horizon: Horizon) -> Iterator[str]:
