@@ -96,6 +96,9 @@ sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=
 	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES)) \
 	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(SCENARIO),--scenario $(SCENARIO))
 
+sim-archive: .venv/.dev ## Simulate a year of a backup archive for each seed: SEED=7 or SEEDS=1..2000
+	PYTHONPATH=src:. $(BIN)/python -m tests.sim.archive --seeds $(or $(SEEDS),$(SEED),1..100)
+
 STEPS ?= 100
 crash: build .venv/.dev ## Kill, pause, partition and replace members under load: STEPS=n, SEED=n
 	for members in 1 3; do $(MODULE) tests.e2e.crash.harness \

@@ -47,6 +47,15 @@ class Seeds:
 
 
 @dataclass(frozen=True)
+class ArchiveSeeds(Seeds):
+    """Like `Seeds`, for the model of a backup archive."""
+
+    def arguments(self) -> list[str]:
+        """Return the Python arguments that run the model."""
+        return ["-m", "tests.sim.archive", "--fail-fast", "--seeds", f"1..{MAX_SEEDS}", *self.options.split()]
+
+
+@dataclass(frozen=True)
 class Suite:
     """Specifies the tests that must detect a mutation. `path` holds the pytest arguments that select those tests."""
 

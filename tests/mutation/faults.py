@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutation.archive import ARCHIVE
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 
@@ -591,4 +592,4 @@ AUTOPILOT: Final = (
     ),
 )
 
-FAULTS: Final = (*AUTOPILOT, *CLUSTER, *DISK, *DISK_LOSS, *UNTRUSTED_INPUT, *HISTORY)
+FAULTS: Final = (*ARCHIVE, *AUTOPILOT, *CLUSTER, *DISK, *DISK_LOSS, *UNTRUSTED_INPUT, *HISTORY)

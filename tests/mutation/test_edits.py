@@ -11,11 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.mutation.__main__ import run_mutation
+from tests.mutation.archive import ARCHIVE
 from tests.mutation.fault import MAX_SEEDS, Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
 # One mutation for each kind of check in the simulator. The simulator detects each of them within its first few seeds.
 QUICK = ("answer-before-sync", "index-left-out", "two-votes-a-term", "compares-ignored", "renewals-forgotten")
+QUICK += tuple(fault.name for fault in ARCHIVE)
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)

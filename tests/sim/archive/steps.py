@@ -1,0 +1,309 @@
+"""What happens in a year. Each step ends with an agent running for the cluster that clients use."""
+
+from __future__ import annotations
+
+import math
+import tempfile
+from pathlib import Path
+
+from quorate.ops.backup import retention
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.policy import parse_policy
+from quorate.server.boot.dirs import ORIGIN
+from tests.sim.archive import format1
+from tests.sim.archive.agent import virtualized
+from tests.sim.archive.checks import Check
+from tests.sim.archive.ledger import DAY, HOUR, MINUTE, POLICIES, SECOND, YEAR, is_data, revisions_in
+from tests.sim.archive.world import World
+
+STEPS_PER_YEAR = 20
+
+
+def play(seed):
+    """Play one year, and return how often each situation was reached. Raises AssertionError with the steps."""
+    with tempfile.TemporaryDirectory(prefix="quorate-archive-") as folder, virtualized(world := World(seed, folder)):
+        try:
+            _year(world)
+        except Exception as error:
+            raise AssertionError(f"seed {seed} FAILED: {error}\n{world.story()}") from error
+    return world.reached
+
+
+def _year(world):
+    rng, end_us = world.rng, world.end_us
+    world.note(f"a snapshot is due every {world.terms.interval_us // SECOND} s; locks last {world.store.locked_s} s")
+    if rng.random() < 0.2:
+        world.note("the archive begins in format 1")
+        world.reached["format 1"] += 1
+        format1.write_archive(world)
+    world.start(keep=str(world.terms))
+    _check(world)  # format 1 has no list of its snapshots, so a loss shows only after the first retention run
+    # A seed that has only some kinds of faults combines them more often.
+    steps = [quiet, quiet, busy, busy, *rng.sample(FAULTS, rng.randint(3, 8))]
+    for step in rng.choices(steps, k=STEPS_PER_YEAR):
+        world.note(f"STEP {step.__name__}")
+        world.reached[step.__name__] += 1
+        step(world)
+        _check(world).expect_health()
+    while world.now_us < end_us:
+        world.wait(max((end_us - world.now_us) // 2, 100 * DAY))
+        _check(world).expect_health()
+    _check_expiry(world)
+
+
+def _check(world):
+    world.note("retention and checks")
+    world.tick(verify=True)
+    check = Check(world)
+    check.run()
+    return check
+
+
+def _check_expiry(world):
+    """After a quiet time beyond all ages, one snapshot is left, and lost objects are no longer reported."""
+    world.wait(7 * DAY)  # a snapshot that is dated in the future begins to age only when a later one follows
+    world.write()
+    world.wait(max(world.terms.policy.values()) + 30 * DAY)
+    name, findings = world.ledger.name, _check(world).findings
+    left = [each for each in world.store.objects if each.startswith(name) and is_data(each)]
+    assert all(world.cluster.revision in revisions_in(each)[1] for each in left), f"retention leaves {left}"
+    others = [each for each in world.ledgers.values() if each.name != name]
+    assert not findings or any(each.lost_us for each in others), f"findings outlast the policy: {findings}"
+
+
+def _between(world, low, high):
+    """Return a duration of which each order of magnitude is equally likely."""
+    return int(math.exp(world.rng.uniform(math.log(low), math.log(high))))
+
+
+def _work(world, longest_us, cluster=None, writes=3):
+    for _ in range(world.rng.randint(1, writes)):
+        world.wait(_between(world, max(longest_us // 1000, SECOND), longest_us))
+        _maybe_jump(world)
+        world.write(cluster, world.rng.choice([1, 1, 2]))
+    world.wait(_between(world, SECOND, longest_us))
+
+
+def _maybe_jump(world):
+    if world.process and world.rng.random() < world.jump_chance:
+        _skew(world, world.process.machine)
+
+
+def _skew(world, machine):
+    error_us = world.rng.choice([-1, 1]) * _between(world, 5 * SECOND, 5 * YEAR)
+    world.set_clock(machine, error_us, _between(world, world.rng.choice([SECOND, HOUR]), 6 * DAY))
+    return machine
+
+
+def _stop(world):
+    world.stop(world.process, crash=world.rng.random() < 0.5)
+    world.wait(_between(world, SECOND, 20 * SECOND))
+
+
+def _start(world, skewed=0.1, **flags):
+    machine = world.new_machine()
+    world.start(machine=_skew(world, machine) if world.rng.random() < skewed else machine, **flags)
+    world.trouble()
+
+
+def _restored(world):
+    """Return a cluster as `quorate restore` creates it."""
+    ledger = world.ledger
+    revision = world.rng.choice(sorted(ledger.restorable(world.store)))
+    cluster = world.new_cluster(0, revision + world.rng.choice([0, 10**9]), ledger.cluster.states[revision])
+    cluster.member_dir = tempfile.mkdtemp(dir=world.folder)
+    Path(cluster.member_dir, ORIGIN).write_text(f"{ledger.name}\n")
+    return cluster
+
+
+def _compact(world, cluster):
+    world.note(f"cluster {cluster.cluster_id:x} compacts")
+    cluster.compacted = cluster.revision
+
+
+def quiet(world):
+    longest_us = max((world.end_us - world.now_us) // 2, 40 * DAY)
+    world.wait(_between(world, world.rng.choice([12 * HOUR, 20 * DAY]), longest_us))
+
+
+def busy(world):
+    if world.rng.random() < 0.5:  # around midnight
+        world.wait((-world.now_us - world.rng.randrange(2 * HOUR)) % DAY)
+    _work(world, world.rng.choice([2 * HOUR, 2 * DAY]), writes=7)
+
+
+def clock_jump(world):
+    _skew(world, world.process.machine)
+    world.tick(verify=True)
+    _work(world, world.rng.choice([MINUTE, DAY]))
+
+
+def takeover(world):
+    _stop(world)
+    _start(world, skewed=0.6)
+    _work(world, HOUR)
+
+
+def crash_halfway(world):
+    world.wait(_between(world, MINUTE, 5 * DAY))
+    world.store.changes_left = world.rng.randrange(10)
+    world.note(f"the store fails after {world.store.changes_left} changes")
+    _maybe_jump(world)
+    world.write()
+    world.tick(verify=True)
+    world.stop(world.process, crash=True)
+    world.store.changes_left = math.inf
+    _check(world)
+    _start(world)
+
+
+def downtime(world):
+    _stop(world)
+    _work(world, 10 * DAY)
+    if world.rng.random() < 0.4:
+        _compact(world, world.cluster)
+    _check(world)
+    has_gap = world.cluster.compacted > max(world.ledger.archived) + 1
+    _start(world)
+    if has_gap:
+        Check(world).expect_finding("gap", "the cluster compacted revisions before an agent read them")
+
+
+def failing_snapshots(world):
+    world.snapshots_fail = True
+    _work(world, 10 * DAY)
+    world.wait(world.terms.slack_us)
+    _check(world).expect_finding("snapshot", "snapshots fail")
+    world.snapshots_fail = False
+
+
+def store_outage(world):
+    world.store.is_full = world.rng.random() < 0.5
+    world.store.changes_left = math.inf if world.store.is_full else 0
+    world.note("the store is full" if world.store.is_full else "the store fails")
+    begun_us = world.now_us
+    _work(world, 5 * DAY)
+    _check(world)
+    if restarts := world.rng.random() < 0.3:
+        _stop(world)
+        _start(world, skewed=0)
+    was_full, world.store.is_full, world.store.changes_left = world.store.is_full, False, math.inf
+    world.trouble()
+    if was_full and restarts:  # what was deleted looks lost, until the new agent has also seen it expire
+        _check(world)
+        world.wait(world.now_us - begun_us + HOUR)
+
+
+def restore(world):
+    _stop(world)
+    world.wait(_between(world, MINUTE, DAY))
+    world.cluster = _restored(world)
+    _start(world)
+    _work(world, HOUR)
+
+
+def abandoned_restore(world):
+    original = world.cluster
+    restore(world)
+    _check(world).expect_health()
+    _stop(world)
+    world.cluster = original
+    _start(world)
+    world.wait(5 * SECOND)
+
+
+def drill(world):
+    """A restored copy runs with the production URL. It must stay out, even while the real agent restarts."""
+    process = world.start(_restored(world))
+    _work(world, HOUR, process.cluster, writes=1)
+    _stop(world)
+    _start(world)
+    assert process.writer is None, "a drill has entered the archive"
+    world.stop(process)
+    world.wait(5 * SECOND)
+
+
+def drill_during_downtime(world):
+    """This drill cannot be told from a restore, so it gets a history, and then runs beside the real cluster."""
+    _stop(world)
+    process = world.start(_restored(world))
+    _work(world, HOUR, process.cluster, writes=1)
+    _start(world)
+    _work(world, DAY, writes=2)
+    _check(world).expect_finding("same time", "two clusters write to the archive")
+    world.stop(process)
+    world.trouble()
+
+
+def rollback(world):
+    """The disks go back to an earlier state, or `etcdutl snapshot restore` runs with the old flags."""
+    world.write()
+    original = world.cluster
+    revision = world.rng.choice(list(original.states)[-6:-1])
+    cluster = world.new_cluster(original.cluster_id, revision, original.states[revision])
+    if world.rng.random() < 0.5:
+        cluster.history_id, cluster.index = original.history_id, original.index - original.revision + revision
+    _intrude(world, cluster)
+
+
+def empty_cluster(world):
+    world.write()
+    _intrude(world, world.new_cluster(world.rng.choice([0, world.cluster.cluster_id])))
+
+
+def _intrude(world, cluster):
+    """Put another cluster in the place of the archived one, until the operator decides for one of them."""
+    _stop(world)
+    original, world.cluster = world.cluster, cluster
+    _start(world, skewed=0)
+    world.stop(world.process)
+    world.write(count=min(original.revision - cluster.revision, 100) + 3)
+    cluster.index += 1000
+    _compact(world, cluster)
+    _start(world, skewed=0)
+    world.wait(_between(world, MINUTE, 3 * DAY))
+    assert world.process.writer is None, "a refused cluster has entered the archive"
+    _check(world).expect_finding("refused|no backup of this cluster", "the cluster is refused")
+    _stop(world)
+    world.cluster = world.rng.choice([original, cluster])
+    _start(world, new_history=world.cluster is cluster)
+    world.wait(5 * SECOND)
+
+
+def lost_object(world):
+    ledger = world.rng.choice([world.ledger, *world.ledgers.values()])
+    folder = world.rng.choice(["snapshots", "snapshots", "changes", "changes", "retention", "checkpoints", "writers"])
+    if entries := list(world.store.entries(f"{ledger.name}/{folder}")):
+        name, before = world.rng.choice(entries).name, ledger.restorable(world.store)
+        world.note(f"lost {name}")
+        world.store.remove(name)
+        ledger.lost |= before - ledger.restorable(world.store)
+        if world.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
+            ledger.lost |= ledger.dependents(world.store, name)
+        ledger.lost_us = world.now_us
+        Check(world).run()
+        for _ in range(2):  # a test restore fails, and a new snapshot follows
+            world.tick(verify=True)
+            world.wait(31 * MINUTE)
+
+
+def policy_change(world):
+    _stop(world)
+    world.terms.change(world.rng.choice(POLICIES), world.now_us)
+    _start(world, keep=str(world.terms))
+
+
+def manual_prune(world):
+    """Run `quorate backup prune`, maybe on a machine with a wrong clock."""
+    machine = world.new_machine()
+    machine.error_us = world.rng.choice([0, 0, 2 * YEAR, -2 * YEAR])
+    with world.running_on(machine):
+        histories = load_histories(world.store)
+        for each in histories:
+            retention.prune(world.archive, each, parse_policy(str(world.terms)), retention.archive_time(histories))
+
+
+FAULTS = [
+    clock_jump, clock_jump, takeover, crash_halfway, downtime, failing_snapshots, store_outage, restore,
+    abandoned_restore, drill, drill_during_downtime, rollback, empty_cluster, lost_object, policy_change, manual_prune,
+]  # fmt: skip

@@ -1,0 +1,190 @@
+"""True time, the machines with their clocks, and the running agents."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from quorate.ops.backup.agent.settings import AgentSettings
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.objects import json_time
+from quorate.ops.backup.scratch import Scratch
+from tests.sim.archive.agent import Process
+from tests.sim.archive.cluster import Cluster
+from tests.sim.archive.ledger import DAY, HOUR, MINUTE, NEVER, POLICIES, SECOND, TOLERANCE, YEAR, Ledger, Terms
+from tests.support.fakes.store import MemoryStore
+
+
+@dataclass
+class Machine:
+    booted_us: int
+    error_us: int = 0  # how far the wall clock is ahead
+    corrected_us: int = NEVER  # when it will be set right
+
+
+class World:
+    """Also stands for the modules `time` and `secrets`."""
+
+    def __init__(self, seed, folder):
+        self.rng = rng = random.Random(seed)
+        self._tokens = random.Random(seed)
+        self.folder = folder
+        self.now_us = 1_800_000_000 * SECOND + rng.randrange(4 * YEAR)
+        self.end_us = self.now_us + YEAR
+        self.log = []
+        self.reached = Counter()
+        self.store = MemoryStore(lambda: self.now_us / SECOND)
+        self.store.page_size = rng.choice([0, 3, 1000])
+        self.store.locked_s = rng.choice([0, 0, 0, 86400, 20 * 86400])
+        self.store.on_put = self._stored
+        self.archive = Archive(self.store, scratch=Scratch(folder))
+        self.terms = Terms(rng.choice(POLICIES), rng.choice([10 * MINUTE, HOUR, HOUR, 6 * HOUR]))
+        self.has_history_ids = rng.random() < 0.5  # upstream etcd has none
+        self.cluster = self.new_cluster()  # the one that clients use
+        self.machine = self.new_machine()  # the one that is running code
+        self.processes = []
+        self.ledgers = {}
+        self.snapshots_fail = False
+        self.jump_chance = rng.choice([0, 0, 0.15])  # of a clock jump in the middle of another fault
+        self.wrong_clocks = []  # when an agent's clock was wrong: a start, an end, and the error
+        self.unnoticeable = []  # of these, the clocks that were behind, but went back by less than a downtime
+        self.troubled_us = 0  # for how much more of an agent's running time doctor may have findings
+
+    def time_ns(self):
+        self.now_us += 1
+        return (self.now_us + self.machine.error_us) * 1000
+
+    def time(self):
+        return self.time_ns() / 1e9
+
+    def monotonic_ns(self):
+        return (self.now_us - self.machine.booted_us) * 1000
+
+    def monotonic(self):
+        return self.monotonic_ns() / 1e9
+
+    def sleep(self, seconds):
+        self.now_us += int(seconds * SECOND)
+        for each in self.processes:
+            if each.writer:
+                each.tick()
+
+    def token_hex(self, size):
+        return self._tokens.randbytes(size).hex()
+
+    @contextmanager
+    def running_on(self, machine):
+        previous, self.machine = self.machine, machine
+        try:
+            yield
+        finally:
+            self.machine = previous
+
+    def note(self, text):
+        self.log.append((self.now_us, text))
+
+    def trouble(self):
+        self.troubled_us = DAY + HOUR
+
+    def story(self):
+        return "\n".join(f"  {json_time(time_us)} {text}" for time_us, text in self.log)
+
+    def new_machine(self):
+        return Machine(self.now_us - self.rng.randrange(YEAR))
+
+    def new_cluster(self, cluster_id=0, revision=1, state=None):
+        history_id = self.rng.randbytes(8).hex() if self.has_history_ids else ""
+        return Cluster(cluster_id or self.rng.randrange(1, 1 << 32), history_id, self.now_us, revision, state)
+
+    @property
+    def process(self):
+        """The agent of the cluster that clients use, or None."""
+        return next((each for each in self.processes if each.cluster is self.cluster), None)
+
+    @property
+    def ledger(self):
+        """The ledger of the cluster that clients use, or None."""
+        return next((each for each in reversed(self.ledgers.values()) if each.cluster is self.cluster), None)
+
+    def start(self, cluster=None, machine=None, **flags):
+        cluster = cluster or self.cluster
+        self.note(f"an agent starts for cluster {cluster.cluster_id:x} at revision {cluster.revision} {flags or ''}")
+        flags |= {"work_dir": self.folder, "member_dir": cluster.member_dir, "name": "agent", "supervised": True}
+        settings = AgentSettings("memory", snapshot_interval_s=self.terms.interval_us / SECOND, **flags)
+        process = Process(self, cluster, machine or self.new_machine(), settings)
+        self.processes.append(process)
+        process.tick()
+        return process
+
+    def stop(self, process, crash=False):
+        self.note(f"the agent of cluster {process.cluster.cluster_id:x} {'crashes' if crash else 'stops'}")
+        if not crash:
+            process.stop()
+        self.processes.remove(process)
+        self._end_wrong_clock(process.machine)
+        if process.writer:
+            self.ledgers[process.writer.history].is_watched = False
+
+    def admitted(self, process):
+        name = process.writer.history
+        ledger = self.ledgers.setdefault(name, Ledger(name, process.cluster))
+        assert ledger.cluster is process.cluster, f"another cluster continues the history {name}"
+        earlier = [ledger] if ledger.watched else [each for each in self.ledgers.values() if each.watched]
+        stopped_us, error_us = max([(each.watched[-1][1], each.clock_error_us) for each in earlier], default=(0, 0))
+        back_us = error_us - process.machine.error_us
+        if back_us > 0:
+            ledger.unmeasured.append((stopped_us, self.now_us))
+        if process.machine.error_us < 0 and back_us <= self.now_us - stopped_us + TOLERANCE + SECOND:
+            self.unnoticeable.append(self.wrong_clocks[-1])
+        ledger.watched.append([self.now_us, self.now_us])
+        ledger.is_watched = True
+
+    def set_clock(self, machine, error_us, duration_us=0):
+        self.note(f"the clock's error is {error_us / SECOND:+.0f} s")
+        self._end_wrong_clock(machine)
+        machine.error_us, machine.corrected_us = error_us, self.now_us + duration_us if error_us else NEVER
+        if error_us:
+            self.wrong_clocks.append([self.now_us, NEVER, error_us])
+
+    def _end_wrong_clock(self, machine):
+        for each in self.wrong_clocks:
+            if each[1:] == [NEVER, machine.error_us]:
+                each[1] = self.now_us
+
+    def had_wrong_clock(self, start_us, end_us):
+        return any(start <= end_us and start_us <= end for start, end, _ in self.wrong_clocks)
+
+    def write(self, cluster=None, count=1):
+        cluster = cluster or self.cluster
+        for _ in range(count):
+            cluster.write(self.rng, self.now_us)
+        self.note(f"cluster {cluster.cluster_id:x} reaches revision {cluster.revision}")
+        self.tick()
+
+    def tick(self, verify=False):
+        for each in self.processes:
+            each.tick(verify)
+
+    def wait(self, duration_us):
+        """Let time pass. The agents run when a snapshot may be due, around a clock's correction, and at the end."""
+        end_us = self.now_us + duration_us
+        if self.process and self.process.writer and self.store.changes_left and not self.store.is_full:
+            self.troubled_us -= duration_us
+        while self.now_us < end_us:
+            due = [t for each in self.ledgers.values() for t in each.snapshot_times(self.terms) if t > self.now_us]
+            corrections = [max(each.machine.corrected_us, self.now_us) for each in self.processes]
+            self.now_us = min([end_us, *due, *corrections])
+            self.tick()
+            for each in self.processes:
+                if each.machine.corrected_us <= self.now_us:
+                    self.set_clock(each.machine, 0)
+                    each.tick()
+
+    def _stored(self, name):
+        history, folder = name.split("/")[:2]
+        if folder == "snapshots":
+            self.note(f"uploaded {name}")
+        if history in self.ledgers:
+            self.ledgers[history].stored(name, self.now_us, self.machine.error_us)

@@ -1,0 +1,18 @@
+"""A short run of the backup archive's model. `make sim-archive` runs more seeds."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from tests.sim.archive.steps import FAULTS, play
+
+
+def test_archive_keeps_its_guarantees_for_a_year():
+    reached = sum(map(play, range(1, 31)), Counter())
+    assert {"format 1", *[each.__name__ for each in FAULTS]} <= reached.keys()
+    for check in ("guaranteed times", "restored contents", "required findings", "healthy checks"):
+        assert reached[check] >= 100, check
+
+
+def test_seed_is_reproducible():
+    assert play(7) == play(7)
