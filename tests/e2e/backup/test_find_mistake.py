@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import now_us
-from quorate.ops.backup.target import LAG_US
 from quorate.ops.backup.undo import source
 from tests.e2e.backup.harness import backing_up, fails, keygen, succeeds
 from tests.support.oracle import running
@@ -35,7 +35,7 @@ def recorded(tmp_path_factory: pytest.TempPathFactory) -> Path:
             agent.stop()
         client.put("/p/a", "three")
         stopped_us = now_us()
-        until(lambda: now_us() > stopped_us + LAG_US)
+        until(lambda: now_us() > stopped_us + TOLERANCE_US)
         with backing_up(path, member.endpoint) as agent:
             agent.wait(lambda history: history.head.revision == 7)
     return path

@@ -54,24 +54,21 @@ def test_rolled_back_member_stays_refused_and_does_not_restore_the_abandoned_sta
     assert "its writes are not in the archive" in quorate("restore", archive, "--output", tmp_path / "out.db").stderr
 
 
-def test_drill_stays_refused_but_a_later_restore_from_a_file_resumes_the_backups(tmp_path):
+def test_drill_is_refused_while_production_is_down_and_a_real_restore_is_admitted(tmp_path):
     archive, flag = tmp_path / "archive", f"--backup-url={tmp_path}/archive"
     with running("quorate", flags=[flag]) as production, closing(Member("quorate", flags=[flag])) as drill:
         wait_archived(production, put(production, "key"))
-        succeeds("restore", archive, "--output", tmp_path / "out.db")
         succeeds("restore", archive, *member_flags(drill))
-        drill.start()
-        until(lambda: "is in use" in log_of(drill), why=drill.log_tail)
-        drill.stop()
+        wait_archived(production, put(production, "after the drill's restore"))
         production.stop()
-        seen = len(log_of(drill))
         drill.start()
-        until(lambda: "is not this cluster's" in log_of(drill)[seen:], why=drill.log_tail)
+        until(lambda: "went on after this member was restored" in log_of(drill), why=drill.log_tail)
         assert histories(archive) == ["0001"]
         shutil.rmtree(production.data_dir)
-        succeeds("restore", tmp_path / "out.db", *member_flags(production))
+        succeeds("restore", archive, *member_flags(production))
         wait_archived(production.start(), put(production, "later"))
         assert histories(archive) == ["0001", "0002"]
+    assert "--history=1" in quorate("restore", archive, "--output", tmp_path / "out.db").stderr
 
 
 def test_failing_snapshots_show_in_the_archive_and_the_metrics_until_one_succeeds(tmp_path):

@@ -36,6 +36,7 @@ from quorate.ops.backup.store import DirectoryStore, Store
 HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
 WATCH_S: Final = 4  # a history whose head does not advance for this long is not being written
 SEGMENT_REVISIONS_MAX: Final = 1_000_000
+BUMP_MIN: Final = 900_000_000  # a larger gap is taken to be a revision bump
 COMPACTED: Final = "compacted"
 EXPIRED: Final = "expired"
 MISSING: Final = "missing"
@@ -67,11 +68,21 @@ class Gap:
     end_us: int
     reason: str
 
+    @property
+    def is_bump(self) -> bool:
+        """Whether the revisions were skipped rather than written."""
+        return self.reason == COMPACTED and self.last - self.first >= BUMP_MIN
+
+    @property
+    def explanation(self) -> str:
+        """Why the revisions cannot be restored."""
+        return "the cluster skipped them, as after `quorate recover`" if self.is_bump else GAP_REASONS[self.reason]
+
     def __str__(self) -> str:
-        return f"{show_revisions(self.first, self.last)} cannot be restored: {GAP_REASONS[self.reason]}"
+        return f"{show_revisions(self.first, self.last)} cannot be restored: {self.explanation}"
 
 
-@dataclass
+@dataclass(eq=False)
 class History:
     """The objects of one history. `snapshots` is sorted. The segments are listed when they are first needed."""
 

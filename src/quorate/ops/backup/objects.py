@@ -23,7 +23,6 @@ CHECKSUM_DIGITS: Final = 16
 SNAPSHOTS: Final = "snapshots"
 CHANGES: Final = "changes"
 ENCRYPTED: Final = ".age"
-FROM_FILE: Final = "a snapshot file"  # in place of the name of the history that a member was restored from
 
 HISTORY: Final = re.compile(r"\d{4,}-[0-9a-f]{16}", re.ASCII)
 WRITER: Final = "[0-9a-f]{12}"

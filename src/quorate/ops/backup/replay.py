@@ -220,7 +220,7 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
             intact = history.without(damaged)
             window = next((each for each in intact.windows() if each.first <= point.revision <= each.last), None)
             if window is None:
-                cause = "; ".join(map(str, damaged.values())) or "no snapshot precedes it"
+                cause = "; ".join(map(str, damaged.values())) or "the snapshot or a segment before it is missing"
                 raise unrestorable(intact, point.revision, cause)
             usable = [each for each in intact.snapshots if each.revision >= window.first]
             base = max(filter(point.includes, usable), default=usable[0])

@@ -20,8 +20,9 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
 from quorate.ops.backup.errors import DamagedError
-from quorate.ops.backup.objects import FROM_FILE, history_cluster
+from quorate.ops.backup.objects import history_cluster
 from quorate.ops.backup.replay import State, state_at
+from quorate.ops.backup.succession import origin_text
 from quorate.ops.backup.target import Point, Target, locate
 from quorate.ops.offline import restore as offline
 from quorate.storage import schema
@@ -76,6 +77,7 @@ def restore_member(
     offline.check_options(disk, options)  # fail before the download
     histories = load_histories(archive.store, archive.progress)
     point = locate(archive, histories, target)
+    origin = origin_text(histories, point.history.name)
     with archive.scratch.file() as file:
         restored = restore_file(archive, point, file, keep_history=bump == 0)
         if bump is None:
@@ -83,7 +85,7 @@ def restore_member(
         options = replace(
             _for_state(options, restored.digest, bump),
             path=f"/dev/fd/{file.fileno()}",
-            origin=restored.history,
+            origin=origin,
             progress=lambda done, total: archive.progress("Creating the data directory", done, total),
         )
         cluster_id = offline.restore(disk, options, NullLog()).cluster_id
@@ -102,7 +104,7 @@ def restore_member_from_file(disk: Disk, options: offline.RestoreOptions, bump: 
         options = _for_state(options, file.read_at(DIGEST_BYTES, max(file.size() - DIGEST_BYTES, 0)), bump)
     finally:
         file.close()
-    return offline.restore(disk, replace(options, origin=FROM_FILE), NullLog()).cluster_id
+    return offline.restore(disk, options, NullLog()).cluster_id
 
 
 def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> offline.RestoreOptions:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.ops.backup.catalog import History
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, show_time
 from quorate.ops.backup.records import Refusal
 
@@ -37,10 +38,13 @@ def _overlaps(other: History, history: History) -> bool:
 def doubts(histories: Sequence[History], chosen: History) -> list[str]:
     """Return why the newest state of a history may not be the state that was lost."""
     found = [str(each) for each in chosen.refusals]
+    others = [each for each in histories if each is not chosen and each.snapshots]
+    # A young history may be a restore of the wrong point, or an empty cluster.
+    replaced = latest(others) if others and chosen.seen_us - chosen.begun_us < SETTLED_US else None
     for other in histories:
         if other.seen_us > chosen.seen_us and not other.snapshots:
             found.append(f"the newest history, {other.name}, has no snapshot, so this is the state of {chosen.name}")
-        elif other is not chosen and other.snapshots and (other is histories[-1] or _overlaps(other, chosen)):
+        elif other in others and (other in (replaced, histories[-1]) or _overlaps(other, chosen)):
             found.append(
                 f"this is the state of the history {chosen.name}, which was written last; for {other.name}, which "
                 f"was written until {show_time(other.head.time_us)}, add --history={history_number(other.name)}"
@@ -64,3 +68,18 @@ def rollback(history: History) -> Refusal | None:
         if each.cluster_id == cluster_id and not is_new_cluster:
             return each
     return None
+
+
+def origin_text(histories: Sequence[History], restored: str) -> str:
+    """Return what a restored member records: its history's name, and on a second line how far the archive had got."""
+    last = latest(histories)
+    return f"{restored}\n{last.revision} {last.seen_us}"
+
+
+def went_on_after(histories: Sequence[History], origin: str) -> bool:
+    """Return whether an archived cluster was running after a restore, which was therefore a drill or was abandoned."""
+    numbers = [int(word) for word in origin.split() if word.isdecimal()]
+    if len(numbers) != 2:  # earlier versions recorded only the name
+        return False
+    last = latest(histories)
+    return last.revision > numbers[0] or last.seen_us > numbers[1] + TOLERANCE_US

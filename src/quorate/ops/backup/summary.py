@@ -7,7 +7,7 @@ from typing import Any
 
 from quorate.ops.backup import succession
 from quorate.ops.backup.archive import Progress, no_progress
-from quorate.ops.backup.catalog import GAP_REASONS, Gap, History, Window, load_histories
+from quorate.ops.backup.catalog import Gap, History, Window, load_histories
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, json_time
 from quorate.ops.backup.store import Store
 
@@ -81,7 +81,14 @@ def _earlier_recipients(history: History) -> list[dict[str, Any]]:
 def _gap(gap: Gap, history: History, steady_us: int) -> dict[str, Any]:
     ended_us = next((each.steady_us for each in history.snapshots if each.revision > gap.last), steady_us)
     age_s = (steady_us - ended_us) // SECOND_US
-    return {**_span(gap), "reason": gap.reason, "explanation": GAP_REASONS[gap.reason], "age_s": age_s}
+    return {
+        **_span(gap),
+        "reason": gap.reason,
+        "explanation": gap.explanation,
+        "text": str(gap),
+        "bump": gap.is_bump,
+        "age_s": age_s,
+    }
 
 
 def _span(span: Window | Gap) -> dict[str, Any]:

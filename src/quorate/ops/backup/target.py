@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.ops.backup import succession, timeline
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import EXPIRED, GAP_REASONS, MISSING, History, Window
+from quorate.ops.backup.catalog import EXPIRED, MISSING, History, Window
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
@@ -138,7 +138,7 @@ def _why_not(archive: Archive, history: History, windows: list[Window], revision
     for gap in history.gaps(windows):
         if gap.first <= revision <= gap.last:
             name = _missing_name(archive, history, gap.first) if gap.reason == MISSING else ""
-            cause = MissingError(name) if name else GAP_REASONS[gap.reason]
+            cause = MissingError(name) if name else gap.explanation
             verb = "is" if gap.first == gap.last else "are"
             return f"{show_revisions(gap.first, gap.last)} {verb} a gap in the archive: {cause}"
     if revision <= history.revision:
@@ -189,9 +189,12 @@ def _point_at(archive: Archive, history: History, time_us: int) -> Point:
             cause = _why_not(archive, history, windows, before[-1].last + 1)
         raise ArchiveError(f"{failure}: {cause}{_nearest(before, after)}")
     _check_observed(archive, history, revision, time_us)
-    steps = timeline.steps_near(history, matches[0].epoch, time_us)
+    epoch = matches[0].epoch
+    doubts = [str(each) for each in timeline.steps_near(history, epoch, time_us)]
+    if epoch.start is epoch.end:
+        doubts.append("no agent was running at that time, or the next agent's clock was ahead")
     return Point(
-        history, revision, time_us, [f"{each}, so this may be the state of another time" for each in steps[:1]]
+        history, revision, time_us, [f"{each}, so this may be the state of another time" for each in doubts[:1]]
     )
 
 

@@ -105,6 +105,8 @@ def continuous_backup(state: ClusterState) -> Found:
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
         yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
+        for each in archive.histories if archive else ():
+            yield from _content(each)
         return
     if archive and history:
         progress = _archived_progress(state, archive, history)
@@ -141,7 +143,10 @@ def _content(history: dict[str, Any]) -> Found:
         more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
         yield WARNING, f"in the backup archive, {problems[0]}{more}", VERIFY
     for conflict in history["conflicts"]:
-        advice = "Give each cluster its own URL. After a restore, start `quorate backup run URL --new-history` once."
+        advice = (
+            "Restore a cluster that has lost its data, and give a test cluster its own URL. If the cluster replaces "
+            "the archived one, start `quorate backup run URL --new-history` once."
+        )
         yield WARNING, f"in the backup archive, {conflict}", advice
 
 
@@ -198,10 +203,12 @@ def _gaps(history: dict[str, Any]) -> Found:
         gaps = [
             each
             for each in history["gaps"]
-            if each["reason"] == reason and (reason == "missing" or each["age_s"] < thresholds.RECENT_GAP_S)
+            if each["reason"] == reason
+            and not each["bump"]
+            and (reason == "missing" or each["age_s"] < thresholds.RECENT_GAP_S)
         ]
         if gaps:
-            text = "revisions {first_revision} to {last_revision} cannot be restored: {explanation}".format(**gaps[-1])
+            text = gaps[-1]["text"]
             more = f" (the newest of {len(gaps)} such gaps)" if len(gaps) > 1 else ""
             yield WARNING, f"the backup has a gap; {text}{more}", advice
 

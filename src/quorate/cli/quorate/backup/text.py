@@ -48,7 +48,7 @@ def history_text(history: dict[str, Any], one_of_several: bool) -> str:
     gaps = [each for each in history["gaps"] if each["reason"] != EXPIRED]
     spans = sorted([*history["windows"], *gaps], key=lambda span: span["first_revision"])
     text += "\n" + columns([("", "REVISIONS", "FROM", "TO"), *map(_row, spans)], "<<<<")
-    notes = [f"Revisions {_revisions(gap)} cannot be restored: {gap['explanation']}.\n" for gap in gaps]
+    notes = [f"{gap['text'].capitalize()}.\n" for gap in gaps]
     for period in history["unobserved"]:
         start, end = show_time(_parse(period["start"])), show_time(_parse(period["end"]))
         notes.append(f"No agent was watching from {start} to {end}; restore that period by revision, not by time.\n")

@@ -10,16 +10,19 @@ import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import Final
 
 from quorate.ops.backup.agent.lineage import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.catalog import History, is_written
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import write_refusal
-from quorate.ops.backup.objects import ENCRYPTED, FROM_FILE, history_cluster, history_name, history_number, now_us
+from quorate.ops.backup.objects import ENCRYPTED, history_cluster, history_name, history_number, now_us
 from quorate.ops.backup.records import Head, Refusal
-from quorate.ops.backup.succession import latest
+from quorate.ops.backup.succession import latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
+
+ORIGIN_LENGTH_MAX: Final = 200
 
 
 def tip_of(history: History) -> Head:
@@ -59,24 +62,27 @@ class Admission:
 
     def _check_new_history(self, histories: Sequence[History], position: Position, objection: str) -> None:
         """A cluster starts a new history only if somebody restored it, and the archived cluster has stopped."""
-        last, marker = latest(histories), f"{self._settings.member_dir}/{ORIGIN}"
-        origin = ""
-        if self._settings.member_dir:
-            with suppress(FileNotFoundError), open(marker, errors="replace") as file:
-                origin = file.readline(100).strip()
-        if not self._settings.new_history and origin not in (FROM_FILE, *[each.name for each in histories]):
+        last, origin = latest(histories), ""
+        if folder := self._settings.member_dir:
+            with suppress(FileNotFoundError), open(f"{folder}/{ORIGIN}", errors="replace") as file:
+                origin = file.read(ORIGIN_LENGTH_MAX)
+        is_restored = origin.partition("\n")[0].strip() in [each.name for each in histories]
+        if is_restored and went_on_after(histories, origin):
+            is_restored, objection = False, f"its history {last.name} went on after this member was restored"
+        if not (self._settings.new_history or is_restored):
             self._remember(histories, position)
             why = objection or "a cluster with this ID was refused before, and this one lacks the last archived change"
             raise RefusedError(
-                f"the archive {last.store.url} is not this cluster's: {why}. Use another URL. If this cluster replaces "
-                "the archived one, start `quorate backup run` with --new-history once; the old backups are kept"
+                f"the archive {last.store.url} is not this cluster's: {why}. If this cluster has lost its data, "
+                "restore it with `quorate restore`. If it replaces the archived one, start `quorate backup run` with "
+                "--new-history once; the old backups are kept. Otherwise use another URL"
             )
         if is_written(last):
-            if origin:  # this is a drill, which must not get in while the real cluster restarts
-                os.unlink(marker)
+            if is_restored:  # it must not get in while that cluster restarts
+                os.unlink(f"{folder}/{ORIGIN}")
             raise RefusedError(
                 f"the archive {last.store.url} is in use: another cluster is writing to its history {last.name}. "
-                "Use another URL, or stop that cluster's agent and start `quorate backup run` with --new-history once"
+                "Stop that cluster's agent, or use another URL"
             )
 
     def _remember(self, histories: Sequence[History], position: Position) -> None:

@@ -30,7 +30,7 @@ from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Upkeep
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import history_names, load_history
+from quorate.ops.backup.catalog import BUMP_MIN, history_names, load_history
 from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.backup.policy import is_shorter, parse_policy
@@ -250,7 +250,7 @@ class Agent:
         writer.head.history_id = tip.history_id or position.history_id
         # A compaction at the next revision counts too: etcd before 3.5.16 drops that revision's deletions.
         if not tip.revision or await lineage.is_compacted(client, tip.revision):
-            if tip.window_start_us:
+            if tip.window_start_us and position.revision - tip.revision < BUMP_MIN:
                 self._gaps += 1
                 text = "the cluster has compacted revisions that are not archived; the archive has a gap"
                 self._log.warn(CALLER, text, after=tip.revision, until=position.revision)

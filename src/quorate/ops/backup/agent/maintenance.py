@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 from contextlib import closing
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
 from quorate.ops.backup.archive import Archive
@@ -61,6 +61,7 @@ class Outcome:
     prune_error: str = ""
     deleted: int = 0
     kept_since_us: int = 0
+    kept: list[str] = field(default_factory=list)
     damage: list[str] | None = None  # what the survey has found
     segments: int = 0  # how many it has listed
 
@@ -89,6 +90,7 @@ def run_job(job: Job) -> Outcome:
         # The test restore can take minutes, in which somebody else may have pruned.
         history = replace(history, horizon=read_horizon(archive.store, job.history, []))
         pruned = prune(archive, history, parse_policy(job.keep), Instant(now_us(), job.steady_us))
+        outcome.kept = read_horizon(archive.store, job.history, []).kept
         outcome.deleted = pruned.snapshots + pruned.segments
         outcome.kept_since_us = pruned.base.time_us if pruned.base else 0
     except ArchiveError as error:

@@ -22,6 +22,7 @@ from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError
+from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
 from quorate.ops.probe.access import Access
 
@@ -51,6 +52,7 @@ class Upkeep:
         self._verify_at_s = 0.0  # no test restore starts earlier
         self._verified_at = Instant(writer.head.verified_us, writer.now().steady_us)
         self._survey_at_s = 0.0
+        self._kept: list[str] = []  # the snapshots that the last test restore has left
         self._compacted = 0  # a revision that the cluster could not hash
         self._failures = 0
 
@@ -129,14 +131,15 @@ class Upkeep:
             return
         folder, _, name = snapshot.name.rpartition("/")
         with suppress(ArchiveError):
-            if snapshot.name not in [
-                each.name for each in await in_thread(list, writer.store.entries(folder, name[:-1]))
-            ]:
-                horizon = await writer.create_history()
+            listed = await in_thread(list, writer.store.entries(folder, name[:-1]))
+            if snapshot.name not in [each.name for each in listed]:
+                horizon = await in_thread(read_horizon, writer.store, writer.history, [])
                 self._damaged = snapshot.name
                 if not horizon.expires(snapshot):
+                    self._survey_at_s = 0.0
                     writer.head.verify_error = str(MissingError(snapshot.name))
                     self._report("verify the archive", MissingError(snapshot.name))
+                    await writer.record_loss([*self._kept, snapshot.name])
 
     def _is_verification_due(self) -> bool:
         head = self._writer.head
@@ -187,6 +190,7 @@ class Upkeep:
         if outcome.damage is not None:
             head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
             self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)
+        self._kept = outcome.kept or self._kept
         took_s = time.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0
         rest_s = max(VERIFY_REST * took_s, 2 ** min(self._failures, 20)) if outcome.error else VERIFY_REST * took_s

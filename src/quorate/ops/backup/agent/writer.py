@@ -20,9 +20,17 @@ from quorate.ops.backup.agent.lineage import witness_of
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.clock import TOLERANCE_US, Clock, Instant
-from quorate.ops.backup.errors import DamagedError, MissingError, StoreError
+from quorate.ops.backup.errors import StoreError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
-from quorate.ops.backup.objects import CHECKSUM_DIGITS, ENCRYPTED, HOUR_US, SECOND_US, Snapshot, segment_name
+from quorate.ops.backup.objects import (
+    CHECKSUM_DIGITS,
+    ENCRYPTED,
+    HOUR_US,
+    SECOND_US,
+    Snapshot,
+    segment_name,
+    snapshot_named,
+)
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import FORMAT, Head, Horizon, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
@@ -109,18 +117,22 @@ class Writer:
     async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
         if not self.head.revision:
-            await self.create_history()
+            await self._create(horizon_name(self.history), Horizon())
         head = self._stamped()
         await in_thread(journal.write_record, self.store, head_name(self.history, head.writer), head)
         self.written = head
 
-    async def create_history(self) -> Horizon:
-        """Write the first retention record, unless the history has one. Return the current one."""
-        damaged: list[DamagedError] = []
-        horizon = await in_thread(journal.read_horizon, self.store, self.history, damaged)
-        if any(isinstance(each, MissingError) for each in damaged):
-            await in_thread(journal.write_record, self.store, horizon_name(self.history), horizon)
-        return horizon
+    async def record_loss(self, snapshots: list[str]) -> None:
+        """Record that some snapshots should exist, even if the whole archive is gone, so that they stay reported."""
+        horizon = await in_thread(journal.read_horizon, self.store, self.history, [])
+        named = [each.name for each in map(snapshot_named, snapshots) if each and not horizon.expires(each)]
+        horizon = replace(horizon, kept=sorted({*horizon.kept, *named}))
+        await in_thread(journal.write_horizon, self.store, self.history, horizon)
+        await self._create(head_name(self.history, self.head.writer), self.written)
+
+    async def _create(self, name: str, record: Head | Horizon) -> None:
+        if not await in_thread(self.store.exists, name):
+            await in_thread(journal.write_record, self.store, name, record)
 
     def renew_key(self) -> None:
         """Call before a snapshot. From then on, objects are also encrypted to a key that only this process has.
