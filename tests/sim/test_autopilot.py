@@ -11,6 +11,7 @@ from quorate.client import ops
 from quorate.errors import NO_SPACE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_peer_pb2 import Poll
+from quorate.server.autopilot.poll import Round
 from quorate.sim.clients import Client
 from quorate.sim.history import Op
 from quorate.sim.node import Node
@@ -384,3 +385,22 @@ def test_periodic_compactions_cause_another_defragmentation_only_if_the_space_st
     assert len(cluster.actions("defragment")) == 3
     cluster.run(10)
     assert len(cluster.actions("defragment")) == 6
+
+
+def test_small_quota_causes_no_compaction_if_the_other_quotas_are_unknown() -> None:
+    cluster = Cluster(100 * QUOTA)
+    cluster.age()
+    report = cluster.server.autopilot.agent.report()
+    report.quota = report.in_use // 2
+    current = Round(1, 0, [], {report.member_id: report}, upstream=[node.member_id for node in cluster.followers])
+    assert cluster.server.autopilot._space.check_quotas(current) == [report.member_id]
+
+
+def test_writes_that_have_stopped_cause_no_early_compaction() -> None:
+    cluster = Cluster(100 * QUOTA)
+    for _ in range(60):
+        cluster.put("key")
+    cluster.run(1.5)
+    cluster.server.quota.limit_bytes = cluster.server.backend.size_of_data() * 100 // 75
+    cluster.run(5)
+    assert cluster.actions("compact") == []

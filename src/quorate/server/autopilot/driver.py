@@ -31,6 +31,7 @@ POLL_NS: Final = 1 * SECOND
 BUSY_POLL_NS: Final = 100 * MILLISECOND  # while an action is in progress, or the database grows quickly
 LAG_NS: Final = 1 * SECOND  # a healthy member has applied what was committed this long ago
 GROWTH_NS: Final = 2 * SECOND  # the growth rate is averaged over about this time
+IDLE_NS: Final = 1 * SECOND  # after this long without a write, the average no longer counts
 PROMOTE_RETRY_NS: Final = 5 * SECOND
 
 
@@ -72,6 +73,7 @@ class Autopilot:
         self._disarmer = Disarmer(components, proposer, self.journal)
         self._old_rev = Delayed(components.config.autopilot_keep_ns)
         self._old_commit = Delayed(LAG_NS)
+        self._recent_rev = Delayed(IDLE_NS)
         self._growth = 0.0  # of the data in bytes per second, not counting compactions
         self._size = components.backend.size_of_data()
         self._sized_ns = components.loop.monotonic_ns()
@@ -106,6 +108,7 @@ class Autopilot:
             return
         now_ns = self._components.loop.monotonic_ns()
         self._old_rev.note(now_ns, self._components.store.current_rev)
+        self._recent_rev.note(now_ns, self._components.store.current_rev)
         self._old_commit.note(now_ns, self._raft.committed_index)
         self._measure_growth(now_ns)
         self.agent.pace_compaction()
@@ -140,8 +143,9 @@ class Autopilot:
         """Act on a round that has ended."""
         if current.term != self._leading_term():
             return
+        idle = self._recent_rev.value == self._components.store.current_rev
         # While NOSPACE is raised, the data cannot grow.
-        growth = 0.0 if current.alarms else self._growth
+        growth = 0.0 if current.alarms or idle else self._growth
         healthy = self._healthy(current)
         members = [each.id for each in self._components.cluster.member_list()]
         unhealthy = [each for each in members if each not in healthy]

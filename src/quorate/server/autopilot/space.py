@@ -59,14 +59,14 @@ class Space:
         """Warn about quotas that differ or look like a mistake. Return the IDs of the members with the latter."""
         members = self._components.cluster.member_list()
         largest = max([policy.share(each, 100) for each in current.reports.values()], default=0)
-        complete = all(current.responded(each.id) for each in members)
+        complete = all(each.id in current.reports for each in members)
         wrong = []
         for member in members:
             report = current.reports.get(member.id)
             if report is None:
                 continue
             smaller = policy.share(report, 100) < largest
-            # A member that has not responded may have a larger quota. A learner is compared with the leader at least.
+            # A silent or upstream member may have a larger quota. A learner is compared with the leader at least.
             if policy.has_wrong_quota(report, member.is_learner, smaller or not (complete or member.is_learner)):
                 wrong.append(member.id)
                 refused = "compact for it or promote it" if member.is_learner else "compact for it"
