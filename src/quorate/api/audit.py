@@ -56,7 +56,7 @@ class AuditService:
         for record in answer.records:
             if record.range_end and self._server.authorizer.read_error(call, record.key, record.range_end) is not None:
                 _narrow(record, request.key, request.range_end)
-        answer.enabled, answer.has_rules = True, has_rules
+        answer.enabled, answer.has_rules = True, has_rules or answer.has_rules
         call.complete(self._server.current_header() + answer.SerializeToString())
 
 

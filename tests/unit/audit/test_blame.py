@@ -8,6 +8,7 @@ from quorate.cli.quorate.blame.command import as_text
 from quorate.ops.keys.audit import ON, Findings, MemberLog
 from quorate.proto.audit_pb2 import AuditGap, AuditRecord
 from quorate.proto.rpc_pb2 import RangeResponse
+from quorate.server.audit.lines import NOT_RECORDING
 
 PUT = AuditRecord(revision=10, user="alice", method="Put", op="put", key=b"/a/k", outcome="ok")
 
@@ -36,3 +37,18 @@ def test_write_that_the_data_lacks_is_not_blamed(revision, modified, certain):
     current = RangeResponse(header={"revision": revision}, kvs=[{"mod_revision": each} for each in modified])
     text = as_text(Findings([PUT], [MemberLog("1", "m1", "", current=current)], [], {}), b"/a/k")
     assert text.startswith("/a/k was last written by alice" if certain else "The records do not explain")
+
+
+@pytest.mark.parametrize("modified", [10, 25])
+def test_deletion_that_was_rolled_back_in_a_gap_is_reported(modified):
+    deletion = AuditRecord(revision=20, op="delete", key=b"/a/k", deleted=1, outcome="ok")
+    current = RangeResponse(header={"revision": 30}, kvs=[{"create_revision": 10, "mod_revision": modified}])
+    gap = AuditGap(first_revision=21, last_revision=30, reason=NOT_RECORDING)
+    found = Findings([deletion, PUT], [MemberLog("1", "m1", "", current=current)], [gap], {})
+    assert as_text(found, b"/a/k").startswith("The records do not explain")
+    assert "rolled back" in as_text(found, b"")
+
+
+def test_gap_with_a_listed_revision_is_called_incomplete():
+    found = Findings([PUT], [MemberLog("1", "m1", "")], [AuditGap(first_revision=2, last_revision=10)], {})
+    assert "Incomplete records of revisions 2 to 10" in as_text(found, b"")

@@ -41,7 +41,7 @@ class MemberLog:
     endpoint: str
     state: str = ON
     error: str = ""  # why it is UNREACHABLE
-    has_rules: bool = False  # its rules may leave records out
+    has_rules: bool = False  # its present or earlier rules may leave records out
     records: list[AuditRecord] = field(default_factory=list)
     gaps: list[AuditGap] = field(default_factory=list)
     cursor: str = ""  # where its search stopped; empty at the end of its log
@@ -136,7 +136,8 @@ async def _search_member(access: Access, member: MemberLog, request: AuditSearch
             while True:
                 request.limit = min(limit - len(member.records), _PAGE_MAX)
                 answer = await client.channel.unary(SEARCH, request)
-                member.state, member.has_rules = ON if answer.enabled else OFF, answer.has_rules
+                member.state = ON if answer.enabled else OFF
+                member.has_rules |= answer.has_rules
                 member.records += answer.records
                 member.gaps += answer.gaps
                 member.cursor = request.cursor = answer.cursor

@@ -163,6 +163,8 @@ class _Search:
             return
         try:
             event = fields.get("event")
+            if fields.get("has_rules") and self._history == 0:
+                self.response.has_rules = True
             if event == GAP:
                 self._add_gap(fields["first_revision"], fields["revision"], fields["reason"])
             elif event == NEW_HISTORY:

@@ -25,6 +25,9 @@ STOP: Final = "stop"
 GAP: Final = "gap"
 NEW_HISTORY: Final = "new_history"
 
+# The reason of a gap. `quorate blame` looks for the word "recovered".
+NOT_RECORDING: Final = "the member ran without --audit-log, crashed before it wrote them, or was recovered"
+
 # Changes exactly the bytes that need an escape in JSON.
 _PLAIN: Final = bytes([byte if 0x20 <= byte < 0x7F and byte not in b'"\\' else 0x3F for byte in range(256)])
 
@@ -90,9 +93,9 @@ def local_line(unix_ms: int, who: bytes, after: Position, fields: bytes) -> byte
     return b"".join((Clock().stamp(unix_ms), who, position, fields, END))
 
 
-def event_line(unix_ms: int, after: Position, event: str) -> bytes:
+def event_line(unix_ms: int, after: Position, event: str, has_rules: bool = False) -> bytes:
     """Return a line about the log itself."""
-    return local_line(unix_ms, b"", after, text_field("event", event))
+    return local_line(unix_ms, b"", after, text_field("event", event) + (b',"has_rules":true' if has_rules else b""))
 
 
 def gap_line(unix_ms: int, first_revision: int, last: Position, reason: str, dropped: int = 0) -> bytes:

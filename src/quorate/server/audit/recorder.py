@@ -134,9 +134,8 @@ class Recorder:
         elif last is not None:
             self._recorded_index, self._recorded_part = last.index, part
             if last.revision < now.revision:
-                reason = "the member ran without --audit-log, crashed before it wrote them, or was recovered"
-                self._add(lines.gap_line(self._now_ms(), last.revision + 1, now, reason))
-        self._add(lines.event_line(self._now_ms(), now, lines.START))
+                self._add(lines.gap_line(self._now_ms(), last.revision + 1, now, lines.NOT_RECORDING))
+        self._add(lines.event_line(self._now_ms(), now, lines.START, bool(self.rules)))
 
     def _is_own(self, last: Position) -> bool:
         """Return whether an entry belongs to this member's history. An entry is in the WAL before it is recorded."""
@@ -153,7 +152,7 @@ class Recorder:
         if not same_history:
             self._recorded_index = self._recorded_part = 0
             before = Position(self._term, self._index, self._store.current_rev)
-            self._add(lines.event_line(self._now_ms(), before, lines.NEW_HISTORY))
+            self._add(lines.event_line(self._now_ms(), before, lines.NEW_HISTORY, bool(self.rules)))
 
     def snapshot_installed(self) -> None:
         """Record that a snapshot has replaced entries, which this member therefore never applies."""
@@ -168,7 +167,7 @@ class Recorder:
             self._add(lines.gap_line(self._now_ms(), first, now, "the member received them in a snapshot"))
 
     def stop(self) -> None:
-        self._add(lines.event_line(self._now_ms(), self._position(), lines.STOP))
+        self._add(lines.event_line(self._now_ms(), self._position(), lines.STOP, bool(self.rules)))
         self.flush()
 
     def before_commit(self) -> None:

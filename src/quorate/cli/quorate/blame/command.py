@@ -113,6 +113,10 @@ def _action(record: AuditRecord) -> str:
     return action if record.outcome == "ok" else f"{record.outcome.upper()}: {action}"
 
 
+def _is_change(record: AuditRecord) -> bool:
+    return record.outcome == "ok" and (record.op == "put" or record.deleted != 0)
+
+
 def _last_change(found: Findings) -> AuditRecord | None:
     """Return the record that gave a key its present state, or None if the records do not show it for certain."""
     deletion = None
@@ -130,21 +134,25 @@ def _last_change(found: Findings) -> AuditRecord | None:
     return None
 
 
-def _is_contradicted(record: AuditRecord, member: MemberLog) -> bool:
+def _is_contradicted(record: AuditRecord, member: MemberLog, is_last: bool) -> bool:
     """Return whether a member's data lacks a recorded change, as after a recovery that has lost it."""
     current = member.current
     if current is None or current.header.revision < record.revision:
         return False
-    return current.kvs[0].mod_revision < record.revision if current.kvs else record.op == "put"
+    if not current.kvs:
+        return is_last and record.op == "put"
+    pair = current.kvs[0]
+    return (pair.mod_revision if record.op == "put" else pair.create_revision) < record.revision
 
 
 def _summary(key: bytes, found: Findings) -> str:
     """Answer the question in one sentence, unless missing records could make the answer wrong."""
     record = _last_change(found)
+    changes = [each for each in found.records if _is_change(each) and not each.history]
+    if any(_is_contradicted(each, member, each is record) for each in changes for member in found.members):
+        return f"The records do not explain the present state of {show_key(key)}.\n\n"
     if record is None or all(member.has_rules for member in found.members if member.state == ON):
         return ""
-    if any(_is_contradicted(record, member) for member in found.members):
-        return f"The records do not explain the present state of {show_key(key)}.\n\n"
     what = "last written" if record.op == "put" else "deleted"
     who = f"by {_user(record) or 'a client'}{f' from {_show(record.client)}' if record.client else ''}"
     if record.method == "LeaseExpire":
@@ -161,8 +169,7 @@ def as_text(found: Findings, key: bytes) -> str:
     """Format the records and what may be missing. `key` is set if these are all the records of one key."""
     rows = [("REVISION", "TIME", "USER", "CLIENT", "ACTION", "KEY")]
     for record in found.records:
-        changed = record.outcome == "ok" and (record.op == "put" or record.deleted)
-        revision = f"{record.revision}{'*' if record.history else ''}" if changed else "-"
+        revision = f"{record.revision}{'*' if record.history else ''}" if _is_change(record) else "-"
         target = _keys(record) if record.key else _show(record.target or (record.lease and f"lease {record.lease}"))
         when = show_time(record.unix_nanos / 1e9)
         rows.append((revision, when, _user(record) or "-", _show(record.client) or "-", _show(_action(record)), target))
@@ -179,14 +186,19 @@ def _notes(found: Findings) -> list[str]:
         notes.append("Older records may exist; raise --limit to see more.")
     if any(record.history for record in found.records):
         notes.append("* This revision is from before the cluster was restored or recreated.")
+    listed = [each.revision for each in found.records if _is_change(each) and not each.history]
     for gap in found.gaps[:_GAPS_SHOWN]:
         first, last = gap.first_revision, gap.last_revision
         revisions = f"revision {last}" if first == last else f"revisions {first} to {last}"
-        notes.append(f"No records of {revisions}: {_show(gap.reason)}.")
+        extent = "Incomplete" if any(first <= each <= last for each in listed) else "No"
+        notes.append(f"{extent} records of {revisions}: {_show(gap.reason)}.")
     if len(found.gaps) > _GAPS_SHOWN:
         notes.append(f"{len(found.gaps) - _GAPS_SHOWN} more gaps are listed with -w json.")
+    unseen = max([gap.first_revision for gap in found.gaps if "recovered" in gap.reason], default=0)
+    if any(each < unseen for each in listed):
+        notes.append(f"If the data was rolled back in that gap, it may lack listed changes before revision {unseen}.")
     if all(member.has_rules for member in found.members if member.state == ON):
-        notes.append("The members' --audit-log-rules may have left records out.")
+        notes.append("The members' present or earlier --audit-log-rules may have left records out.")
     notes += [f"Member {_state_text(member)}." for member in found.members if member.state != ON]
     if any(member.state in _STATES for member in found.members):
         notes.append("Requests through a member without an audit log are recorded without a client.")
