@@ -10,6 +10,8 @@ The flag table imports this module on every start, even for --help, so slow impo
 from __future__ import annotations
 
 import ipaddress
+import os
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -194,3 +196,13 @@ class MemberSettings:
             if not address.is_loopback and not address.is_unspecified:
                 return str(address)
         return ""
+
+
+def member_has_data(settings: MemberSettings) -> bool:
+    """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
+    from quorate.runtime.disk import OsDisk
+    from quorate.storage.wal import has_segments
+
+    with suppress(OSError):
+        return os.path.isdir(settings.server.member_dir) and has_segments(OsDisk(), settings.server.wal_dir)
+    return False

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import suppress
 from typing import Final
 
 from quorate.cli.etcd.values import SettingError, Values
 from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
-from quorate.runtime.settings import MemberSettings
+from quorate.runtime.settings import MemberSettings, member_has_data
 
 STAGING: Final = "self-restore.tmp"
 """The directory in the data directory in which a member builds its restored `member` directory."""
@@ -33,7 +32,7 @@ def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
         try:
             check(values, settings)
         except SettingError as error:
-            if not _has_data(settings):
+            if not member_has_data(settings):
                 raise
             effect = "backs up nothing until it is fixed" if check is _check_agent else "ignores it"
             log.warn(
@@ -41,16 +40,6 @@ def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
             )
     if settings.backup_restore_if_empty and settings.backup_recipients and not settings.backup_identity:
         log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
-
-
-def _has_data(settings: MemberSettings) -> bool:
-    """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
-    from quorate.runtime.disk import OsDisk
-    from quorate.storage.wal import has_segments
-
-    with suppress(OSError):
-        return os.path.isdir(settings.server.member_dir) and has_segments(OsDisk(), settings.server.wal_dir)
-    return False
 
 
 def _check_unused(values: Values, _: MemberSettings) -> None:
@@ -141,7 +130,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     from quorate.runtime.startup.archive import spawn_restore
     from quorate.storage.wal import has_segments
 
-    server, has_data = settings.server, _has_data(settings)
+    server, has_data = settings.server, member_has_data(settings)
     try:
         has_wal = has_segments(OsDisk(), server.wal_dir)
         if (has_wal or settings.auto_membership) and not os.path.exists(f"{server.data_dir}/{STAGING}"):

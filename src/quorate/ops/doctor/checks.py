@@ -525,11 +525,15 @@ def descriptors(state: ClusterState) -> Found:
 
 
 def audit_log(state: ClusterState) -> Found:
-    """Members that cannot write their audit log."""
+    """Members that cannot write their audit log. On a full disk, short lines may still fit between the failures."""
+    advice = "Check that --audit-log is writable and that its disk has space. The server log names the error."
     for member, metrics in _metrics(state):
+        dropped_s = metrics.value("quorate_audit_last_drop_timestamp_seconds")
         if metrics.value("quorate_audit_failing"):
             text = f"{member.endpoint} cannot write its audit log, and drops the records"
-            yield WARNING, text, "Free space on the disk of --audit-log. The server log names the error."
+            yield WARNING, text, advice
+        elif dropped_s and state.now.timestamp() + member.clock_s - dropped_s < thresholds.RECENT_AUDIT_DROP_S:
+            yield WARNING, f"{member.endpoint} has recently dropped audit records", advice
 
 
 def slow_watchers(state: ClusterState) -> Found:

@@ -49,3 +49,4 @@ LIST_RESPONSE_BYTES = 64 << 10  # a range with a smaller response is not a list
 # short-lived certificate that is renewed automatically is not reported all the time.
 CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.1
 URGENT_DAYS, URGENT_SHARE = 7, 0.05
+RECENT_AUDIT_DROP_S = 15 * 60  # as in the alert etcdAuditLogFailing

@@ -34,7 +34,8 @@ class AuditFiles:
 
     def open(self) -> None:
         """Open or create the current file, and remove a torn last line."""
-        os.makedirs(os.path.dirname(self.path), 0o700, exist_ok=True)
+        with suppress(FileExistsError):  # a file is in the way, which `os.open` reports as "not a directory"
+            os.makedirs(os.path.dirname(self.path), 0o700, exist_ok=True)
         if os.path.exists(self.path) and not stat.S_ISREG(os.stat(self.path).st_mode):
             raise OSError(errno.EINVAL, "not a regular file")
         fd = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)

@@ -27,7 +27,7 @@ from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.runtime.audit.files import AuditFiles
 from quorate.runtime.audit.search import newest, search
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.settings import MemberSettings
+from quorate.runtime.settings import MemberSettings, member_has_data
 from quorate.server.audit.lines import Position, gap_line
 from quorate.server.audit.recorder import Batch, Recorder, Sink
 from quorate.server.audit.rules import Rule, parse_rules, rule_warnings
@@ -46,6 +46,7 @@ FAMILIES: Final = {
     "quorate_audit_dropped_total": ("counter", "Lines dropped because the audit log's disk was full, failed or slow."),
     "quorate_audit_queued_bytes": ("gauge", "Bytes that wait to be written to the audit log."),
     "quorate_audit_failing": ("gauge", "1 while the audit log cannot be written, otherwise 0."),
+    "quorate_audit_last_drop_timestamp_seconds": ("gauge", "When a line was last dropped, or 0."),
 }
 
 _CALLER: Final = "runtime/audit/sink.py"
@@ -90,6 +91,7 @@ class FileSink(Sink):
         self._overdue = 0  # a commit has stopped waiting for this batch
         self._written = 0  # lines
         self._dropped = 0  # lines
+        self._dropped_s = 0.0  # the Unix time of the last one
         self._loss: _Loss | None = None  # the gap that the file does not have yet
         self._writing: tuple[float, Batch | _Loss] | None = None  # since when the thread has been writing what
         self._closing = False
@@ -102,7 +104,7 @@ class FileSink(Sink):
         """Return the values of FAMILIES."""
         writing = self._writing
         failing = self._loss is not None or (writing is not None and time.monotonic() - writing[0] >= STUCK_S)
-        values = (self._written, self._dropped, self._queued_bytes, int(failing))
+        values = (self._written, self._dropped, self._queued_bytes, int(failing), self._dropped_s)
         return dict(zip(FAMILIES, values, strict=True))
 
     def write(self, batch: Batch) -> None:
@@ -113,6 +115,7 @@ class FileSink(Sink):
                 self._accepted += 1
             else:
                 self._dropped += batch.count
+                self._dropped_s = time.time()
                 if self._queue and isinstance(self._queue[-1], _Loss):
                     self._queue[-1].extend(batch)
                 else:
@@ -183,6 +186,7 @@ class FileSink(Sink):
                         self._written += item.count
                     else:
                         self._dropped += item.count
+                        self._dropped_s = time.time()
                     self._changed.notify_all()
 
     def _append(self, batch: Batch | None, loss: _Loss | None) -> _Loss | None:
@@ -241,16 +245,17 @@ class AuditLog:
         self._newest: tuple[Position | None, int] = (None, 0)
         files = AuditFiles(settings.audit_log, settings.audit_log_max_bytes)
         try:
-            try:
-                files.open()
-            except OSError as error:
-                if error.errno not in (errno.ENOSPC, errno.EDQUOT):  # each write tries again
-                    raise
-            with suppress(FileNotFoundError):
-                self._newest = newest(files)
+            files.open()
+            self._newest = newest(files)
         except OSError as error:
             files.close()
-            raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT) and not member_has_data(settings):
+                raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
+            log.warn(_CALLER, "failed to open the audit log; retrying", path=files.path, error=reason_of(error))
+            with suppress(OSError):
+                self._newest = newest(files)
+            if self._newest[0] is None:  # the end of the log is unknown, so any earlier revision may be missing
+                self._newest = Position(0, 0, 1), 0
         self.sink = FileSink(files, loop, log)
 
     def attach(self, components: ServerComponents, server: Server) -> None:

@@ -122,7 +122,7 @@ RUNBOOKS = {
     ),
     "audit-log": runbook(
         "A member cannot write its audit log",
-        meaning="The last write to a member's `--audit-log` file has failed, or has hung for 5 s. This is a warning.",
+        meaning="A write to `--audit-log` has failed in the last 15 minutes, or has hung for 5 s. This is a warning.",
         impact="The member keeps serving, but drops its audit records. The other members still record all writes.",
         confirm="""
             - On the member's machine, find the file and the error in the server log.
