@@ -69,3 +69,13 @@ def test_unusable_files_are_explained(database: bytes, tmp_path: Path) -> None:
         (tmp_path / "file").write_bytes(content)
         assert problem in fails("restore", tmp_path / "file", f"--data-dir={tmp_path}/data")
         assert not (tmp_path / "data").exists()
+
+
+def test_restore_describes_the_file_and_wrong_sources_are_explained(database: bytes, tmp_path: Path) -> None:
+    file, data = tmp_path / "file", tmp_path / "data"
+    file.write_bytes(database)
+    text = succeeds("restore", file, f"--data-dir={data}", "--skip-hash-check")
+    assert "Restored revision 2: 1 key." in text
+    assert "larger --bump-revision" in text
+    assert "holds a member's data" in fails("restore", data, f"--data-dir={data}2")
+    assert "is a file" in fails("history", "key", f"--from={file}")

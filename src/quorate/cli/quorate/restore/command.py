@@ -14,19 +14,22 @@ from quorate.cli.etcdutl.compressed import SnapshotDisk
 from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
-from quorate.cli.quorate.shared.archive import opened, target_of, url_of, warn
+from quorate.cli.quorate.shared.archive import opened, refuse_data_dir, target_of, url_of, warn
 from quorate.cli.quorate.shared.hints import plural
 from quorate.errors import reason_of
+from quorate.interfaces import NullLog
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, json_time, show_time
 from quorate.ops.backup.restore import BUMP, Restored, restore_file, restore_member, restore_member_from_file
 from quorate.ops.backup.store import atomic_file
 from quorate.ops.backup.target import Target, locate
-from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.files import BackupError, leaves, reading
+from quorate.ops.offline.records import RecordCheck
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.ops.offline.status import digest_of
 from quorate.runtime.disk import OsDisk
+from quorate.storage.schema import KEY
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
 _MEMBER_FLAGS: Final = (
@@ -50,6 +53,7 @@ def run(context: Context) -> None:
         if os.path.isfile(url):
             _from_snapshot_file(context, url, target, wants_json)
             return
+        refuse_data_dir(url)
         if context.on("skip-hash-check"):
             raise bad_args(
                 "--skip-hash-check applies only to a snapshot file, and the argument is not an existing file"
@@ -102,12 +106,32 @@ def _from_snapshot_file(context: Context, path: str, target: Target, wants_json:
                     # The end of this file does not identify its state, and the cluster ID must.
                     options.initial_cluster_token += f"-{digest.hex()}"
         cluster_id = restore_member_from_file(disk, options, bump)
+        revision, keys = _content(disk, path)
     if not has_digest(size):
         warn("a copied database lacks any writes that were only in the WAL; restore all members from this one copy")
     data_dir = context.text("data-dir")
     fields = {"data_dir": data_dir, "bump_revision": bump, "cluster_id": f"{cluster_id:x}"}
-    text = f"Created {clean(data_dir)} for cluster {cluster_id:x}, with the revision raised by {bump}."
+    advice = (
+        "If a cluster has already run from a restore of this file, its revisions would repeat. In that case restore "
+        f"all members with a larger --bump-revision than before, such as {bump + BUMP}."
+    )
+    fields |= {"revision": revision, "keys": keys, "warnings": [advice]}
+    text = (
+        f"Restored revision {revision}: {plural(keys, 'key')}.\n"
+        f"Created {clean(data_dir)} for cluster {cluster_id:x}, with the revision raised by {bump}.\n{advice}"
+    )
     context.print(f"{json.dumps(fields) if wants_json else text}\n")
+
+
+def _content(disk: SnapshotDisk, path: str) -> tuple[int, int]:
+    """Return a snapshot's revision and its number of keys."""
+    with reading(disk, path, NullLog()) as (_, tx):
+        check = RecordCheck.of(tx)
+        for name, tree in tx.buckets():
+            for scan in leaves(tree) if name == KEY else ():
+                check.add(scan.keys, scan.values)
+        check.finish()
+    return max(check.revision, 1), len(check.live)
 
 
 def _check_size(path: str, size: int, skip_hash_check: bool) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 import time
@@ -90,7 +91,24 @@ def source_of(context: Context) -> str:
     for name in ("identity", "history"):
         if name in context.changed and "from" not in context.changed:
             raise bad_args(f"--{name} applies only together with --from")
-    return context.text("from")
+    url = context.text("from")
+    if os.path.isfile(url):
+        raise bad_args(
+            f"--from needs a backup archive, but {clean(url)} is a file; "
+            "a snapshot file can be restored with `quorate restore FILE --data-dir DIR`"
+        )
+    refuse_data_dir(url)
+    return url
+
+
+def refuse_data_dir(url: str) -> None:
+    """Raise ExitError if a data directory, or its `member` directory, is given instead of an archive."""
+    for name in ("member/snap/db", "snap/db"):
+        if url and os.path.isfile(path := os.path.join(url, name)):
+            raise bad_args(
+                f"{clean(url)} holds a member's data, not a backup archive; to restore its database, stop the member "
+                f"and run `quorate restore {clean(path)} --skip-hash-check --data-dir NEW_DIR`"
+            )
 
 
 @contextmanager
