@@ -8,12 +8,15 @@ import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
 from quorate.client import BlockingClient
-from quorate.ops.backup.clock import TOLERANCE_US
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.clock import TOLERANCE_US, Jump
 from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.store import open_store
 from quorate.ops.backup.undo import source
 from tests.e2e.backup.harness import backing_up, fails, keygen, succeeds
 from tests.support.oracle import running
@@ -123,3 +126,14 @@ def test_undo_finds_the_last_deletion_in_the_cluster_or_the_archive(cluster, tmp
 
 def test_undo_refuses_to_bring_back_an_emptied_namespace() -> None:
     assert "empty namespace" in fails("undo", "--namespace=shop", "--before-delete=/registry/namespaces/shop")
+
+
+def test_history_notes_refusals_and_clock_steps(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    [loaded] = load_histories(open_store(str(recorded)))
+    loaded.head.jumps = [Jump(4, now_us(), now_us() - 100 * TOLERANCE_US, 0, is_step=True)]
+    loaded.refusals.append(MagicMock(__str__=lambda _: "a cluster was refused"))
+    monkeypatch.setattr("quorate.cli.quorate.history.command.load_histories", lambda *_: [loaded])
+    notes = str(history(recorded, "/p/a")["notes"])
+    assert "clock went back" in notes
+    assert "was refused" in notes
+    assert "clock" not in str(history(recorded, "/p/a", "--since=6")["notes"])

@@ -79,6 +79,7 @@ def search(archive: Archive, history: History, key: bytes, *, prefix: bool, limi
     found.seen = [by_revision[revision] for revision in sorted(by_revision, reverse=True)[:limit]]
     found.more = len(by_revision) > limit
     found.notes += _untimed(found.seen)
+    found.notes += [str(each) for each in history.head.jumps if each.is_step and each.revision + 1 >= found.first]
     return found
 
 

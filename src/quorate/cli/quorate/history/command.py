@@ -17,11 +17,11 @@ from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.etcdctl.timespec import show_time
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import CYAN, GREEN, RED, clean, columns, paint
-from quorate.cli.quorate.shared.archive import opened, source_of
+from quorate.cli.quorate.shared.archive import opened, source_of, warn
 from quorate.cli.quorate.shared.hints import show_key, undo_command
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError
-from quorate.ops.backup import objects
+from quorate.ops.backup import objects, succession
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.key_changes import search, value_at
@@ -77,7 +77,10 @@ def _from_archive(
 ) -> str:
     histories = load_histories(archive.store, archive.progress)
     chosen = choose_history(histories, Target(history=context.text("history")))
+    doubts = succession.doubts([chosen] if context.text("history") else histories, chosen)
     if span:
+        for doubt in doubts:
+            warn(doubt)
         points = [locate(archive, [chosen], Target(revision=max(revision, 1))) for revision in span]
         return _difference(span, [value_at(archive, point, key) for point in points])
     has_prefix = "prefix" in context.changed
@@ -87,7 +90,7 @@ def _from_archive(
     ends = f"the archive ends at revision {found.last}"
     if (window := chosen.windows()[-1]).last == found.last:
         ends += f" ({objects.show_time(window.end_us)})"
-    notes = [ends, *found.notes]
+    notes = [ends, *found.notes, *doubts]
     if others := [each.name for each in histories if each is not chosen]:
         notes.append(f"this is the history {chosen.name}; --history selects another: {', '.join(others)}")
     times = [each.written_s for each in found.seen]
