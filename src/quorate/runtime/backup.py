@@ -32,6 +32,7 @@ from quorate.wire.server import ServerConnection
 MODULE: Final = "quorate.ops.backup.agent.sidecar"
 CALLER: Final = "backup/agent"
 FAMILIES: Final = {name: (kind, text) for _, name, kind, text in METRICS}
+PROBLEMS: Final = "quorate_backup_problems"
 LINE_BYTES: Final = 16 << 10  # a longer line is split
 LINES_PER_POLL: Final = 20
 READS_AFTER_EXIT: Final = 10  # enough for a traceback
@@ -58,6 +59,12 @@ def relay(log: Log, line: bytes) -> dict[str, float] | None:
     return None
 
 
+def lacks_url(settings: MemberSettings) -> bool:
+    """Return whether a member has backup settings that have no effect without --backup-url."""
+    for_agent = settings.backup_recipients or settings.backup_keep or settings.backup_work_dir
+    return not settings.backup_url and bool(for_agent or settings.backup_restore_if_empty or settings.backup_identity)
+
+
 class _RootListener(Listener):
     """Serves the agent's connections."""
 
@@ -82,12 +89,16 @@ class BackupAgent(Child):
         self._status = {field: 0.0 for field, *_ in METRICS}
         self._earlier = dict.fromkeys(_COUNTERS, 0.0)  # the counts of the processes that have exited
         self._silent_polls = 0
+        self._down = False  # the agent has failed, and no new process has reported yet
         self._stop_polls = 0
         self._stopped: Callable[[], None] | None = None
 
     def metrics(self) -> dict[str, float]:
         """Return the values of the metrics by name."""
-        return {name: self._status[field] + self._earlier.get(field, 0) for field, name, *_ in METRICS}
+        values = {name: self._status[field] + self._earlier.get(field, 0) for field, name, *_ in METRICS}
+        if self._down:
+            values[PROBLEMS] += 1
+        return values
 
     def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         settings = self._settings
@@ -100,7 +111,13 @@ class BackupAgent(Child):
             "member_dir": os.path.abspath(settings.server.member_dir),
         }
         # In its own session, the agent and its children do not get the signals of the member's terminal.
-        process, stdin = spawn(MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
+        try:
+            process, stdin = spawn(
+                MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True
+            )
+        except OSError:
+            self._down = True
+            raise
         assert process.stdout is not None, "stdout is a pipe"
         os.set_blocking(process.stdout.fileno(), False)
         self._output, self._silent_polls = b"", 0
@@ -132,6 +149,7 @@ class BackupAgent(Child):
         self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)
         self._status["active"] = 0
         self._status["errors"] += 1
+        self._down = True
         for field in _COUNTERS:
             self._earlier[field] += self._status[field]
             self._status[field] = 0
@@ -183,7 +201,7 @@ class BackupAgent(Child):
             lines, self._output = [self._output], b""
         for line in lines:
             if status := relay(self.log, line):
-                self._silent_polls = 0
+                self._silent_polls, self._down = 0, False
                 # A new process reports zeros until it has read the archive. The last values are still true.
                 known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
                 self._status.update({field: status[field] for field in known})

@@ -36,7 +36,7 @@ from quorate.peer.network import Network
 from quorate.peer.versions import Identity
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from quorate.runtime.audit.sink import open_audit_log
-from quorate.runtime.backup import FAMILIES, BackupAgent
+from quorate.runtime.backup import FAMILIES, PROBLEMS, BackupAgent, lacks_url
 from quorate.runtime.boot import boot, bootstrap_options
 from quorate.runtime.handlers import Handlers
 from quorate.runtime.listeners import Listeners
@@ -164,6 +164,8 @@ class Member:
         if self.settings.backup_url:
             self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
             handlers.metrics.add_families(FAMILIES, self._backup.metrics)
+        elif lacks_url(self.settings):
+            handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
         self._time_calls()
         network.start(server)
         server.start()

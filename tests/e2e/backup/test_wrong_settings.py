@@ -38,6 +38,7 @@ def restart(member: Member, *flags: str, **env: str) -> None:
 def test_agent_fails_visibly_and_uploads_nothing(member: Member, tmp_path: Path, flag: str, env: dict) -> None:
     restart(member, f"--backup-url={tmp_path}/archive", flag, **env)
     until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
+    assert member.metric("quorate_backup_problems")
     assert not (tmp_path / "archive").exists()
 
 
@@ -47,9 +48,11 @@ def test_backups_begin_when_the_work_directory_appears(member: Member, tmp_path:
     until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
     (tmp_path / "work").mkdir()
     until(lambda: member.metric("quorate_backup_last_upload_timestamp_seconds"), 60, member.log_tail)
+    assert not member.metric("quorate_backup_problems")
 
 
 def test_member_cleans_up_after_a_restore_without_a_backup_url(member: Member) -> None:
     Path(member.data_dir, STAGING).mkdir()
     restart(member, "--backup-restore-if-empty", ETCD_BACKUP_KEEP="7")
     assert not Path(member.data_dir, STAGING).exists()
+    assert member.metric("quorate_backup_problems")

@@ -167,3 +167,11 @@ def test_invalid_url_is_a_usage_error(command: str) -> None:
     done = run(*QUORATE, "--endpoints=127.0.0.1:1", command, "--backup-url=ftp://x")
     assert done.returncode == 128
     assert "invalid --backup-url: unsupported URL scheme 'ftp'" in done.stderr
+
+
+def test_members_that_cannot_back_up_are_reported_while_another_uploads() -> None:
+    state = reporting(GOOD, AgentStatus(problems=1))
+    state.members[2].metrics = Metrics("quorate_backup_problems 1\n")
+    failing, without_url = problems(state)
+    assert "cannot start" in failing
+    assert "no --backup-url" in without_url

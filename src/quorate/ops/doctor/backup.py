@@ -94,7 +94,7 @@ def reported_progress(state: ClusterState) -> Progress | None:
         active=bool(active_clocks),
         running_s=max(state.now.timestamp() + clock_s - metrics.value(STARTED) for metrics, clock_s in reports),
         revision=int(value(newest, "revision")),
-        problems=int(value(newest, "problems")),
+        problems=int(sum(value(metrics, "problems") for metrics, _ in reports if value(metrics, "active"))),
         errors=int(sum(value(metrics, "errors") for metrics, _ in reports)),
     )
 
@@ -108,6 +108,7 @@ def continuous_backup(state: ClusterState) -> Found:
         for each in archive.histories if archive else ():
             yield from _content(each)
         return
+    yield from _inactive_members(state, bool(progress and progress.problems))
     if archive and history:
         progress = _archived_progress(state, archive, history)
         yield from _keys(history, progress.now_s)
@@ -127,6 +128,19 @@ def continuous_backup(state: ClusterState) -> Found:
         if progress.problems:
             text = "the backup agent reports failing snapshots, failing retention or missing objects"
             yield WARNING, text, "Run `quorate doctor --backup-url=URL`, which names the problems."
+
+
+def _inactive_members(state: ClusterState, active_has_problems: bool) -> Found:
+    """Report the members that may be unable to take over the backup."""
+    for member in state.answering():
+        metrics = member.metrics
+        if metrics and metrics.value(_METRIC["problems"]) and not metrics.value(_METRIC["active"]):
+            text = f"the backup agent of {member.endpoint} cannot start, or has reported a problem"
+            if not metrics.has(_METRIC["active"]):
+                text = f"{member.endpoint} has backup settings but no --backup-url, so it backs up nothing"
+            elif active_has_problems and not metrics.value(_METRIC["errors"]):
+                continue  # this agent has not failed itself, and the archive's problems are reported once
+            yield WARNING, text, "Read that member's log, and correct its --backup-* settings."
 
 
 def _agent(history: dict[str, Any]) -> Found:
