@@ -206,7 +206,8 @@ class History:
         ends = {window.last: window for window in found}
         for head in sorted(self.heads, key=lambda each: each.seen_us):
             if ended := ends.get(head.revision):
-                went_back = any(each.is_backward and each.revision == head.revision for each in head.jumps)
+                jumps = [each for each in head.jumps if each.is_backward]
+                went_back = any(each.revision == head.revision or each.before_us > head.time_us for each in jumps)
                 is_stale = went_back and head is self.head
                 ended.end_us = head.time_us if is_stale else max(ended.end_us, head.time_us)
         return found
