@@ -130,7 +130,8 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
         until_us = min([change.start_us, *late])
         if change.first == revisions[0]:
             horizon.until_us[snapshot.name] = until_us - 1
-        if abs(following.time_us - until_us) > head.snapshot_interval_us + LATE_US:
+        went_back = any(j.is_backward and snapshot.steady_us < j.steady_us <= following.steady_us for j in head.jumps)
+        if went_back or abs(following.time_us - until_us) > head.snapshot_interval_us + LATE_US:
             horizon.kept_changes[snapshot.name] = revisions
 
 
