@@ -120,7 +120,7 @@ class Check:
         try:
             found = self._locate(Target(time_us=time_us, history=ledger.name)).revision
         except ArchiveError as error:
-            if ledger.lost_us and re.search(LOSS, self.findings):
+            if time_us < ledger.record_lost_us or (ledger.lost_us and re.search(LOSS, self.findings)):
                 return
             found = error
         assert found == revision, f"--to misses revision {revision} of {ledger.name} at {json_time(time_us)}: {found}"

@@ -73,6 +73,7 @@ class Ledger:
         self.covered_us = {}  # since when the archive has had a revision that only a snapshot provided
         self.lost = set()  # those that depended on an object that the model has removed
         self.lost_us = 0  # when it last removed one
+        self.record_lost_us = 0  # when it last removed a retention record, which has the times of expired changes
         self.watched = []  # the periods in which an agent was running, each up to its last upload
         self.is_watched = False
         self.clock_error_us = 0  # of the agent that wrote the last head

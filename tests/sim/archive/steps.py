@@ -281,6 +281,8 @@ def lost_object(world):
         if world.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
             ledger.lost |= ledger.dependents(world.store, name)
         ledger.lost_us = world.now_us
+        if folder == "retention":
+            ledger.record_lost_us = world.now_us
         Check(world).run()
         for _ in range(2):  # a test restore fails, and a new snapshot follows
             world.tick(verify=True)
