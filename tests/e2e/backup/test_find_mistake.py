@@ -108,7 +108,7 @@ def test_undo_finds_the_last_deletion_in_the_cluster_or_the_archive(cluster, tmp
             client.delete("/p/a")
         agent.wait(lambda history: history.head.revision == 5)
     with monkeypatch.context() as patch:
-        patch.delattr(source, "load_histories")  # the archive must not be listed
+        patch.delattr("quorate.ops.backup.catalog.list_runs")  # the segments must not be listed
         assert planned(*undo) == planned(*undo, *archive) == (4, "cluster")
         client.put("/p/a", "recreated")
         assert planned(*undo) == planned(*undo[:-1], "--revision=4", *archive) == (4, "cluster")
