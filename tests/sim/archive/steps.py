@@ -181,7 +181,6 @@ def store_outage(world):
     world.store.is_full = world.rng.random() < 0.5
     world.store.changes_left = math.inf if world.store.is_full else 0
     world.note("the store is full" if world.store.is_full else "the store fails")
-    begun_us = world.now_us
     _work(world, 5 * DAY)
     _check(world)
     if restarts := world.rng.random() < 0.3:
@@ -190,8 +189,7 @@ def store_outage(world):
     was_full, world.store.is_full, world.store.changes_left = world.store.is_full, False, math.inf
     world.trouble()
     if was_full and restarts:  # what was deleted looks lost, until the new agent has also seen it expire
-        _check(world)
-        world.wait(world.now_us - begun_us + HOUR)
+        world.ledger.lost_us = world.now_us
 
 
 def restore(world):
