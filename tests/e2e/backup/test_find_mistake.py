@@ -17,7 +17,6 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.clock import TOLERANCE_US, Jump
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.store import open_store
-from quorate.ops.backup.undo import source
 from tests.e2e.backup.harness import backing_up, fails, keygen, succeeds
 from tests.support.oracle import running
 from tests.support.waiting import until

@@ -9,6 +9,7 @@ from pathlib import Path
 from quorate.ops.backup import retention
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.succession import origin_text
 from quorate.server.boot.dirs import ORIGIN
 from tests.sim.archive import format1
 from tests.sim.archive.agent import virtualized
@@ -112,7 +113,7 @@ def _restored(world):
     revision = world.rng.choice(sorted(ledger.restorable(world.store)))
     cluster = world.new_cluster(0, revision + world.rng.choice([0, 10**9]), ledger.cluster.states[revision])
     cluster.member_dir = tempfile.mkdtemp(dir=world.folder)
-    Path(cluster.member_dir, ORIGIN).write_text(f"{ledger.name}\n")
+    Path(cluster.member_dir, ORIGIN).write_text(origin_text(load_histories(world.store), ledger.name))
     return cluster
 
 
@@ -212,9 +213,12 @@ def abandoned_restore(world):
 
 def drill(world):
     """A restored copy runs with the production URL. It must stay out, even while the real agent restarts."""
-    process = world.start(_restored(world))
-    _work(world, HOUR, process.cluster, writes=1)
+    copy = _restored(world)
+    process = world.start(copy) if world.rng.random() < 0.5 else None
+    _work(world, HOUR, copy, writes=1)
+    world.wait(MINUTE)
     _stop(world)
+    process = process or world.start(copy)
     _start(world)
     assert process.writer is None, "a drill has entered the archive"
     world.stop(process)
