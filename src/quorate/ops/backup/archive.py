@@ -23,7 +23,7 @@ from quorate.ops.backup.scratch import IN_MEMORY_BYTES, Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 
 READERS: Final = 8  # concurrent downloads
-SMALL_READERS: Final = 96  # the same for small segments in a bucket; at 50 ms each, up to 1,920 a second
+SMALL_READERS: Final = 80  # the same for small segments in a bucket; at 50 ms each, up to 1,600 a second
 SMALL_SEGMENT_BYTES: Final = 128 << 10
 AHEAD_MIN, AHEAD_MAX = 8, 512  # segments; the read-ahead starts small, because a search often stops early
 AHEAD_BYTES: Final = 4 << 20

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
@@ -264,13 +265,25 @@ def load_histories(store: Store, progress: Progress = no_progress) -> list[Histo
 
 
 def load_history(store: Store, name: str, progress: Progress = no_progress) -> History:
-    """Read one history. An agent may be writing, so the heads come first, and the retention record last."""
+    """Read one history, except for its segments."""
     damaged: list[DamagedError] = []
-    heads = read_heads(store, name, damaged)
-    refusals = read_refusals(store, name, newest_head(heads), damaged)
+    with ThreadPoolExecutor(1) as pool:
+        early = pool.submit(_read_snapshots, store, name) if store.page_size else None  # a bucket is slow to answer
+        heads = read_heads(store, name, damaged)
+        head = newest_head(heads)
+        refusals = read_refusals(store, name, head, damaged)
+    history = early.result() if early else None
+    if history is None or head.snapshot not in [each.name for each in history.snapshots]:  # it may be new
+        history = _read_snapshots(store, name)
+    return replace(history, heads=heads, refusals=refusals, damaged=damaged + history.damaged, progress=progress)
+
+
+def _read_snapshots(store: Store, name: str) -> History:
+    """The retention record comes last, so that it explains whatever a concurrent prune has deleted."""
     items = [parse_name(entry.name, entry.size) for entry in store.entries(f"{name}/{SNAPSHOTS}")]
-    snapshots = sorted(each for each in items if isinstance(each, Snapshot))
-    return History(store, name, snapshots, heads, read_horizon(store, name, damaged), refusals, damaged, progress)
+    history = History(store, name, sorted(each for each in items if isinstance(each, Snapshot)))
+    history.horizon = read_horizon(store, name, history.damaged)
+    return history
 
 
 def read_tip(store: Store, history: str) -> Head:

@@ -14,7 +14,7 @@ from quorate.ops.backup.objects import CHANGES, ENCRYPTED, FOREVER, SEGMENT, Seg
 from quorate.ops.backup.store import Entry, Store
 
 RUN_SEGMENTS: Final = 1000
-LISTERS: Final = 12
+LISTERS: Final = 10  # each holds about 3 MB
 NEAR_REVISIONS: Final = 1000  # most segments have fewer revisions
 FAR_REVISIONS: Final = 50_000  # nearly all segments have fewer revisions
 

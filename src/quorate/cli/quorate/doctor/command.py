@@ -27,6 +27,7 @@ from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
+from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import ClusterState, fetch_state
 
 if TYPE_CHECKING:
@@ -46,6 +47,20 @@ TOPICS = {
 }
 
 
+async def _fetch_with_archive(access: Access, store: Store) -> ClusterState:
+    """List the archive while the members are being sampled."""
+    from quorate.cli.quorate.shared.archive import ProgressLine
+    from quorate.ops.backup.agent.threads import in_thread
+
+    progress = ProgressLine()
+    try:
+        state, listing = await asyncio.gather(fetch_state(access), in_thread(list_archive, store, progress.show))
+    finally:
+        progress.clear()
+    state.archive = listing
+    return state
+
+
 def run(context: Context) -> None:
     """Check the cluster. The exit status is 0 without findings, 1 for warnings, and 2 for errors."""
     context.expect(0, "doctor accepts no arguments; use --endpoints URL or --explain CHECK")
@@ -56,16 +71,10 @@ def run(context: Context) -> None:
     store = store_of(context)
     access = access_of(context)
     try:
-        state = asyncio.run(fetch_state(access))
+        state = asyncio.run(fetch_state(access) if store is None else _fetch_with_archive(access, store))
     except EtcdError as error:
         text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(error)}"
         raise ExitError(EXIT_ERRORS, text) from None
-    if store is not None:
-        from quorate.cli.quorate.shared.archive import ProgressLine
-
-        progress = ProgressLine()
-        state.archive = list_archive(store, progress.show)
-        progress.clear()
     findings = run_checks(state)
     if context.text("bundle"):
         pack(context.text("bundle"), _without_keys(state))
