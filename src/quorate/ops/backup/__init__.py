@@ -4,7 +4,7 @@ Reading order:
 - The format (docs/backup-format.md): `errors`, `objects` (names), `clock`, `records` (the JSON objects), `frames`
   (the content of a segment), `codec` (compression and encryption).
 - Access: `bucket` (a bucket's URL, settings and errors), `store` (directories and buckets),
-  `scratch` (temporary files), `archive` (reading objects).
+  `scratch` (temporary files), `progress`, `archive` (reading objects).
 - Listing: `journal` (the JSON objects), `runs` (segments), `catalog` (windows and gaps), `summary`.
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
   `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.

@@ -18,6 +18,7 @@ from quorate.ops.backup import codec
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, StoreError
 from quorate.ops.backup.frames import HEADER, Frame, read_frames
 from quorate.ops.backup.objects import ENCRYPTED, Segment, Snapshot, checksum_of
+from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import check_format
 from quorate.ops.backup.scratch import IN_MEMORY_BYTES, Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
@@ -27,13 +28,6 @@ SMALL_READERS: Final = 80  # the same for small segments in a bucket; at 50 ms e
 SMALL_SEGMENT_BYTES: Final = 128 << 10
 AHEAD_MIN, AHEAD_MAX = 8, 512  # segments; the read-ahead starts small, because a search often stops early
 AHEAD_BYTES: Final = 4 << 20
-
-Progress = Callable[[str, int, int], None]
-"""Called with the name of a stage, the bytes that are done, and the stage's total."""
-
-
-def no_progress(_stage: str, _done: int, _total: int) -> None:
-    """Show nothing."""
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,6 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Final
 
-from quorate.ops.backup.archive import Progress, no_progress
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
 from quorate.ops.backup.journal import newest_head, read_heads, read_horizon, read_refusals
 from quorate.ops.backup.objects import (
@@ -30,6 +29,7 @@ from quorate.ops.backup.objects import (
     show_revisions,
     snapshot_named,
 )
+from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.records import WRITERS, Head, Horizon, Refusal
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store

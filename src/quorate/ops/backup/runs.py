@@ -9,8 +9,8 @@ from itertools import pairwise, takewhile
 from typing import Final
 
 from quorate.ops.backup import codec
-from quorate.ops.backup.archive import Progress, no_progress
 from quorate.ops.backup.objects import CHANGES, ENCRYPTED, FOREVER, SEGMENT, Segment, parse_name
+from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Entry, Store
 
 RUN_SEGMENTS: Final = 1000

@@ -6,9 +6,9 @@ from itertools import chain
 from typing import Any
 
 from quorate.ops.backup import succession
-from quorate.ops.backup.archive import Progress, no_progress
 from quorate.ops.backup.catalog import Gap, History, Window, load_histories
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, json_time
+from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Store
 
 

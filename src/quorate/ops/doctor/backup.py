@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_duration
+from quorate.ops.backup.progress import Progress as ShowProgress
+from quorate.ops.backup.progress import no_progress
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
@@ -21,7 +23,6 @@ from quorate.ops.probe.cluster import ArchiveListing, ClusterState
 from quorate.ops.probe.metrics import Metrics
 
 if TYPE_CHECKING:
-    from quorate.ops.backup.archive import Progress as ShowProgress
     from quorate.ops.backup.store import Store
 
 _METRIC = {field: name for field, name, _, _ in METRICS}
@@ -47,14 +48,13 @@ class Progress:
     problems: int = 0
 
 
-def list_archive(store: Store, progress: ShowProgress | None = None) -> ArchiveListing:
+def list_archive(store: Store, progress: ShowProgress = no_progress) -> ArchiveListing:
     """List an archive. This blocks, for a few seconds if the archive is a large bucket."""
-    from quorate.ops.backup.archive import no_progress
     from quorate.ops.backup.summary import summarize
 
     begun_s = time.time()
     try:
-        return ArchiveListing(store.url, begun_s, summarize(store, progress or no_progress)["histories"])
+        return ArchiveListing(store.url, begun_s, summarize(store, progress)["histories"])
     except ArchiveError as error:
         return ArchiveListing(store.url, begun_s, [], str(error))
 
