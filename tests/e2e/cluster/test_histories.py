@@ -12,6 +12,8 @@ import grpc
 import pytest
 
 from quorate.errors import WAITING
+from quorate.ops.backup.catalog import history_names, read_tip
+from quorate.ops.backup.store import open_store
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.history.evidence import UNRECORDED
 from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster
@@ -140,7 +142,8 @@ def test_migrated_cluster_without_its_first_entry_is_protected_too(tmp_path):
             member.flags.append(f"--backup-url={tmp_path}")
             member.start()
         until(lambda: {history_of(member) for member in made.members} == {UNRECORDED}, 60)
-        until(lambda: any(UNRECORDED in head.read_text() for head in tmp_path.glob("*/writers/*.json")), 60)
+        store = open_store(str(tmp_path))
+        until(lambda: any(read_tip(store, name).history_id == UNRECORDED for name in history_names(store)), 60)
         survivor.kill()
         made.puts(empty_the_others(made, survivor)[0], NEW)
         survivor.start(wait=False)
