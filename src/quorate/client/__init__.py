@@ -1,7 +1,7 @@
 """A client for Quorate and upstream etcd: `Client` for asyncio, `BlockingClient` for threads.
 
 Reading order:
-- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `errors`.
+- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `scan`, `errors`.
 - Long-lived objects: `watch`, `lease`, `mirror`, `recipes` with `queueing`, `caller` and `termination`, `snapshot`.
 - Calls: `method` and `methods` (the RPCs), `policy` (failover and retry rules), `channel` (connections and logins),
   `retry` (idempotent operations), `tracing`.
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
         BlockingLease,
         BlockingLock,
         BlockingMirror,
+        BlockingScan,
         BlockingTransaction,
         BlockingTransactions,
         BlockingWatcher,
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
         Transaction,
         Transactions,
     )
+    from quorate.client.scan import Scan
     from quorate.client.target import TlsOptions
     from quorate.client.watch import WatchBatch, Watcher
     from quorate.proto.kv_pb2 import Event, KeyValue
@@ -60,6 +62,7 @@ __all__ = [
     "BlockingLease",
     "BlockingLock",
     "BlockingMirror",
+    "BlockingScan",
     "BlockingTransaction",
     "BlockingTransactions",
     "BlockingWatcher",
@@ -77,6 +80,7 @@ __all__ = [
     "Mirror",
     "NoLeaderError",
     "PermissionDeniedError",
+    "Scan",
     "SnapshotError",
     "TlsOptions",
     "Transaction",

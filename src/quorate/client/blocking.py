@@ -14,10 +14,12 @@ from quorate.client.lease import Lease
 from quorate.client.mirror import Mirror
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.runner import Runner
+from quorate.client.scan import Scan
 from quorate.client.sync_wrapper import SyncContext, SyncWrapper, blocking, direct, forwarded, shielded, wrapped
 from quorate.client.target import TlsOptions
 from quorate.client.termination import TERMINATION, unwind
 from quorate.client.watch import WatchBatch, Watcher
+from quorate.proto.kv_pb2 import KeyValue
 
 
 class BlockingWatcher(SyncContext[Watcher]):
@@ -150,11 +152,35 @@ class BlockingTransactions(SyncWrapper[Transactions]):
             raise StopIteration from None
 
 
+class BlockingScan(SyncWrapper[Scan]):
+    """An iterator of `KeyValue`, in key order and at one revision.
+
+    Raises `CompactedError` if that revision is compacted before the last page is read. After any other error, the
+    iteration can be continued.
+    """
+
+    revision: int = forwarded(Scan.revision)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> KeyValue:
+        scan = self._inner
+        while scan._more or scan._page:
+            try:
+                return scan._page.popleft()
+            except IndexError:
+                pass
+            self._runner.run(scan._fill())
+        raise StopIteration
+
+
 class BlockingKeyClient(SyncWrapper[KeyClient]):
     """The key-value and watch methods of the blocking client."""
 
     get = blocking(KeyClient.get)
     range = blocking(KeyClient.range)
+    scan = wrapped(BlockingScan, KeyClient.scan)
     put = blocking(KeyClient.put)
     delete = blocking(KeyClient.delete)
     txn = blocking(KeyClient.txn)

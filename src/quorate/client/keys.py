@@ -9,6 +9,7 @@ from quorate.client.channel import Channel
 from quorate.client.errors import EtcdError
 from quorate.client.ops import Order, Target, range_request
 from quorate.client.ranges import Data, as_bytes, span
+from quorate.client.scan import Scan
 from quorate.client.watch import Watcher
 from quorate.errors import UNIMPLEMENTED
 from quorate.proto import kv_pb2
@@ -89,6 +90,30 @@ class KeyClient:
                 if error.code != UNIMPLEMENTED:
                     raise
         return await self.channel.unary(methods.RANGE, request, timeout_s)
+
+    def scan(
+        self,
+        key: Data,
+        end: Data | None = None,
+        *,
+        prefix: bool = False,
+        from_key: bool = False,
+        revision: int = 0,
+        keys_only: bool = False,
+        page_size: int = 5000,
+        timeout_s: float | None = None,
+    ) -> Scan:
+        """Iterate over a range of any size, in key order and at one revision. The arguments are as for `range`.
+
+        One page is in memory at a time. It has at most `page_size` keys, and about 4 MB if the values are of similar
+        size. `timeout_s` applies to each page.
+        """
+        if page_size < 1:
+            raise ValueError("page_size must be at least 1")
+        request = range_request(
+            key, end, prefix=prefix, from_key=from_key, limit=page_size, revision=max(revision, 0), keys_only=keys_only
+        )
+        return Scan(self.channel, request, timeout_s)
 
     async def put(
         self,

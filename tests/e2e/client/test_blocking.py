@@ -17,7 +17,7 @@ from tests.e2e.client.resources import resources
 from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 
-CLASSES = ("Client", "Watcher", "Lease", "Mirror", "Lock", "Election", "Barrier", "Transaction", "Transactions")
+CLASSES = ("Client", "Watcher", "Lease", "Mirror", "Lock", "Election", "Barrier", "Transaction", "Transactions", "Scan")
 WITHOUT_TIMEOUT = {"close", "request_progress"}  # these methods wait for no response, so they need no timeout
 
 

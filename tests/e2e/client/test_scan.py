@@ -1,0 +1,39 @@
+"""`scan` reads a range in bounded pages, at one revision."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from quorate.client import BlockingClient, Client, CompactedError, scan
+
+
+def test_scan_returns_the_state_at_its_first_page_or_raises(member):
+    with BlockingClient(member.endpoint) as client:
+        for key in (b"a", b"a\0", b"b", b"c", b"\xff"):
+            client.put(b"scan/" + key, key)
+        expected = client.range("scan/", prefix=True)
+        first, second = [client.scan("scan/", prefix=True, page_size=1) for _ in range(2)]
+        assert next(first) == next(second) == expected.kvs[0]
+        revision = client.delete("scan/", prefix=True).header.revision
+        assert (list(first), first.revision) == (expected.kvs[1:], expected.header.revision)
+        assert list(client.scan("scan/", prefix=True)) == []
+        client.compact(revision)
+        with pytest.raises(CompactedError):
+            next(second)
+
+
+def test_scan_takes_smaller_pages_of_large_values(member, monkeypatch):
+    monkeypatch.setattr(scan, "PAGE_BYTES", 3500)
+    monkeypatch.setattr(scan, "FIRST_PAGE_KEYS", 1)
+
+    async def page_sizes():
+        async with Client(member.endpoint) as client:
+            for number in range(10):
+                await client.put(f"large/{number}", bytes(1000))
+            values = client.scan("large/", prefix=True)
+            return [len(values._page) + 1 async for _ in values]
+
+    sizes = asyncio.run(page_sizes())
+    assert (len(sizes), max(sizes)) == (10, 3)
