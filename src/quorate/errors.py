@@ -42,6 +42,9 @@ class RpcError(Exception):
         self.code = code
         self.text = text
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.code, self.text)
+
 
 _STATUS: Final = "rpc error: code = "
 _DESCRIPTION: Final = " desc = "
@@ -72,6 +75,9 @@ class CorruptError(Exception):
         self.path = path
         self.offset = offset
         self.text = text
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.path, self.offset, self.text)
 
 
 _STORAGE_MARK: Final = "from_storage"

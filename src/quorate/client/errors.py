@@ -33,6 +33,16 @@ class EtcdError(Exception):
         self.text = text
         self.maybe_applied = maybe_applied
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return _rebuild, (type(self), self.args), vars(self)
+
+
+def _rebuild(kind: type[EtcdError], args: tuple[object, ...]) -> EtcdError:
+    """Create an error for pickle or copy. The parameters of the constructors differ from `args`."""
+    error = (OSError if issubclass(kind, OSError) else Exception).__new__(kind)
+    error.args = args
+    return error
+
 
 class ClosedError(EtcdError, RuntimeError):
     """The client is closed, or was closed while the call was waiting."""

@@ -7,6 +7,7 @@ existing `except` clauses keep working, and other programs do not need grpcio.
 from __future__ import annotations
 
 import sys
+from functools import cache
 from typing import Any, Final
 
 _CODES: Final = (
@@ -40,6 +41,20 @@ class RpcError(Exception):
 
     def details(self) -> str:
         return str(self)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        build = new_rpc_error if type(self).__module__ == __name__ and type(self) is not RpcError else type(self)
+        return build, (self._code, str(self), self.maybe_applied), vars(self)
+
+
+@cache
+def _error_class(grpc: Any) -> type[RpcError]:
+    return RpcError if grpc is None else type("RpcError", (RpcError, grpc.RpcError), {})
+
+
+def new_rpc_error(code: int, details: str, maybe_applied: bool) -> RpcError:
+    """Return an RpcError that is also grpcio's, if this process has imported grpcio."""
+    return _error_class(sys.modules.get("grpc"))(code, details, maybe_applied)
 
 
 class Etcd3Exception(Exception):  # noqa: N818
@@ -82,3 +97,6 @@ class RevisionCompactedError(Etcd3Exception):
     def __init__(self, compacted_revision: int) -> None:
         self.compacted_revision = compacted_revision
         super().__init__()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.compacted_revision,), vars(self)

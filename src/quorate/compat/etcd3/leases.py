@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.compat.etcd3.base import BaseClient, translated
+from quorate.compat.etcd3.bound import Bound
 from quorate.proto import rpc_pb2 as pb
 
 
-class Lease:
+class Lease(Bound):
     """A lease: `id`, and `ttl` in seconds as granted."""
+
+    _client_attribute = "etcd_client"
 
     def __init__(self, lease_id: int, ttl: int, etcd_client: LeaseClient) -> None:
         self.id = lease_id

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.compat.etcd3.base import BaseClient
+from quorate.compat.etcd3.bound import Bound
 from quorate.proto import rpc_pb2 as pb
 
 _ALARMS: Final = {"none": pb.NONE, "no space": pb.NOSPACE}
@@ -17,8 +18,10 @@ _ACTIONS: Final = {
 }
 
 
-class Member:
+class Member(Bound):
     """A member: `id`, `name`, `peer_urls`, `client_urls`."""
+
+    _client_attribute = "_etcd_client"
 
     def __init__(
         self, id: int, name: str, peer_urls: Sequence[str], client_urls: Sequence[str], etcd_client: MemberClient

@@ -8,17 +8,15 @@ A failed call raises `exceptions.RpcError`.
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Iterable, Iterator
-from functools import cache
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from quorate import errors
 from quorate.client import BlockingClient, EtcdError, methods
 from quorate.client.blocking import BlockingWatcher
 from quorate.client.method import Message, Method
 from quorate.client.watch import Watcher
-from quorate.compat.etcd3.exceptions import RpcError
+from quorate.compat.etcd3.exceptions import RpcError, new_rpc_error
 from quorate.proto import rpc_pb2 as pb
 
 Answer = TypeVar("Answer")
@@ -30,14 +28,9 @@ UNLIMITED_S: Final = 86_400.0
 HASH: Final = Method("/etcdserverpb.Maintenance/Hash", pb.HashResponse.FromString, read=True)
 
 
-@cache
-def _error_class(grpc: Any) -> type[RpcError]:
-    return RpcError if grpc is None else type("RpcError", (RpcError, grpc.RpcError), {})
-
-
 def rpc_error(error: EtcdError) -> RpcError:
     """Convert an EtcdError to the error that grpcio would raise."""
-    return _error_class(sys.modules.get("grpc"))(error.code, error.text, error.maybe_applied)
+    return new_rpc_error(error.code, error.text, error.maybe_applied)
 
 
 class Rpc(Generic[Answer]):
