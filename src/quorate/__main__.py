@@ -1,6 +1,10 @@
 """`python -m quorate` runs the `quorate` command."""
 
-from quorate.cli.quorate.main import main
-
 if __name__ == "__main__":
+    try:
+        from quorate.cli.quorate.main import main
+    except ModuleNotFoundError as error:
+        if error.name != "quorate.cli":
+            raise
+        raise SystemExit("the package quorate-client has no commands; install the package quorate instead") from None
     main()

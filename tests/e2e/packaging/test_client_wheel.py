@@ -58,3 +58,13 @@ def test_client_wheel_works_with_only_protobuf_installed(wheel: Path, tmp_path: 
         command = [tmp_path / "env" / "bin" / "python", "-I", "-c", PROGRAM, member.endpoint]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.stdout == "b'v' b'v' None\n", done.stderr
+    done = subprocess.run([command[0], "-I", "-m", "quorate"], capture_output=True, text=True, check=False, timeout=60)
+    assert (done.returncode, done.stderr.count("\n"), "has no commands" in done.stderr) == (1, 1, True)
+
+
+def test_every_module_of_the_client_wheel_can_be_imported(wheel: Path, tmp_path: Path) -> None:
+    shutil.unpack_archive(wheel, tmp_path, "zip")
+    modules = [".".join(each.relative_to(tmp_path).with_suffix("").parts) for each in tmp_path.rglob("[!_]*.py")]
+    program = f"import {', '.join(modules)}, quorate.__main__; print(quorate.__path__[0])"
+    done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.stdout == f"{tmp_path}/quorate\n", done.stderr
