@@ -80,7 +80,7 @@ class Channel:
         token: str = "",
     ) -> None:
         targets = _parse(split_endpoints(endpoints), tls)
-        self.picker = Picker(targets, random.randrange(len(targets)))
+        self.picker = Picker(targets, random.SystemRandom().randrange(len(targets)))
         if tls is not None:
             tls.context()  # report unusable files now, not at the first call
         self.timeout_s = timeout_s
@@ -456,4 +456,4 @@ def _token_fields(token: bytes | None) -> list[Field]:
 
 
 async def _pause(attempt: int) -> None:
-    await asyncio.sleep(backoff_s(attempt) * random.uniform(0.8, 1.2))
+    await asyncio.sleep(backoff_s(attempt) * random.SystemRandom().uniform(0.8, 1.2))

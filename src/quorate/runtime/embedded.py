@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import socket
+import stat
 import threading
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.log.zap import ZapLog
@@ -28,6 +31,8 @@ class MemberThread:
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="member", daemon=True)
         self._error: BaseException | None = None
+        self.is_inherited = False
+        """Whether the member runs in a process from which this one was forked."""
 
     def start(self, timeout_s: float = 30.0) -> MemberThread:
         """Start, and wait until clients are served. Raises as `begin` does."""
@@ -41,6 +46,7 @@ class MemberThread:
         Raises the error that prevented the start. After a timeout, stops the member and raises TimeoutError.
         """
         self.member.on_ready = self._ready.set
+        _RUNNING.add(self)
         self._thread.start()
         self._wait(self._begun, timeout_s)
 
@@ -62,7 +68,9 @@ class MemberThread:
             raise TimeoutError(f"the member is not ready after {timeout_s:g} s; see its log")
 
     def stop(self, timeout_s: float = 30.0) -> None:
-        """Stop, and wait until everything is closed."""
+        """Stop, and wait until everything is closed. In a forked child, do nothing."""
+        if self.is_inherited:
+            return
         with suppress(RuntimeError):  # the loop has just been closed
             self.loop.aio.call_soon_threadsafe(self.member.stop, self.loop.stop)
         if not self._stopped.wait(timeout_s):
@@ -78,6 +86,7 @@ class MemberThread:
             self._error = error
         finally:
             self.loop.close()
+            _RUNNING.discard(self)
             self._stopped.set()
             self._begun.set()
             self._ready.set()
@@ -87,3 +96,38 @@ class MemberThread:
         self.exit_code = code
         self._error = self._error or RuntimeError("the member stopped after a fatal error; see its log")
         self.loop.stop()
+
+
+_RUNNING: Final[set[MemberThread]] = set()
+
+
+def _release_ports() -> None:
+    """In a forked child, let go of the members' sockets, so that the parent can close and bind them again."""
+    addresses = []
+    for thread in _RUNNING:  # they stay in the set, because a finalizer would act on the parent's event loop
+        if not thread.is_inherited:
+            thread.is_inherited, ports = True, thread.member.listeners
+            addresses += [each.address for each in (*ports.peers, *ports.clients, *ports.web, *ports.metrics)]
+    if not addresses:
+        return
+    # Each descriptor is replaced rather than closed, because its owner may still close that number.
+    with open(os.devnull) as null:
+        for descriptor in map(int, os.listdir("/dev/fd")):
+            with suppress(OSError):
+                if stat.S_ISSOCK(os.fstat(descriptor).st_mode) and _is_bound_to(descriptor, addresses):
+                    os.dup2(null.fileno(), descriptor, inheritable=False)
+
+
+def _is_bound_to(descriptor: int, addresses: list[Any]) -> bool:
+    """Return whether a socket listens at one of the addresses, or was accepted there."""
+    if os.get_blocking(descriptor):  # none of a member's is; wrapping it could change a flag that the parent shares
+        return False
+    with socket.socket(fileno=os.dup(descriptor)) as sock:
+        own = sock.getsockname()
+        if sock.type != socket.SOCK_STREAM:
+            return False
+    wildcards = [("0.0.0.0", own[1]), ("::", own[1], 0, 0)] if isinstance(own, tuple) else []
+    return any(each in addresses for each in (own, *wildcards))
+
+
+os.register_at_fork(after_in_child=_release_ports)

@@ -44,6 +44,7 @@ class Port:
     def __init__(self, url: Url, sock: socket.socket, allow_plaintext: bool) -> None:
         self.url = url
         self.sock = sock
+        self.address = sock.getsockname()
         self.allow_plaintext = allow_plaintext
         self.listener: Listener | None = None
         self._file = self._identity()

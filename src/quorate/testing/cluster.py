@@ -130,4 +130,8 @@ class EmbeddedCluster:
 
 def _in_parallel(call: Callable[[EmbeddedMember], None], members: list[EmbeddedMember]) -> None:
     with ThreadPoolExecutor(len(members)) as pool:
-        list(pool.map(call, members))
+        try:
+            results = pool.map(call, members)
+        except RuntimeError:  # the interpreter is exiting, and starts no more threads
+            results = map(call, members)
+        list(results)

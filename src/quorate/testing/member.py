@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import shutil
 import socket
@@ -33,7 +34,7 @@ FREEING_S = 30.0  # how long `clear` waits for disk space to be freed
 def free_port() -> int:
     """Return a free port below the kernel's range of ephemeral ports."""
     while True:
-        port = random.randrange(10_000, 32_000)
+        port = random.SystemRandom().randrange(10_000, 32_000)  # test workers may share a seed
         if is_free(port):
             return port
 
@@ -76,6 +77,7 @@ class EmbeddedMember:
         self._temporary = None if data_dir is not None else tempfile.mkdtemp(prefix="quorate-")
         self._wanted_ports = (client_port, peer_port)
         self._fsync = data_dir is not None if fsync is None else fsync
+        self._process = os.getpid()
         self._thread: MemberThread | None = None
         self._log: ZapLog | None = None
         self.name = name
@@ -220,6 +222,8 @@ class EmbeddedMember:
 
     def stop(self, timeout_s: float = 30.0) -> None:
         """Stop gracefully, as on SIGTERM: finish calls and flush everything to disk. Raises `TimeoutError`."""
+        if self._thread is not None and self._thread.is_inherited:
+            return
         thread, self._thread = self._thread, None
         try:
             if thread is not None:
@@ -231,6 +235,8 @@ class EmbeddedMember:
 
     def restart(self) -> None:
         """Stop and start on the same directory and ports."""
+        if self._thread is not None and self._thread.is_inherited:
+            raise RuntimeError("cannot restart the member after a fork: it runs in the parent process")
         self.stop()
         self.start()
 
@@ -239,7 +245,7 @@ class EmbeddedMember:
         try:
             self.stop()
         finally:
-            if self._temporary is not None:
+            if self._temporary is not None and self._process == os.getpid():
                 shutil.rmtree(self._temporary, ignore_errors=True)
 
     def __enter__(self) -> EmbeddedMember:
@@ -269,7 +275,7 @@ class EmbeddedMember:
                 pass
             else:
                 return
-        if self._temporary is None:
+        if self._temporary is None or self._process != os.getpid():
             raise RuntimeError(f"cannot clear {self.data_dir} while authentication is enabled; disable it first")
         self.stop()
         shutil.rmtree(self.data_dir)
