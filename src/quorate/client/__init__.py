@@ -6,7 +6,7 @@ Reading order:
 - Calls: `method` and `methods` (the RPCs), `policy` (failover and retry rules), `channel` (connections and logins),
   `retry` (idempotent operations), `tracing`.
 - Transport: `target` (endpoints and TLS), `link` (an asyncio connection).
-- The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`.
+- The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`, with `callbacks` in other threads.
 - For etcdctl: `direct` (a connection without asyncio), `kv_codec` (messages without protobuf).
 
 Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
         LeaseLostError,
         NoLeaderError,
         PermissionDeniedError,
+        RestoredError,
         SnapshotError,
     )
     from quorate.client.lease import Lease
@@ -77,6 +78,7 @@ __all__ = [
     "Mirror",
     "NoLeaderError",
     "PermissionDeniedError",
+    "RestoredError",
     "SnapshotError",
     "TlsOptions",
     "Transaction",

@@ -1,8 +1,9 @@
 """A dictionary that follows the keys under a prefix across reconnects, restarts and compactions.
 
 The mirror reads the prefix page by page at one revision, then watches from the next. If that history has been
-compacted, it reads the prefix again and reports the differences as changes. It applies whole revisions, so the
-dictionary always equals the store at `revision`.
+compacted, or the cluster was restored, it reads the prefix again and reports the differences as changes. It applies
+whole revisions, so the dictionary always equals the store at `revision`. It applies the next update only after
+`on_change` has returned.
 
 Revisions that changed only other keys produce no event, so `wait_for` compares with the store. If the store has the
 same number of keys under the prefix, and none was written after the mirror's revision, the mirror is also valid at the
@@ -13,18 +14,25 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from functools import partial
+from inspect import iscoroutine
+from typing import Final, TypeVar, overload
 
-from quorate.client.errors import ClosedError, CompactedError, EtcdError
+from quorate import errors
+from quorate.client.callbacks import CallbackThread, report
+from quorate.client.caller import WAITING, Caller, current_caller
+from quorate.client.errors import ClosedError, CompactedError, EtcdError, RestoredError
 from quorate.client.keys import KeyClient
 from quorate.client.policy import backoff_s
 from quorate.client.ranges import Data, as_bytes, prefix_end
 from quorate.client.retry import is_transient, retry_idempotent
+from quorate.client.watch import History
 from quorate.proto.kv_pb2 import Event
 
 PAGE_KEYS: Final = 1000
 Changes = dict[bytes, bytes | None]  # None: the key was deleted
+Default = TypeVar("Default")
 
 
 class Mirror(Mapping[bytes, bytes]):
@@ -41,6 +49,10 @@ class Mirror(Mapping[bytes, bytes]):
         self._on_change = on_change
         self._values: dict[bytes, bytes] = {}
         self._revision = 0
+        self._reported = 0  # the revision up to which `on_change` has returned; 0 while reloading after a restore
+        self._history = History()
+        self._callbacks: CallbackThread | None = None  # only with a blocking client
+        self._calling: Caller | None = None  # the task or thread that is running `on_change`
         self._lock = threading.Lock()  # keeps values and revision consistent for readers in other threads
         self._failure: EtcdError | None = None
         self._advanced = asyncio.Event()
@@ -60,9 +72,13 @@ class Mirror(Mapping[bytes, bytes]):
 
     async def wait_for(self, revision: int, *, timeout_s: float | None = None) -> None:
         """Wait until the mirror has reached `revision`, such as that of a write. Raises `TimeoutError`, `EtcdError`."""
+        if self._calling is current_caller():
+            if self.revision < revision:
+                raise RuntimeError("cannot wait for a mirror in its own on_change callback: it would deadlock")
+            return
         attempt = 0
         async with asyncio.timeout(timeout_s):
-            while self.revision < revision:
+            while min(self.revision, self._reported) < revision:
                 self._advanced.clear()
                 try:
                     async with asyncio.timeout(backoff_s(attempt)):
@@ -75,14 +91,25 @@ class Mirror(Mapping[bytes, bytes]):
         self._check()
         return self._values[as_bytes(key)]
 
-    def get(self, key: Data, default: bytes | None = None) -> bytes | None:  # type: ignore[override]
+    @overload
+    def get(self, key: Data) -> bytes | None: ...
+    @overload
+    def get(self, key: Data, default: Default) -> bytes | Default: ...
+    def get(self, key: Data, default: Default | None = None) -> bytes | Default | None:
         """Return a key's value, or `default`."""
         self._check()
         return self._values.get(as_bytes(key), default)
 
+    def items(self) -> ItemsView[bytes, bytes]:
+        """Return a view of the keys and values. Each iteration sees one revision, even if the mirror changes."""
+        return _Items(self)
+
+    def values(self) -> ValuesView[bytes]:
+        """Return a view of the values. Each iteration sees one revision, even if the mirror changes."""
+        return _Values(self)
+
     def __iter__(self) -> Iterator[bytes]:
-        self._check()
-        return iter(list(self._values))
+        return iter(self.snapshot()[1])
 
     def __len__(self) -> int:
         self._check()
@@ -90,8 +117,14 @@ class Mirror(Mapping[bytes, bytes]):
 
     async def __aenter__(self) -> Mirror:
         self._failure = None
-        await self._read()
+        self._callbacks = CallbackThread() if self._on_change is not None and WAITING.get() is not None else None
+        try:
+            await self._read()
+        except BaseException as error:
+            self._fail(error)
+            raise
         self._task = self._client.channel.start_task(self._follow())
+        self._task.add_done_callback(lambda task: self._fail(ClosedError() if task.cancelled() else task.exception()))
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -100,62 +133,80 @@ class Mirror(Mapping[bytes, bytes]):
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
+        if self._callbacks is not None:
+            await self._callbacks.drain()
 
     def _check(self) -> None:
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
+    def _fail(self, error: BaseException | None) -> None:
+        """Make all later reads raise, because nothing updates the mirror any more."""
+        if isinstance(error, EtcdError):
+            failure = error
+        else:
+            failure = EtcdError(errors.INTERNAL, f"the mirror stopped after {error!r}; open a new mirror")
+            failure.__cause__ = error
+        self._failure = self._failure or failure
+        self._advanced.set()
+        if self._callbacks is not None:
+            self._callbacks.stop()
+
     async def _follow(self) -> None:
         try:
-            while True:
+            while self._failure is None:
                 try:
                     await self._watch()
-                except CompactedError:
+                except CompactedError as error:
+                    if isinstance(error, RestoredError):
+                        self._reported = 0
                     await retry_idempotent(self._read)
-        except asyncio.CancelledError:
-            if self._client.channel.closing:
-                self._failure = ClosedError()
+        except (SystemExit, KeyboardInterrupt) as error:  # these stop the loop before the task's done callback runs
+            self._fail(error)
             raise
-        except EtcdError as error:
-            self._failure = error
-        finally:
-            self._advanced.set()
 
     async def _watch(self) -> None:
         watcher = self._client.watch(self._prefix, prefix=True, start_revision=self._revision + 1)
+        watcher._history = self._history  # includes the revisions that the mirror knows from reads
         try:
             async for batch in watcher:
                 events = [event for event in batch.events if event.kv.mod_revision > self._revision]
                 if events:
                     changes = {event.kv.key: event.kv.value if event.type == Event.PUT else None for event in events}
-                    self._apply(changes, events[-1].kv.mod_revision)
+                    await self._apply(changes, events[-1].kv.mod_revision)
+                if self._failure is not None:  # the callback has suppressed the cancellation
+                    return
         finally:
             await watcher.close()
 
     async def _read(self) -> None:
         """Read the whole prefix and apply the differences."""
         values: dict[bytes, bytes] = {}
-        revision = 0
+        history = History()
         start = self._prefix or b"\0"
         end = prefix_end(self._prefix)
         while True:
             try:
-                page = await self._client.range(start, end, limit=PAGE_KEYS, revision=revision)
+                page = await self._client.range(start, end, limit=PAGE_KEYS, revision=history.revision)
+                if history.is_other_cluster(page.header):
+                    raise RestoredError
             except CompactedError:  # between two pages
-                values, revision, start = {}, 0, self._prefix or b"\0"
+                values, history, start = {}, History(), self._prefix or b"\0"
                 continue
-            revision = revision or page.header.revision
+            if not history.revision:
+                history = History(page.header.cluster_id, page.header.revision)
             values.update({kv.key: kv.value for kv in page.kvs})
             if not page.more:
                 break
             start = page.kvs[-1].key + b"\0"
         changes: Changes = dict.fromkeys(self._values.keys() - values.keys())
         changes.update({key: value for key, value in values.items() if self._values.get(key) != value})
-        self._apply(changes, revision)
+        self._history = history
+        await self._apply(changes, history.revision)
 
     async def _compare(self) -> None:
         """Advance to the store's revision if no key under the prefix has changed up to it."""
-        revision = self._revision
+        revision, history = self._revision, self._history
         try:
             found = await self._client.range(
                 self._prefix, prefix=True, min_mod_revision=revision + 1, keys_only=True, limit=1
@@ -164,10 +215,14 @@ class Mirror(Mapping[bytes, bytes]):
             if not is_transient(error):
                 raise
             return
-        if self._revision == revision and not found.kvs and found.count == len(self._values):
-            self._apply({}, found.header.revision)
+        if history is not self._history or history.is_other_cluster(found.header):
+            return  # the response and the contents may be from different sides of a restore
+        is_idle = self._revision == self._reported == revision
+        if is_idle and found.header.revision >= history.revision and not found.kvs and found.count == len(self._values):
+            history.record(found.header)
+            await self._apply({}, found.header.revision)
 
-    def _apply(self, changes: Changes, revision: int) -> None:
+    async def _apply(self, changes: Changes, revision: int) -> None:
         with self._lock:
             for key, value in changes.items():
                 if value is None:
@@ -175,11 +230,36 @@ class Mirror(Mapping[bytes, bytes]):
                 else:
                     self._values[key] = value
             self._revision = revision
-        self._advanced.set()
         if changes and self._on_change is not None:
-            try:
-                self._on_change(changes)
-            except Exception as error:
-                # Report the user's exception as asyncio does for callbacks, and keep following.
-                context = {"message": "exception in the on_change callback of a mirror", "exception": error}
-                asyncio.get_running_loop().call_exception_handler(context)
+            await self._notify(partial(self._on_change, changes))
+        self._reported = revision
+        self._advanced.set()
+
+    async def _notify(self, callback: Callable[[], object]) -> None:
+        self._calling = asyncio.current_task() if self._callbacks is None else self._callbacks.thread
+        try:
+            if self._callbacks is not None:
+                await self._callbacks.call(callback)
+            elif iscoroutine(result := callback()):
+                await result
+        except Exception as error:
+            report(asyncio.get_running_loop(), error)
+        finally:
+            self._calling = None
+
+
+class _Items(ItemsView[bytes, bytes]):
+    _mapping: Mirror
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        return iter(self._mapping.snapshot()[1].items())
+
+
+class _Values(ValuesView[bytes]):
+    _mapping: Mirror
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._mapping.snapshot()[1].values())
+
+    def __contains__(self, value: object) -> bool:
+        return any(each == value for each in self)

@@ -7,6 +7,10 @@ delivered event, the revision at creation, and each periodic progress notificati
 request does not advance it, because servers before 3.5.8 may send that ahead of pending events. Like etcd's client, the
 watcher does not ask for fragments: etcd takes minutes to fragment a large response.
 
+A new stream may reach a cluster that was restored from a backup, where revisions have another meaning. The watcher
+raises RestoredError if the cluster ID has changed, or if the revision is lower than one that it has seen. A member may
+only lag, so a linearizable read must confirm the lower revision.
+
 The stream requires a leader (`hasleader`), so a partitioned member closes it and the watch fails over.
 """
 
@@ -19,10 +23,11 @@ from dataclasses import dataclass
 
 from quorate import errors
 from quorate.client.channel import REQUIRE_LEADER, Channel
-from quorate.client.errors import CompactedError, public
+from quorate.client.errors import CompactedError, RestoredError, public
 from quorate.client.link import Stream
-from quorate.client.methods import WATCH
+from quorate.client.methods import RANGE, WATCH
 from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch
+from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
@@ -41,6 +46,22 @@ class WatchBatch:
     events: list[Event]
 
 
+@dataclass
+class History:
+    """The cluster that has responded so far, and the highest revision that it has reported."""
+
+    cluster_id: int = 0
+    revision: int = 0
+
+    def is_other_cluster(self, header: pb.ResponseHeader) -> bool:
+        return self.cluster_id != 0 and header.cluster_id not in (0, self.cluster_id)
+
+    def record(self, header: pb.ResponseHeader) -> None:
+        if header.cluster_id:  # a header that a gRPC proxy builds has no ID, and may have a future revision
+            self.cluster_id = header.cluster_id
+            self.revision = max(self.revision, header.revision)
+
+
 class Watcher:
     """An asynchronous iterator of `WatchBatch`. `Client.watch` returns it.
 
@@ -54,6 +75,8 @@ class Watcher:
         self._request = request
         self._next_revision = request.start_revision
         self._stream: Stream | None = None
+        self._history = History()
+        self._maybe_restored = False  # the stream began at a lower revision, and no read has checked that yet
         self._created = False
         self._closed = False
         self._logins = 0
@@ -101,7 +124,8 @@ class Watcher:
         """Wait for the next batch, or return `None` once the watcher is closed.
 
         Raises `TimeoutError` after `timeout_s`, which leaves the watch open. Raises `CompactedError` if the events it
-        needs have been compacted, and `EtcdError` if the server cancels the watch.
+        needs have been compacted, its subclass `RestoredError` if the cluster was restored from a backup, and
+        `EtcdError` if the server cancels the watch.
         """
         if self._undelivered:
             return self._undelivered.pop()
@@ -144,6 +168,8 @@ class Watcher:
 
     async def _receive(self) -> WatchBatch | None:
         """Process one response. Return None if it has nothing for the caller."""
+        if self._maybe_restored:
+            await self._check_revision()
         stream = self._stream if self._stream is not None else await self._open()
         try:
             data = await stream.next()
@@ -154,6 +180,16 @@ class Watcher:
             await self._broken(None)
             return None
         return self._take(WATCH.decode(data))
+
+    async def _check_revision(self) -> None:
+        """Raise RestoredError if the whole cluster, and not just one member, is behind the revisions seen so far."""
+        seen = self._history.revision
+        request = pb.RangeRequest(key=self._request.key or b"\0", count_only=True)
+        header = (await retry_idempotent(lambda: self._channel.unary(RANGE, request))).header
+        self._maybe_restored = False
+        if header.revision < seen or self._history.is_other_cluster(header):
+            self._stop()
+            raise RestoredError
 
     async def _open(self) -> Stream:
         self._link, self._stream = await self._channel.stream(WATCH, REQUIRE_LEADER)
@@ -184,7 +220,14 @@ class Watcher:
         await asyncio.sleep(backoff_s(self._failures))
 
     def _take(self, response: pb.WatchResponse) -> WatchBatch | None:
+        if self._history.is_other_cluster(response.header):
+            self._stop()
+            raise RestoredError
+        # A gRPC proxy may confirm a watch with its start revision, which the store need not have reached.
+        is_echo = response.created and response.header.revision == self._request.start_revision
+        self._history.record(pb.ResponseHeader(cluster_id=response.header.cluster_id) if is_echo else response.header)
         if response.created and not response.canceled:
+            self._maybe_restored = response.header.revision < self._history.revision or (is_echo and self._created)
             self._created = True
             self._logins = 0
             if self._next_revision == 0:

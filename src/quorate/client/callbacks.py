@@ -1,0 +1,80 @@
+"""Runs a program's callbacks outside the blocking client's event loop, which must stay free to renew leases."""
+
+from __future__ import annotations
+
+import asyncio
+import queue
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import copy_context
+from inspect import iscoroutine
+from typing import Final
+from weakref import WeakSet
+
+from quorate.client.caller import WAITING
+from quorate.client.policy import GRACE_S
+
+POLL_INTERVAL_S: Final = 0.01
+_CALLBACK_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
+
+
+def complete(result: object) -> None:
+    """If a callback has returned a coroutine, run the coroutine to its end. This blocks the calling thread."""
+    if not iscoroutine(result):
+        return
+    # Green threads share one running loop. The loop of another callback may stop at any time, so wait until it has.
+    while (loop := asyncio._get_running_loop()) in _CALLBACK_LOOPS:
+        time.sleep(POLL_INTERVAL_S)
+    if loop is None:
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            _CALLBACK_LOOPS.add(runner.get_loop())
+            runner.run(result)
+    else:
+        asyncio.run_coroutine_threadsafe(result, loop).result()
+
+
+class CallbackThread:
+    """A daemon thread that runs one callback at a time. An executor's thread would delay the interpreter's exit."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._calls: queue.Queue[Callable[[], object] | None] = queue.Queue()
+        self._idle = asyncio.Event()
+        self._idle.set()
+        self.thread = threading.Thread(
+            target=copy_context().run, args=(self._serve,), name="quorate-callback", daemon=True
+        )
+        self.thread.start()
+
+    async def call(self, callback: Callable[[], object]) -> None:
+        """Run a callback, and wait until it has returned. Its exception is logged."""
+        self._idle.clear()
+        self._calls.put(callback)
+        await self._idle.wait()
+
+    def stop(self) -> None:
+        """Let the thread exit after the current callback."""
+        self._calls.put(None)
+
+    async def drain(self) -> None:
+        """Wait briefly until the current callback has returned."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_S):
+                await self._idle.wait()
+
+    def _serve(self) -> None:
+        WAITING.set(None)
+        while (callback := self._calls.get()) is not None:
+            try:
+                complete(callback())
+            except BaseException as error:  # SystemExit would only stop this thread
+                report(self._loop, error)
+            with suppress(RuntimeError):  # the client is closed
+                self._loop.call_soon_threadsafe(self._idle.set)
+
+
+def report(loop: asyncio.AbstractEventLoop, error: BaseException) -> None:
+    """Log the exception of a mirror's callback, as asyncio does for its own callbacks."""
+    loop.call_exception_handler({"message": "exception in the on_change callback of a mirror", "exception": error})
