@@ -22,6 +22,8 @@ class Event:
         self._event = event
 
     def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):  # pickle and copy look up their hooks before `_event` is set
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         if name.startswith("prev_"):
             return getattr(self._event.prev_kv, name.removeprefix("prev_"))
         return getattr(self._event.kv, name)

@@ -11,7 +11,7 @@ import uuid
 from contextlib import suppress
 
 from quorate.client.ranges import Data
-from quorate.compat.etcd3.exceptions import LockTimeoutError, WatchTimedOut
+from quorate.compat.etcd3.exceptions import LockTimeoutError, RevisionCompactedError, WatchTimedOut
 from quorate.compat.etcd3.keys import KeyClient
 from quorate.compat.etcd3.leases import Lease, LeaseClient
 from quorate.compat.etcd3.watch import WatchClient
@@ -42,7 +42,7 @@ class Lock:
             if left is not None and left <= 0:
                 return False
             # Watch from the revision after the attempt, so that no release is missed. On a timeout, try once more.
-            with suppress(WatchTimedOut):
+            with suppress(WatchTimedOut, RevisionCompactedError):
                 self.etcd_client.watch_once(
                     self.key, left, start_revision=revision + 1, filters=[pb.WatchCreateRequest.NOPUT]
                 )

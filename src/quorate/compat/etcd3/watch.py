@@ -11,7 +11,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TypedDict, Unpack
@@ -19,6 +19,7 @@ from typing import TypedDict, Unpack
 from quorate import errors
 from quorate.client import CompactedError, EtcdError
 from quorate.client.blocking import BlockingWatcher
+from quorate.client.callbacks import complete
 from quorate.client.ranges import Data, as_bytes, span
 from quorate.compat.etcd3 import exceptions
 from quorate.compat.etcd3.base import BaseClient, translated
@@ -49,6 +50,17 @@ class WatchOptions(TypedDict, total=False):
     progress_notify: bool
     filters: Sequence[pb.WatchCreateRequest.FilterType] | None
     prev_kv: bool
+
+
+class _Inbox:
+    """A callback that only queues responses. It does not wait for other callbacks, because one may be its reader."""
+
+    def __init__(self, create_timeout: float | None = None) -> None:
+        self.create_timeout = create_timeout
+        self.responses: queue.SimpleQueue[WatchResponse | Exception | None] = queue.SimpleQueue()
+
+    def __call__(self, response: WatchResponse | Exception) -> None:
+        self.responses.put(response)
 
 
 @dataclass(eq=False)
@@ -92,6 +104,8 @@ class Watcher:
             filters=filters or (),
             prev_kv=prev_kv,
         )
+        limits = (self.timeout, callback.create_timeout if isinstance(callback, _Inbox) else None)
+        timeout = min((limit for limit in limits if limit is not None), default=None)
         begun_s = time.monotonic()
         watch = _Watch(self._watch_stub.Watch(request), callback)
         if self.timeout is not None and time.monotonic() - begun_s >= self.timeout:
@@ -105,7 +119,7 @@ class Watcher:
                 target=self._run, args=(watch_id, watch), name=f"etcd3-watch-{watch_id}", daemon=True
             ).start()
             try:
-                self._new_watch_cond.wait_for(lambda: watch.created, self.timeout)
+                self._new_watch_cond.wait_for(lambda: watch.created, timeout)
                 if watch.error is not None:
                     raise watch.error
                 if not watch.created:
@@ -159,15 +173,17 @@ class Watcher:
             return rpc_error(error)
         except RuntimeError:
             pass  # the client is closed
+        except Exception as error:
+            return error
         return rpc_error(EtcdError(errors.CANCELED, "Channel closed!"))
 
     def _call(self, watch: _Watch, what: WatchResponse | Exception) -> None:
-        with self._calling:
+        with nullcontext() if isinstance(watch.callback, _Inbox) else self._calling:
             if watch.canceled:
                 return
             try:
-                watch.callback(what)
-            except Exception:
+                complete(watch.callback(what))
+            except BaseException:  # SystemExit would stop this thread, and with it the watch, without an error
                 _log.exception("Watch callback failed")
 
 
@@ -212,8 +228,9 @@ class WatchClient(BaseClient):
         self, key: Data, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
         """Watch a key. Return an iterator of responses, and a function that cancels the watch."""
-        responses: queue.SimpleQueue[WatchResponse | Exception | None] = queue.SimpleQueue()
-        watch_id = self.add_watch_callback(key, responses.put, **options)
+        inbox = _Inbox()
+        responses = inbox.responses
+        watch_id = self.add_watch_callback(key, inbox, **options)
         canceled = threading.Event()
 
         def cancel() -> None:
@@ -256,10 +273,11 @@ class WatchClient(BaseClient):
         self, key: Data, timeout: float | None = None, **options: Unpack[WatchOptions]
     ) -> WatchResponse:
         """Return the first response of a watch. Raises WatchTimedOut when none comes in time."""
-        responses: queue.SimpleQueue[WatchResponse | Exception] = queue.SimpleQueue()
-        watch_id = self.add_watch_callback(key, responses.put, **options)
+        inbox, begun_s = _Inbox(timeout), time.monotonic()
+        watch_id = self.add_watch_callback(key, inbox, **options)
         try:
-            response = responses.get(timeout=timeout)
+            left_s = None if timeout is None else max(begun_s + timeout - time.monotonic(), 0)
+            response = inbox.responses.get(timeout=left_s)
         except queue.Empty:
             raise exceptions.WatchTimedOut from None
         finally:
@@ -267,6 +285,7 @@ class WatchClient(BaseClient):
         if isinstance(response, Exception):
             with translated():
                 raise response
+        assert response is not None
         return response
 
     def watch_once(self, key: Data, timeout: float | None = None, **options: Unpack[WatchOptions]) -> Event:
