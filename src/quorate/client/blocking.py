@@ -6,12 +6,13 @@ The methods take their signatures and docstrings from the asyncio classes. One c
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Self
+from typing import Any, Self, overload
 
 from quorate.client.aio import Client
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease
-from quorate.client.mirror import Mirror
+from quorate.client.mirror import Default, Mirror
+from quorate.client.ranges import Data
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.runner import Runner
 from quorate.client.scan import Scan
@@ -64,7 +65,16 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     wait_for = blocking(Mirror.wait_for)
     revision: int = forwarded(Mirror.revision)
 
-    get = direct(Mirror.get)  # type: ignore[assignment]
+    @overload
+    def get(self, key: Data) -> bytes | None: ...
+    @overload
+    def get(self, key: Data, default: Default) -> bytes | Default: ...
+    def get(self, key: Data, default: Default | None = None) -> bytes | Default | None:
+        """Return a key's value, or `default`."""
+        return self._inner.get(key, default)
+
+    items = direct(Mirror.items)
+    values = direct(Mirror.values)
     __getitem__ = direct(Mirror.__getitem__)
     __iter__ = direct(Mirror.__iter__)
     __len__ = direct(Mirror.__len__)
