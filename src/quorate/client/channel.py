@@ -48,6 +48,7 @@ from quorate.client.policy import (
     stale_credentials,
     stale_reason,
 )
+from quorate.client.process import reset_after_fork
 from quorate.client.target import Target, TlsOptions, parse_targets, split_endpoints
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -98,6 +99,12 @@ class Channel:
         self.closing = False  # no new work that needs cleanup may start
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._reset()
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Leave the connections, tasks and leases to the parent. The next call connects again."""
+        self._loop = None
         self._reset()
 
     def _reset(self) -> None:

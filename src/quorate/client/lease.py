@@ -20,6 +20,7 @@ from quorate.client.errors import ClosedError, EtcdError, LeaseLostError
 from quorate.client.link import Link, Stream
 from quorate.client.methods import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from quorate.client.policy import GRACE_S, backoff_s, clock_s
+from quorate.client.process import reset_after_fork
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -157,6 +158,13 @@ class Lease:
         self._lost = False
         self.guards: set[Guard] = set()
         self._task = channel.start_task(self._keep())
+        self._inherited = False
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Count the lease as lost, because a child cannot know whether its parent still renews it."""
+        self._inherited = self._lost = True
+        self.guards = set()
 
     @property
     def id(self) -> int:
@@ -199,6 +207,8 @@ class Lease:
 
     async def revoke(self, *, timeout_s: float | None = None) -> None:
         """Revoke the lease and delete its keys. It is not an error if the lease no longer exists."""
+        if self._inherited:
+            raise RuntimeError(f"cannot revoke lease {self._id:x} after fork: it belongs to the parent process")
         self._end()
         await revoke(self._channel, self._id, self._channel.timeout_s if timeout_s is None else timeout_s)
 
@@ -207,6 +217,8 @@ class Lease:
 
         The revocation continues in the background. If it never succeeds, the lease expires.
         """
+        if self._inherited:
+            return
         self._end()
         limit_s = max(self._until_s - clock_s(), GRACE_S)
         revoking = self._channel.start_cleanup(revoke(self._channel, self._id, limit_s))
@@ -214,6 +226,8 @@ class Lease:
 
     async def close(self) -> None:
         """Stop renewing the lease without revoking it. It expires after its TTL."""
+        if self._inherited:
+            return
         self._task.cancel()
         await asyncio.wait({self._task})
 

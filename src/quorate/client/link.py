@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import os
 import socket
 import time
 from collections import deque
@@ -14,6 +15,7 @@ from typing import Any, Final, cast
 
 from quorate.client.errors import GreetingError, Unprocessed
 from quorate.client.policy import GRACE_S, STAGGER_S, Silence
+from quorate.client.process import in_thread, reset_after_fork
 from quorate.client.target import Target, TlsOptions
 from quorate.errors import RpcError
 from quorate.sched.limits import Limits
@@ -45,6 +47,14 @@ class Link(asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
         http.wants_write = self._wants_write
         http.ready = self._ready
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Drop the child's copy of the socket. A placeholder takes its descriptor, which the transport still owns."""
+        transport, self._transport = self._transport, None
+        if transport is not None and (inherited := transport.get_extra_info("socket")) is not None:
+            with suppress(OSError), socket.socket() as placeholder:
+                os.dup2(placeholder.fileno(), inherited.fileno(), inheritable=False)
 
     @property
     def usable(self) -> bool:
@@ -155,13 +165,19 @@ async def _addresses(target: Target) -> list[str]:
     try:
         ipaddress.ip_address(target.host)
     except ValueError:
-        loop = asyncio.get_running_loop()
         try:
-            found = await loop.getaddrinfo(target.host, None, type=socket.SOCK_STREAM)
+            return await _resolve(target.host)
         except UnicodeError:
             raise OSError(f"lookup {target.host}: no such host") from None
-        return list(dict.fromkeys(str(info[4][0]) for info in found))
     return [target.host]
+
+
+async def _resolve(host: str) -> list[str]:
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except RuntimeError:  # the default executor accepts no work after the main thread has returned
+        found = await in_thread(socket.getaddrinfo, host, None, 0, socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(info[4][0]) for info in found))
 
 
 async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, address: str) -> Link:
@@ -180,7 +196,11 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     elif target.path:
         await loop.create_unix_connection(lambda: link, target.path, ssl=context, server_hostname=name)
     elif (proxy := target.proxy()) is not None:
-        tunnel = await proxy.connect_async((target.host, target.dialled_port()))
+        open_tunnel = partial(proxy.connect_async, (target.host, target.dialled_port()))
+        try:
+            tunnel = await open_tunnel()
+        except RuntimeError:  # see `_resolve`
+            tunnel = await open_tunnel(address=(await _resolve(proxy.host))[0])
         await loop.create_connection(lambda: link, sock=tunnel, ssl=context, server_hostname=name)
     else:
         await loop.create_connection(lambda: link, address, target.dialled_port(), ssl=context, server_hostname=name)

@@ -17,6 +17,7 @@ from quorate.client.caller import Caller, current_caller
 from quorate.client.errors import CompactedError, EtcdError, LeaseLostError, NoLeaderError
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Guard, Lease, grant
+from quorate.client.process import reset_after_fork
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import Data, as_bytes
 from quorate.client.retry import retry_idempotent
@@ -94,12 +95,20 @@ class Mutex:
         self._timeout_s = timeout_s
         self._prefix = as_bytes(name) + b"/"
         self._ttl_s = ttl_s
+        self._reset()
+        reset_after_fork(self)
+
+    def _reset(self) -> None:
         self._taken = asyncio.Lock()
         self._owner: Caller | None = None
         self._wait_timeout: asyncio.Timeout | None = None  # the owner's timeout while it waits
         self._entry: QueueEntry | None = None  # the entry of the current or last owner
         self._guard: Guard | None = None  # of the owner's `with` block
         self._stop: Stop = bool  # stops that block on SIGTERM
+
+    def _after_fork(self) -> None:
+        """Leave the queue entry to the parent. The child may acquire the object like any other client."""
+        self._reset()
 
     @property
     def key(self) -> bytes:
@@ -210,7 +219,10 @@ class Mutex:
     ) -> None:
         guard, self._guard = self._guard, None
         stop = self._stop
-        assert guard is not None
+        if guard is None:  # the parent process entered this block
+            if kind is None:
+                raise LeaseLostError
+            return
         try:
             await guard.__aexit__(kind, error, trace)
         finally:

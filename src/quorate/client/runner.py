@@ -2,12 +2,14 @@
 
 The thread owns all state. When the Runner is stopped or garbage-collected, the thread closes the client, cancels the
 remaining tasks and closes the loop. No call is left waiting: those still in flight raise ClosedError.
+
+After a fork, the first call in the child starts a new loop and thread.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
@@ -18,6 +20,7 @@ from typing import Any, Final, Generic, TypeVar
 from quorate.client.caller import WAITING
 from quorate.client.errors import ClosedError
 from quorate.client.policy import GRACE_S
+from quorate.client.process import new_loop, reset_after_fork
 
 T = TypeVar("T")
 Undo = Callable[[T], Coroutine[Any, Any, None]]
@@ -29,13 +32,33 @@ class Runner:
 
     def __init__(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """`close` releases the resources that the coroutines share."""
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=_serve, args=(self._loop, close), name="quorate-client", daemon=True)
+        self._close = close
         self._closing = threading.RLock()  # reentrant, because a signal handler may close the client during a call
         self._closed = False
-        self._process = os.getpid()
-        self._thread.start()
-        weakref.finalize(self, _stop, self._loop).atexit = False
+        self._thread: threading.Thread | None = None
+        self.on_restart: list[Callable[[], object]] = []
+        """Functions that run once, each in a thread of its own, at the first call after a fork."""
+        self._start()
+        reset_after_fork(self)
+
+    def _start(self) -> None:
+        self._loop = loop = new_loop()
+        self._stop_loop = weakref.finalize(self, _stop, loop)
+        self._stop_loop.atexit = False
+        self._thread = threading.Thread(target=_serve, args=(loop, self._close), name="quorate-client", daemon=True)
+        try:
+            self._thread.start()
+        except RuntimeError:
+            self._thread = None
+            loop.close()
+            raise
+        while self.on_restart:
+            threading.Thread(target=self.on_restart.pop(), name="quorate-callback", daemon=True).start()
+
+    def _after_fork(self) -> None:
+        self._stop_loop.detach()
+        self._closing = threading.RLock()
+        self._thread = None
 
     def run(self, work: Coroutine[Any, Any, T], undo: Undo[T] | None = None) -> T:
         """Run a coroutine and return its result. An interrupt (KeyboardInterrupt) cancels it and waits for its cleanup.
@@ -62,24 +85,28 @@ class Runner:
 
     def _queue(self, call: _Call[Any]) -> None:
         """Schedule a call on the loop's thread, or fail it if that is impossible."""
-        if self._process != os.getpid():
-            call.refuse(RuntimeError("cannot use a BlockingClient after fork; create a new one in the child process"))
+        if sys.is_finalizing():  # daemon threads no longer run, so a call from a destructor would wait forever
+            call.refuse(ClosedError())
         elif self._thread is threading.current_thread():
             call.refuse(RuntimeError("cannot call a BlockingClient from its own callback: it would deadlock"))
         else:
             with self._closing:
                 if not self._closed:
+                    if self._thread is None:
+                        self._start()
                     self._loop.call_soon_threadsafe(call.begin)
                 if self._closed and not call.has_begun:  # a signal handler may have just closed it
                     call.refuse(ClosedError())
 
     def stop(self) -> None:
         """Stop the loop and the thread. A second call does nothing."""
+        if sys.is_finalizing():
+            return
         with self._closing:
             if not self._closed:
                 self._closed = True
-                _stop(self._loop)
-        if self._thread is not threading.current_thread() and self._process == os.getpid():
+                self._stop_loop()
+        if self._thread is not None and self._thread is not threading.current_thread():
             self._thread.join()
 
 
@@ -150,11 +177,9 @@ def _stop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _serve(loop: asyncio.AbstractEventLoop, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    asyncio.set_event_loop(loop)
     try:
         loop.run_forever()
         loop.run_until_complete(_end_all(close))
-        loop.run_until_complete(loop.shutdown_default_executor())
     finally:
         loop.close()
 

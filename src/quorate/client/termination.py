@@ -2,10 +2,12 @@
 
 The process then dies of the signal, as it would have without this handler. A second signal kills it immediately. This
 applies only to blocks in the main thread, and only if the program has no SIGTERM handler of its own.
+A forked child does not inherit the handler.
 """
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 from collections.abc import Callable
@@ -21,6 +23,7 @@ class Termination:
     def __init__(self) -> None:
         self._stops: list[Stop] = []
         self._signaled = False
+        self._forking: set[int] = set()  # the threads that have blocked SIGTERM for a fork
 
     def enter(self, stop: Stop) -> None:
         """Register `stop`, to be called in the main thread on SIGTERM."""
@@ -44,6 +47,24 @@ class Termination:
         if self._signaled:
             signal.raise_signal(signal.SIGTERM)
 
+    def before_fork(self) -> None:
+        """Block SIGTERM, because a child would lose a signal that arrives before it has removed the handler."""
+        if self._stops and signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM}):
+            self._forking.add(threading.get_ident())
+
+    def unblock(self) -> None:
+        """Undo `before_fork`."""
+        if threading.get_ident() in self._forking:
+            self._forking.remove(threading.get_ident())
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
+
+    def reset_in_child(self) -> None:
+        """Forget the parent's blocks, and restore the default action of SIGTERM."""
+        self._stops, self._signaled = [], False
+        if signal.getsignal(signal.SIGTERM) == self._handle:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        self.unblock()
+
     def _handle(self, _: int, __: FrameType | None) -> None:
         self._signaled = True
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -57,3 +78,7 @@ def unwind() -> None:
 
 
 TERMINATION: Final = Termination()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=TERMINATION.before_fork, after_in_parent=TERMINATION.unblock, after_in_child=TERMINATION.reset_in_child
+    )

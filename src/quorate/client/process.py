@@ -1,0 +1,148 @@
+"""Adapts the client to its process: `fork`, interpreter shutdown, and the green threads of gevent and eventlet."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import selectors
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from typing import Any, Final, Protocol, TypeVar
+from weakref import WeakValueDictionary
+
+from quorate import errors
+from quorate.client.errors import EtcdError
+
+T = TypeVar("T")
+
+
+class ForkAware(Protocol):
+    """An object with state that a child process must not use."""
+
+    def _after_fork(self) -> None:
+        """Forget that state. This runs in every child, so it must not block or start a thread."""
+
+
+_FORK_AWARE: Final[WeakValueDictionary[int, ForkAware]] = WeakValueDictionary()
+# Keeps the parent's loops, tasks and transports alive, because their destructors would act on shared descriptors.
+_PARENT_STATE: Final[list[object]] = []
+
+
+def reset_after_fork(target: ForkAware) -> None:
+    """Call `target._after_fork` in each child process that inherits `target`."""
+    _FORK_AWARE[id(target)] = target
+
+
+def inherited_error(kind: str) -> EtcdError:
+    """Return the error of a watch or mirror that was open in the parent process."""
+    return EtcdError(errors.CANCELED, f"cannot use this {kind} after fork; open a new {kind} in the child process")
+
+
+def _reset_all() -> None:
+    GreenLoop.shared.clear()
+    for target in list(_FORK_AWARE.values()):
+        _PARENT_STATE.append(dict(vars(target)))
+        target._after_fork()
+
+
+def in_thread(function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+    """Run a blocking function in a daemon thread.
+
+    Unlike asyncio's default executor, this works after the main thread has returned, and never delays the exit.
+    """
+    result: Future[T] = Future()
+
+    def run() -> None:
+        if result.set_running_or_notify_cancel():
+            try:
+                result.set_result(function(*args))
+            except BaseException as error:
+                result.set_exception(error)
+
+    try:
+        threading.Thread(target=run, name="quorate-client-worker", daemon=True).start()
+    except RuntimeError:  # Python 3.12 starts no threads during shutdown
+        run()
+    return asyncio.wrap_future(result)
+
+
+def new_loop() -> asyncio.AbstractEventLoop:
+    """Return an event loop for a background thread. It uses `in_thread` in place of the default executor."""
+    loop = GreenLoop() if _uses_gevent() or _uses_eventlet() else asyncio.new_event_loop()
+    loop.run_in_executor = _run_in_executor  # type: ignore[method-assign, assignment]
+    return loop
+
+
+def _run_in_executor(executor: Executor | None, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+    return in_thread(function, *args) if executor is None else asyncio.wrap_future(executor.submit(function, *args))
+
+
+def _uses_gevent() -> bool:
+    return "gevent.monkey" in sys.modules and sys.modules["gevent.monkey"].is_module_patched("threading")
+
+
+def _uses_eventlet() -> bool:
+    return "eventlet.patcher" in sys.modules and sys.modules["eventlet.patcher"].is_monkey_patched("thread")
+
+
+def _raise_in_main_greenlet(error: BaseException) -> None:
+    if _uses_gevent():
+        hub = sys.modules["gevent"].get_hub()
+        hub.loop.run_callback(hub.parent.throw, error)
+    else:
+        hub = sys.modules["eventlet.hubs"].get_hub()
+        hub.schedule_call_global(0, hub.greenlet.parent.throw, error)
+
+
+class GreenLoop(asyncio.SelectorEventLoop):
+    """An event loop in a green thread.
+
+    asyncio allows one running loop per native thread, which all green threads share. So this loop counts as the running
+    loop only while it runs callbacks, and not while it waits for I/O.
+    """
+
+    shared: Final[dict[int, threading.Lock]] = {}  # by native thread; held by the loop that runs callbacks
+
+    def __init__(self) -> None:
+        selector = selectors.DefaultSelector()
+        self._wait_for_io = selector.select
+        selector.select = self._select  # type: ignore[method-assign]
+        self._process = os.getpid()
+        self._active = self.shared.setdefault(threading.get_native_id(), threading.Lock())
+        super().__init__(selector)
+
+    def run_forever(self) -> None:
+        while True:
+            self._resume(None)
+            try:
+                return super().run_forever()
+            except (KeyboardInterrupt, SystemExit) as error:  # a signal handler runs in whichever greenlet is active
+                _raise_in_main_greenlet(error)
+            finally:
+                self._suspend()
+
+    def _select(self, timeout: float | None = None) -> Any:
+        self._suspend()
+        try:
+            return self._wait_for_io(timeout)
+        finally:
+            if self._process != os.getpid():  # green threads survive a fork, but this one does the parent's work
+                threading.Event().wait()
+            self._resume(self)
+
+    def _resume(self, running: GreenLoop | None) -> None:
+        self._active.acquire()
+        self._outer_loop = asyncio._get_running_loop()
+        self._outer_hooks = sys.get_asyncgen_hooks()
+        asyncio._set_running_loop(running)
+
+    def _suspend(self) -> None:
+        asyncio._set_running_loop(self._outer_loop)
+        sys.set_asyncgen_hooks(*self._outer_hooks)
+        self._active.release()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_reset_all)
