@@ -43,8 +43,8 @@ class Runner:
 
     def _start(self) -> None:
         self._loop = loop = new_loop()
-        self._stop_loop = weakref.finalize(self, _stop, loop)
-        self._stop_loop.atexit = False
+        self._finalizer = weakref.finalize(self, _stop, loop)
+        self._finalizer.atexit = False
         self._thread = threading.Thread(target=_serve, args=(loop, self._close), name="quorate-client", daemon=True)
         try:
             self._thread.start()
@@ -56,7 +56,7 @@ class Runner:
             threading.Thread(target=self.on_restart.pop(), name="quorate-callback", daemon=True).start()
 
     def _after_fork(self) -> None:
-        self._stop_loop.detach()
+        self._finalizer.detach()
         self._closing = threading.RLock()
         self._thread = None
 
@@ -85,9 +85,7 @@ class Runner:
 
     def _queue(self, call: _Call[Any]) -> None:
         """Schedule a call on the loop's thread, or fail it if that is impossible."""
-        if sys.is_finalizing():  # daemon threads no longer run, so a call from a destructor would wait forever
-            call.refuse(ClosedError())
-        elif self._thread is threading.current_thread():
+        if self._thread is threading.current_thread():
             call.refuse(RuntimeError("cannot call a BlockingClient from its own callback: it would deadlock"))
         else:
             with self._closing:
@@ -105,7 +103,8 @@ class Runner:
         with self._closing:
             if not self._closed:
                 self._closed = True
-                self._stop_loop()
+                if self._finalizer.detach():  # calling a finalizer does nothing during `atexit`
+                    _stop(self._loop)
         if self._thread is not None and self._thread is not threading.current_thread():
             self._thread.join()
 
@@ -117,6 +116,9 @@ class _Call(Generic[T]):
     """
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
+        if sys.is_finalizing():  # daemon threads no longer run, so a call from a destructor would wait forever
+            work.close()
+            raise ClosedError
         self.error: BaseException | None = None
         self._work = work
         self._context = copy_context()

@@ -22,10 +22,11 @@ from tests.support.oracle import Member, environment, running
 pytestmark = pytest.mark.process
 
 TIMEOUT_S = 60
-GUNICORN = "-m gunicorn --preload --workers=2 --bind=fd://{fd} application:wsgi"
+GUNICORN = "-m gunicorn --preload --no-control-socket --workers=2 --bind=fd://{fd} application:wsgi"
 SERVERS = {
     "gunicorn-sync": GUNICORN,
     "gunicorn-gevent": f"{GUNICORN} --worker-class=gevent",
+    "gunicorn-gevent-patched-first": f"-m gevent.monkey --module {GUNICORN.removeprefix('-m')} --worker-class=gevent",
     "uvicorn": "-m uvicorn --fd={fd} --lifespan=on application:asgi",
     **{method: f"-m application {method} {{fd}}" for method in ("fork", "forkserver", "spawn")},
 }
@@ -172,8 +173,10 @@ def test_child_does_not_own_parents_etcd3_lock_or_watch(server: Member, threads:
     program = """
 with etcd3.client(*ENDPOINT.split(":")) as old, old.lock("held") as lock:
     events, cancel = old.watch("e")
+    ended = threading.Event()
+    old.add_watch_callback("e", lambda response: "fork" in str(response) and ended.set())
     if os.fork() == 0:
-        assert not lock.is_acquired()
+        assert not lock.is_acquired() and ended.wait(30)
         assert raises(Exception, lambda: next(events), "fork")
         revision = old.put("e", "child").header.revision
         assert old.watch_once("e", start_revision=revision).value == b"child"
@@ -197,6 +200,11 @@ for worker in workers:
     worker.start()
 for worker in workers:
     worker.join()
+def hold(shared=client.lock("shared")):
+    shared.acquire()
+    shared.release()
+for worker in [(sys.modules.get("eventlet") or sys.modules["gevent"]).spawn(hold) for _ in range(3)]:
+    (getattr(worker, "wait", None) or worker.get)()
 assert raises(RuntimeError, asyncio.get_running_loop)  # Django refuses queries while a loop is running
 client._runner._loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)
 assert raises(KeyboardInterrupt, lambda: time.sleep(30))
