@@ -61,6 +61,25 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     Keys may be given as `str`. Reading raises `EtcdError` once the mirror can no longer be updated.
     """
 
+    @property
+    def _inner(self) -> Mirror:
+        """The asyncio mirror. After a fork, the first read in the child loads it again."""
+        if self._mirror._inherited and not self._mirror._revision:
+            self._runner.run(self._mirror._reopen())
+        return self._mirror
+
+    @_inner.setter
+    def _inner(self, mirror: Mirror) -> None:
+        self._mirror = mirror
+
+    def __enter__(self) -> Self:
+        self._mirror._inherited = False
+        return super().__enter__()
+
+    def __exit__(self, *error: Any) -> None:
+        self._mirror._inherited = False
+        super().__exit__(*error)
+
     snapshot = direct(Mirror.snapshot)
     wait_for = blocking(Mirror.wait_for)
     revision: int = forwarded(Mirror.revision)

@@ -25,6 +25,7 @@ from quorate.client.caller import WAITING, Caller, current_caller
 from quorate.client.errors import ClosedError, CompactedError, EtcdError, RestoredError
 from quorate.client.keys import KeyClient
 from quorate.client.policy import backoff_s
+from quorate.client.process import inherited_error, reset_after_fork
 from quorate.client.ranges import Data, as_bytes, prefix_end
 from quorate.client.retry import is_transient, retry_idempotent
 from quorate.client.watch import History
@@ -47,6 +48,12 @@ class Mirror(Mapping[bytes, bytes]):
         self._client = client
         self._prefix = as_bytes(prefix)
         self._on_change = on_change
+        self._inherited = False  # the parent process has opened it, and this process has not closed it
+        self._reset()
+        reset_after_fork(self)
+
+    def _reset(self) -> None:
+        self._reopening = asyncio.Lock()
         self._values: dict[bytes, bytes] = {}
         self._revision = 0
         self._reported = 0  # the revision up to which `on_change` has returned; 0 while reloading after a restore
@@ -57,6 +64,20 @@ class Mirror(Mapping[bytes, bytes]):
         self._failure: EtcdError | None = None
         self._advanced = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
+
+    def _after_fork(self) -> None:
+        """Drop the contents, because the task that updates them does not run in the child."""
+        failure = self._failure
+        if failure is None and (self._revision or self._inherited):
+            self._inherited, failure = True, inherited_error("mirror")
+        self._reset()
+        self._failure = failure
+
+    async def _reopen(self) -> None:
+        """Load and follow an inherited mirror, unless another thread has just done so."""
+        async with self._reopening:
+            if self._inherited and not self._revision:
+                await self.__aenter__()
 
     @property
     def revision(self) -> int:

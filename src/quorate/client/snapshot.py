@@ -125,7 +125,9 @@ async def save_snapshot(channel: Channel, path: str, connect_s: float) -> int:
 
 
 async def _attempt(channel: Channel, path: str, connect_s: float) -> int:
-    from asyncio import timeout, to_thread  # imported late, because etcdctl uses this module without asyncio
+    from asyncio import timeout  # imported late, because etcdctl uses this module without asyncio
+
+    from quorate.client.process import in_thread
 
     try:
         async with timeout(connect_s):
@@ -139,7 +141,7 @@ async def _attempt(channel: Channel, path: str, connect_s: float) -> int:
             while (data := await stream.next()) is not None:
                 file.write(SNAPSHOT.decode(data).blob)
             file.check()
-            await to_thread(file.sync)
+            await in_thread(file.sync)
             file.keep()
             return file.size
         finally:

@@ -27,6 +27,7 @@ from quorate.client.errors import CompactedError, RestoredError, public
 from quorate.client.link import Stream
 from quorate.client.methods import RANGE, WATCH
 from quorate.client.policy import BACKOFF_MAX_S, LOGINS_MAX, backoff_s, can_resume_watch
+from quorate.client.process import inherited_error, reset_after_fork
 from quorate.client.retry import retry_idempotent
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -84,6 +85,14 @@ class Watcher:
         self._opened_s = 0.0
         self._wait_timeout: asyncio.Timeout | None = None  # the timeout of the waiting call
         self._undelivered: list[WatchBatch] = []  # batches that an interrupted caller never received
+        self._inherited = False
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Leave a started watch to the parent. Otherwise both processes would handle each event."""
+        self._inherited |= self._created or self._stream is not None
+        self._stream = self._wait_timeout = None
+        self._undelivered = []
 
     def __del__(self) -> None:
         if self._stream is not None and not self._stream.ended:
@@ -144,6 +153,8 @@ class Watcher:
     @asynccontextmanager
     async def _waiting(self, timeout_s: float | None) -> AsyncIterator[None]:
         """Limit a wait to `timeout_s`, and end it early on `close`."""
+        if self._inherited and not self._closed:
+            raise inherited_error("watch")
         try:
             async with asyncio.timeout(timeout_s) as self._wait_timeout:
                 yield

@@ -10,6 +10,7 @@ import time
 import uuid
 from contextlib import suppress
 
+from quorate.client.process import reset_after_fork
 from quorate.client.ranges import Data
 from quorate.compat.etcd3.exceptions import LockTimeoutError, RevisionCompactedError, WatchTimedOut
 from quorate.compat.etcd3.keys import KeyClient
@@ -30,6 +31,12 @@ class Lock:
         self.key: Data = self.lock_prefix + name if isinstance(name, str) else self.lock_prefix.encode() + name
         self.lease: Lease | None = None
         self.uuid = uuid.uuid1().bytes
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Become another owner, so that a child cannot release the lock of its parent or of another child."""
+        self.lease = None
+        self.uuid = uuid.uuid4().bytes
 
     def acquire(self, timeout: float | None = 10) -> bool:
         """Wait up to `timeout` seconds (None: indefinitely) for the lock. Return whether it was acquired."""

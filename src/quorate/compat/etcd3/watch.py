@@ -13,13 +13,14 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TypedDict, Unpack
 
 from quorate import errors
 from quorate.client import CompactedError, EtcdError
 from quorate.client.blocking import BlockingWatcher
 from quorate.client.callbacks import complete
+from quorate.client.process import inherited_error, reset_after_fork
 from quorate.client.ranges import Data, as_bytes, span
 from quorate.compat.etcd3 import exceptions
 from quorate.compat.etcd3.base import BaseClient, translated
@@ -84,6 +85,19 @@ class Watcher:
         self._watches: dict[int, _Watch] = {}
         self._last_id = 0
         self._calling = threading.RLock()
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """End the parent's watches in the child. A callback gets the error when the child first uses the client."""
+        watches, self._watches = self._watches, {}
+        self._new_watch_cond = threading.Condition()
+        self._calling = threading.RLock()
+        for watch in watches.values():
+            error = rpc_error(inherited_error("watch"))
+            if isinstance(watch.callback, _Inbox):
+                watch.callback(error)
+            else:
+                watch.inner._runner.on_restart.append(partial(self._call, watch, error))
 
     def add_callback(
         self,
