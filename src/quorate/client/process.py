@@ -9,13 +9,14 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
 from weakref import WeakValueDictionary
 
 from quorate import errors
 from quorate.client.errors import EtcdError
 
 T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 
 
 class ForkAware(Protocol):
@@ -47,7 +48,7 @@ def _reset_all() -> None:
         target._after_fork()
 
 
-def in_thread(function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+def in_thread(function: Callable[[*Arguments], T], *args: *Arguments) -> asyncio.Future[T]:
     """Run a blocking function in a daemon thread.
 
     Unlike asyncio's default executor, this works after the main thread has returned, and never delays the exit.

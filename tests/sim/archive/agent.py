@@ -11,7 +11,7 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.ops.backup import database, objects, records, store
-from quorate.ops.backup.agent import lineage, maintenance, snapshots, threads, upkeep
+from quorate.ops.backup.agent import lineage, maintenance, snapshots, upkeep
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.feed import Revisions
 from quorate.ops.backup.errors import ArchiveError, RefusedError
@@ -133,7 +133,7 @@ def virtualized(world):
         id(sys.modules["time"]): world,
         id(sys.modules["secrets"]): world,
         id(ThreadPoolExecutor): _InlineExecutor,
-        id(threads.in_thread): _inline,
+        id(upkeep.in_thread): _inline,
         id(store.open_store): lambda *args, **kwargs: world.store,
         id(upkeep._run_child): lambda job: _inline(maintenance.run_job, job),
         id(snapshots.take_snapshot): take_snapshot,

@@ -128,7 +128,7 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
         # Late changes arrive at the end of such a period. If the clock was ahead, others have times within it.
         late = [start for start, end in head.unobserved_us if max(start, end - DAY_US) < change.start_us <= end]
         until_us = min([change.start_us, *late])
-        if change.first == revisions[0]:
+        if change.first == revisions[0]:  # otherwise the segment began before the snapshot
             horizon.until_us[snapshot.name] = until_us - 1
         went_back = any(j.is_backward and snapshot.steady_us < j.steady_us <= following.steady_us for j in head.jumps)
         if went_back or abs(following.time_us - until_us) > head.snapshot_interval_us + LATE_US:

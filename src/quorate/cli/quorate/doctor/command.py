@@ -50,7 +50,7 @@ TOPICS = {
 async def _fetch_with_archive(access: Access, store: Store) -> ClusterState:
     """List the archive while the members are being sampled."""
     from quorate.cli.quorate.shared.archive import ProgressLine
-    from quorate.ops.backup.agent.threads import in_thread
+    from quorate.client.process import in_thread
 
     progress = ProgressLine()
     try:

@@ -18,6 +18,7 @@ from typing import Any, Final
 from quorate import errors
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
+from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent import lineage
@@ -26,7 +27,6 @@ from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S, AgentSettings
 from quorate.ops.backup.agent.standby import Standby
-from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Upkeep
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.archive import Archive

@@ -15,9 +15,9 @@ from quorate.base.snapshot_file import DIGEST_BYTES
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
+from quorate.client.process import in_thread
 from quorate.errors import CorruptError, RpcError
 from quorate.ops.backup import codec
-from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database

@@ -15,9 +15,9 @@ from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
+from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
-from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import history_names, read_tip

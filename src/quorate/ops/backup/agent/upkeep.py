@@ -13,12 +13,12 @@ from typing import Final
 
 from quorate.base.units import human_bytes
 from quorate.client.errors import CompactedError, EtcdError
+from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
 from quorate.ops.backup.agent.snapshots import take_snapshot
-from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError

@@ -14,11 +14,11 @@ from collections import deque
 from dataclasses import dataclass, field, replace
 from typing import IO, Final
 
+from quorate.client.process import in_thread
 from quorate.ops.backup import codec, journal
 from quorate.ops.backup.agent.feed import Revisions
 from quorate.ops.backup.agent.lineage import witness_of
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.agent.threads import in_thread
 from quorate.ops.backup.clock import TOLERANCE_US, Clock, Instant
 from quorate.ops.backup.errors import StoreError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
