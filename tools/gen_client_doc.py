@@ -72,12 +72,12 @@ methods, properties and parameters. Leave out `await`, and use `with` and `for` 
 
 The blocking variants differ in these ways:
 
-- A `BlockingClient` runs a private event loop in a background thread. Threads may share it, but it cannot be used in a
-  child process after `fork`.
+- A `BlockingClient` runs a private event loop in a background thread. Threads may share it, and a forked child
+  [opens its own connections](client.md#web-servers-workers-and-threads).
 - Losing a lock or leadership cannot interrupt a blocking `with` block. Check `held` before each step.
   `LeaseLostError` is raised when the block exits.
 - Only the thread that holds a lock or leadership may release it, unless that thread has exited.
-- A mirror's `on_change` runs in the background thread, and must not make blocking calls on the same client.
+- A mirror's `on_change` runs in a daemon thread of its own, and may make calls on the same client.
 - `KeyboardInterrupt` cancels a call in flight, except for one that releases or closes something.
 - Only `Client` has the attribute `channel`. It is the connection manager, whose methods are internal.
 """  # noqa: E501 - table rows cannot be wrapped

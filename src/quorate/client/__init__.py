@@ -1,12 +1,13 @@
 """A client for Quorate and upstream etcd: `Client` for asyncio, `BlockingClient` for threads.
 
 Reading order:
-- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `errors`.
+- API: `keys` and `aio` (the methods), `ops` (transaction builders), `ranges`, `scan`, `errors`.
 - Long-lived objects: `watch`, `lease`, `mirror`, `recipes` with `queueing`, `caller` and `termination`, `snapshot`.
 - Calls: `method` and `methods` (the RPCs), `policy` (failover and retry rules), `channel` (connections and logins),
   `retry` (idempotent operations), `tracing`.
 - Transport: `target` (endpoints and TLS), `link` (an asyncio connection).
-- The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`.
+- The blocking client: `blocking`, built by `sync_wrapper`, run by `runner`, with `callbacks` in other threads.
+- Fork, exit and green threads: `process`.
 - For etcdctl: `direct` (a connection without asyncio), `kv_codec` (messages without protobuf).
 
 Public names are imported on first use, because etcdctl imports this package and must not pay for asyncio.
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
         BlockingLease,
         BlockingLock,
         BlockingMirror,
+        BlockingScan,
         BlockingTransaction,
         BlockingTransactions,
         BlockingWatcher,
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
         LeaseLostError,
         NoLeaderError,
         PermissionDeniedError,
+        RestoredError,
         SnapshotError,
     )
     from quorate.client.lease import Lease
@@ -48,6 +51,7 @@ if TYPE_CHECKING:
         Transaction,
         Transactions,
     )
+    from quorate.client.scan import Scan
     from quorate.client.target import TlsOptions
     from quorate.client.watch import WatchBatch, Watcher
     from quorate.proto.kv_pb2 import Event, KeyValue
@@ -60,6 +64,7 @@ __all__ = [
     "BlockingLease",
     "BlockingLock",
     "BlockingMirror",
+    "BlockingScan",
     "BlockingTransaction",
     "BlockingTransactions",
     "BlockingWatcher",
@@ -77,6 +82,8 @@ __all__ = [
     "Mirror",
     "NoLeaderError",
     "PermissionDeniedError",
+    "RestoredError",
+    "Scan",
     "SnapshotError",
     "TlsOptions",
     "Transaction",

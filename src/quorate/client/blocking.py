@@ -6,18 +6,21 @@ The methods take their signatures and docstrings from the asyncio classes. One c
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Self
+from typing import Any, Self, overload
 
 from quorate.client.aio import Client
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease
-from quorate.client.mirror import Mirror
+from quorate.client.mirror import Default, Mirror
+from quorate.client.ranges import Data
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
 from quorate.client.runner import Runner
+from quorate.client.scan import Scan
 from quorate.client.sync_wrapper import SyncContext, SyncWrapper, blocking, direct, forwarded, shielded, wrapped
 from quorate.client.target import TlsOptions
 from quorate.client.termination import TERMINATION, unwind
 from quorate.client.watch import WatchBatch, Watcher
+from quorate.proto.kv_pb2 import KeyValue
 
 
 class BlockingWatcher(SyncContext[Watcher]):
@@ -58,11 +61,39 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     Keys may be given as `str`. Reading raises `EtcdError` once the mirror can no longer be updated.
     """
 
+    @property
+    def _inner(self) -> Mirror:
+        """The asyncio mirror. After a fork, the first read in the child loads it again."""
+        if self._mirror._inherited and not self._mirror._revision:
+            self._runner.run(self._mirror._reopen())
+        return self._mirror
+
+    @_inner.setter
+    def _inner(self, mirror: Mirror) -> None:
+        self._mirror = mirror
+
+    def __enter__(self) -> Self:
+        self._mirror._inherited = False
+        return super().__enter__()
+
+    def __exit__(self, *error: Any) -> None:
+        self._mirror._inherited = False
+        super().__exit__(*error)
+
     snapshot = direct(Mirror.snapshot)
     wait_for = blocking(Mirror.wait_for)
     revision: int = forwarded(Mirror.revision)
 
-    get = direct(Mirror.get)  # type: ignore[assignment]
+    @overload
+    def get(self, key: Data) -> bytes | None: ...
+    @overload
+    def get(self, key: Data, default: Default) -> bytes | Default: ...
+    def get(self, key: Data, default: Default | None = None) -> bytes | Default | None:
+        """Return a key's value, or `default`."""
+        return self._inner.get(key, default)
+
+    items = direct(Mirror.items)
+    values = direct(Mirror.values)
     __getitem__ = direct(Mirror.__getitem__)
     __iter__ = direct(Mirror.__iter__)
     __len__ = direct(Mirror.__len__)
@@ -150,11 +181,35 @@ class BlockingTransactions(SyncWrapper[Transactions]):
             raise StopIteration from None
 
 
+class BlockingScan(SyncWrapper[Scan]):
+    """An iterator of `KeyValue`, in key order and at one revision.
+
+    Raises `CompactedError` if that revision is compacted before the last page is read. After any other error, the
+    iteration can be continued.
+    """
+
+    revision: int = forwarded(Scan.revision)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> KeyValue:
+        scan = self._inner
+        while scan._more or scan._page:
+            try:
+                return scan._page.popleft()
+            except IndexError:
+                pass
+            self._runner.run(scan._fill())
+        raise StopIteration
+
+
 class BlockingKeyClient(SyncWrapper[KeyClient]):
     """The key-value and watch methods of the blocking client."""
 
     get = blocking(KeyClient.get)
     range = blocking(KeyClient.range)
+    scan = wrapped(BlockingScan, KeyClient.scan)
     put = blocking(KeyClient.put)
     delete = blocking(KeyClient.delete)
     txn = blocking(KeyClient.txn)

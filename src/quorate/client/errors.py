@@ -3,6 +3,7 @@
 EtcdError
     ClosedError             the client is closed; also a RuntimeError
     CompactedError          the requested revision has been compacted
+        RestoredError       the cluster of a watch was restored from a backup or replaced
     DeadlineError           the call timed out; also a TimeoutError
     LeaseLostError          a lease has expired or was revoked
     NoLeaderError           an election has no leader
@@ -33,6 +34,16 @@ class EtcdError(Exception):
         self.text = text
         self.maybe_applied = maybe_applied
 
+    def __reduce__(self) -> tuple[object, ...]:
+        return _rebuild, (type(self), self.args), vars(self)
+
+
+def _rebuild(kind: type[EtcdError], args: tuple[object, ...]) -> EtcdError:
+    """Create an error for pickle or copy. The parameters of the constructors differ from `args`."""
+    error = (OSError if issubclass(kind, OSError) else Exception).__new__(kind)
+    error.args = args
+    return error
+
 
 class ClosedError(EtcdError, RuntimeError):
     """The client is closed, or was closed while the call was waiting."""
@@ -51,6 +62,18 @@ class CompactedError(EtcdError):
     def __init__(self, compact_revision: int) -> None:
         super().__init__(errors.OUT_OF_RANGE, errors.COMPACTED.text)
         self.compact_revision = compact_revision
+
+
+class RestoredError(CompactedError):
+    """A watch cannot resume, because the cluster was restored from a backup or replaced by another cluster.
+
+    Recover as after a compaction: read the range again and start a new watch. `compact_revision` is 0.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(0)
+        self.text = "cannot resume the watch: the cluster was restored or replaced; read the keys and watch again"
+        self.args = (self.text,)
 
 
 class DeadlineError(EtcdError, TimeoutError):

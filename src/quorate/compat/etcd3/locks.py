@@ -10,8 +10,9 @@ import time
 import uuid
 from contextlib import suppress
 
+from quorate.client.process import reset_after_fork
 from quorate.client.ranges import Data
-from quorate.compat.etcd3.exceptions import LockTimeoutError, WatchTimedOut
+from quorate.compat.etcd3.exceptions import LockTimeoutError, RevisionCompactedError, WatchTimedOut
 from quorate.compat.etcd3.keys import KeyClient
 from quorate.compat.etcd3.leases import Lease, LeaseClient
 from quorate.compat.etcd3.watch import WatchClient
@@ -30,6 +31,12 @@ class Lock:
         self.key: Data = self.lock_prefix + name if isinstance(name, str) else self.lock_prefix.encode() + name
         self.lease: Lease | None = None
         self.uuid = uuid.uuid1().bytes
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Become another owner, so that a child cannot release the lock of its parent or of another child."""
+        self.lease = None
+        self.uuid = uuid.uuid4().bytes
 
     def acquire(self, timeout: float | None = 10) -> bool:
         """Wait up to `timeout` seconds (None: indefinitely) for the lock. Return whether it was acquired."""
@@ -42,7 +49,7 @@ class Lock:
             if left is not None and left <= 0:
                 return False
             # Watch from the revision after the attempt, so that no release is missed. On a timeout, try once more.
-            with suppress(WatchTimedOut):
+            with suppress(WatchTimedOut, RevisionCompactedError):
                 self.etcd_client.watch_once(
                     self.key, left, start_revision=revision + 1, filters=[pb.WatchCreateRequest.NOPUT]
                 )
