@@ -7,6 +7,8 @@ from typing import Final
 
 from quorate.client import methods
 from quorate.client.channel import Channel
+from quorate.client.errors import RestoredError
+from quorate.client.watch import History
 from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
 
@@ -29,6 +31,7 @@ class Scan:
         self._page_size, request.limit = request.limit, min(request.limit, FIRST_PAGE_KEYS)
         self._page: deque[kv_pb2.KeyValue] = deque()
         self._more = True
+        self._history = History()
 
     @property
     def revision(self) -> int:
@@ -52,6 +55,9 @@ class Scan:
             answer = await self._channel.unary(methods.RANGE, request, self._timeout_s)
             if key != request.key or not self._more:  # another reader has got this page first
                 continue
+            if self._history.is_other_cluster(answer.header):
+                raise RestoredError
+            self._history.record(answer.header)
             self._page.extend(answer.kvs)
             self._more = answer.more
             request.revision = request.revision or answer.header.revision

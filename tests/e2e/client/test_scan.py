@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate.client import BlockingClient, Client, CompactedError, scan
+from quorate.client import BlockingClient, Client, CompactedError, RestoredError, scan
 
 
 def test_scan_returns_the_state_at_its_first_page_or_raises(member):
@@ -22,6 +22,17 @@ def test_scan_returns_the_state_at_its_first_page_or_raises(member):
         client.compact(revision)
         with pytest.raises(CompactedError):
             next(second)
+
+
+def test_scan_raises_if_the_next_page_is_from_another_cluster(member):
+    with BlockingClient(member.endpoint) as client:
+        for key in ("other/a", "other/b"):
+            client.put(key)
+        values = client.scan("other/", prefix=True, page_size=1)
+        next(values)
+        values._inner._history.cluster_id += 1
+        with pytest.raises(RestoredError):
+            next(values)
 
 
 def test_scan_takes_smaller_pages_of_large_values(member, monkeypatch):
