@@ -6,14 +6,18 @@ The methods take their signatures and docstrings from the asyncio classes. One c
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Self, overload
 
 from quorate.client.aio import Client
+from quorate.client.errors import ClosedError
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease
 from quorate.client.mirror import Default, Mirror
+from quorate.client.process import reset_after_fork
 from quorate.client.ranges import Data
 from quorate.client.recipes import Barrier, Election, Lock, Mutex, Transaction, Transactions
+from quorate.client.retry import retry_idempotent
 from quorate.client.runner import Runner
 from quorate.client.scan import Scan
 from quorate.client.sync_wrapper import SyncContext, SyncWrapper, blocking, direct, forwarded, shielded, wrapped
@@ -71,6 +75,16 @@ class BlockingMirror(SyncContext[Mirror], Mapping[bytes, bytes]):
     @_inner.setter
     def _inner(self, mirror: Mirror) -> None:
         self._mirror = mirror
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """A program that has a callback may never read the mirror, so any call of the client loads it too."""
+        if self._mirror._on_change is not None and self._mirror._inherited:
+            self._runner.on_restart.append(self._resume)
+
+    def _resume(self) -> None:
+        with suppress(ClosedError):
+            self._runner.run(retry_idempotent(self._mirror._reopen))
 
     def __enter__(self) -> Self:
         self._mirror._inherited = False

@@ -14,9 +14,9 @@ from typing import Final
 from weakref import WeakSet
 
 from quorate.client.caller import WAITING
-from quorate.client.policy import GRACE_S
 
 POLL_INTERVAL_S: Final = 0.01
+DRAIN_S: Final = 5.0
 _CALLBACK_LOOPS: Final[WeakSet[asyncio.AbstractEventLoop]] = WeakSet()
 
 
@@ -59,10 +59,12 @@ class CallbackThread:
         self._calls.put(None)
 
     async def drain(self) -> None:
-        """Wait briefly until the current callback has returned."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(GRACE_S):
+        """Wait a limited time until the current callback has returned."""
+        try:
+            async with asyncio.timeout(DRAIN_S):
                 await self._idle.wait()
+        except TimeoutError:
+            self._loop.call_exception_handler({"message": "a mirror was closed while its on_change was still running"})
 
     def _serve(self) -> None:
         WAITING.set(None)

@@ -49,6 +49,7 @@ class Mirror(Mapping[bytes, bytes]):
         self._prefix = as_bytes(prefix)
         self._on_change = on_change
         self._inherited = False  # the parent process has opened it, and this process has not closed it
+        self._parent_values: dict[bytes, bytes] = {}  # until the next load, which reports the deleted keys
         self._reset()
         reset_after_fork(self)
 
@@ -70,14 +71,18 @@ class Mirror(Mapping[bytes, bytes]):
         failure = self._failure
         if failure is None and (self._revision or self._inherited):
             self._inherited, failure = True, inherited_error("mirror")
+            self._parent_values = self._parent_values or self._values
         self._reset()
         self._failure = failure
 
     async def _reopen(self) -> None:
-        """Load and follow an inherited mirror, unless another thread has just done so."""
+        """Load and follow an inherited mirror, unless another thread has just done so.
+
+        This does not wait for `on_change`, because the reader may hold a lock that the callback takes.
+        """
         async with self._reopening:
             if self._inherited and not self._revision:
-                await self.__aenter__()
+                await self._open(waits_for_callback=False)
 
     @property
     def revision(self) -> int:
@@ -137,16 +142,21 @@ class Mirror(Mapping[bytes, bytes]):
         return len(self._values)
 
     async def __aenter__(self) -> Mirror:
+        await self._open(waits_for_callback=True)
+        return self
+
+    async def _open(self, waits_for_callback: bool) -> None:
         self._failure = None
         self._callbacks = CallbackThread() if self._on_change is not None and WAITING.get() is not None else None
         try:
-            await self._read()
+            changes = await self._read()
+            if waits_for_callback:
+                await self._report(changes)
         except BaseException as error:
             self._fail(error)
             raise
-        self._task = self._client.channel.start_task(self._follow())
+        self._task = self._client.channel.start_task(self._follow({} if waits_for_callback else changes))
         self._task.add_done_callback(lambda task: self._fail(ClosedError() if task.cancelled() else task.exception()))
-        return self
 
     async def __aexit__(self, *_: object) -> None:
         self._failure = self._failure or ClosedError()
@@ -173,15 +183,16 @@ class Mirror(Mapping[bytes, bytes]):
         if self._callbacks is not None:
             self._callbacks.stop()
 
-    async def _follow(self) -> None:
+    async def _follow(self, unreported: Changes) -> None:
         try:
+            await self._report(unreported)
             while self._failure is None:
                 try:
                     await self._watch()
                 except CompactedError as error:
                     if isinstance(error, RestoredError):
                         self._reported = 0
-                    await retry_idempotent(self._read)
+                    await self._report(await retry_idempotent(self._read))
         except (SystemExit, KeyboardInterrupt) as error:  # these stop the loop before the task's done callback runs
             self._fail(error)
             raise
@@ -200,8 +211,8 @@ class Mirror(Mapping[bytes, bytes]):
         finally:
             await watcher.close()
 
-    async def _read(self) -> None:
-        """Read the whole prefix and apply the differences."""
+    async def _read(self) -> Changes:
+        """Read the whole prefix, and apply and return the differences."""
         values: dict[bytes, bytes] = {}
         history = History()
         start = self._prefix or b"\0"
@@ -220,10 +231,11 @@ class Mirror(Mapping[bytes, bytes]):
             if not page.more:
                 break
             start = page.kvs[-1].key + b"\0"
-        changes: Changes = dict.fromkeys(self._values.keys() - values.keys())
+        changes: Changes = dict.fromkeys((self._values.keys() | self._parent_values.keys()) - values.keys())
         changes.update({key: value for key, value in values.items() if self._values.get(key) != value})
-        self._history = history
-        await self._apply(changes, history.revision)
+        self._history, self._parent_values = history, {}
+        self._store(changes, history.revision)
+        return changes
 
     async def _compare(self) -> None:
         """Advance to the store's revision if no key under the prefix has changed up to it."""
@@ -244,6 +256,10 @@ class Mirror(Mapping[bytes, bytes]):
             await self._apply({}, found.header.revision)
 
     async def _apply(self, changes: Changes, revision: int) -> None:
+        self._store(changes, revision)
+        await self._report(changes)
+
+    def _store(self, changes: Changes, revision: int) -> None:
         with self._lock:
             for key, value in changes.items():
                 if value is None:
@@ -251,6 +267,9 @@ class Mirror(Mapping[bytes, bytes]):
                 else:
                     self._values[key] = value
             self._revision = revision
+
+    async def _report(self, changes: Changes) -> None:
+        revision = self._revision
         if changes and self._on_change is not None:
             await self._notify(partial(self._on_change, changes))
         self._reported = revision
@@ -263,7 +282,10 @@ class Mirror(Mapping[bytes, bytes]):
                 await self._callbacks.call(callback)
             elif iscoroutine(result := callback()):
                 await result
-        except Exception as error:
+        except (Exception, asyncio.CancelledError) as error:
+            task = asyncio.current_task()
+            if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
+                raise
             report(asyncio.get_running_loop(), error)
         finally:
             self._calling = None

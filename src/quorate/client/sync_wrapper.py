@@ -50,7 +50,8 @@ class SyncContext(SyncWrapper[Entered]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self._runner.finish(self._inner.__aexit__(kind, error, trace))
+        if not sys.is_finalizing():  # a suspended generator is closed after the runner's thread has ended
+            self._runner.finish(self._inner.__aexit__(kind, error, trace))
 
 
 async def exit_block(entered: Any) -> None:

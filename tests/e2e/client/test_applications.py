@@ -236,3 +236,24 @@ service = Service()
 still_open = [each.__enter__() for each in (client.mirror("k"), client.watch("k"), client.lease(5))]
 """
     check_program(server, program, threads)
+
+
+@pytest.mark.parametrize("first_use", ["client.get('other')", "with lock: len(live)"])
+def test_inherited_callback_gets_deletions_and_does_not_block_the_first_read(server: Member, first_use: str) -> None:
+    program = f"""
+client.put("cached/key", "value")
+lock, deleted = threading.Lock(), threading.Event()
+def on_change(changes):
+    with lock:
+        if None in changes.values():
+            deleted.set()
+with client.mirror("cached/", on_change=on_change) as live:
+    if not (child := os.fork()):
+        BlockingClient(ENDPOINT, timeout_s=30).delete("cached/key")
+        {first_use}
+        os._exit(not deleted.wait(30))
+    sys.exit(os.waitpid(child, 0)[1] != 0)
+"""
+    with python(server, "-c", PRELUDE + program) as process:
+        output, _ = process.communicate(timeout=TIMEOUT_S)
+        assert process.returncode == 0, output
