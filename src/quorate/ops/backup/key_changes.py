@@ -12,7 +12,7 @@ from itertools import groupby, takewhile
 
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.archive import Archive, SegmentContent
-from quorate.ops.backup.catalog import GAP_REASONS, History
+from quorate.ops.backup.catalog import History
 from quorate.ops.backup.errors import DamagedError, IdentityError
 from quorate.ops.backup.frames import EVENTS, changes_in
 from quorate.ops.backup.objects import SECOND_US, show_revisions, show_time
@@ -107,7 +107,7 @@ def _matches(content: SegmentContent, key: bytes, prefix: bool) -> Iterator[Seen
 def _gap(history: History, first: int, last: int) -> str:
     text = f"the archive lacks the changes of {show_revisions(first, last)}"
     gaps = [gap for gap in history.gaps(history.windows()) if gap.first <= last and first <= gap.last]
-    return f"{text}, after {show_time(gaps[0].start_us)}: {GAP_REASONS[gaps[0].reason]}" if gaps else text
+    return f"{text}, after {show_time(gaps[0].start_us)}: {gaps[0].explanation}" if gaps else text
 
 
 def _before(history: History, first: int) -> str:
