@@ -1,0 +1,84 @@
+{{/* Refuses values and upgrades that would cost data or quorum. Helm then changes nothing. lookup finds nothing under helm template. */}}
+{{- $name := include "quorate.name" . }}
+{{- $namespace := .Release.Namespace }}
+{{- $kubectl := print "kubectl -n " $namespace }}
+{{- $replicas := int .Values.replicaCount }}
+
+{{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/helm.md." .Values.image.repository }}
+{{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" (toString $repository) }}
+{{- fail (printf "The image %s is for Bitnami's chart. Set image.registry, image.repository and image.tag to your Quorate image." $repository) }}
+{{- end }}
+{{- if lt $replicas 1 }}
+{{- fail (printf "replicaCount must be a number of at least 1. To stop all members, run: %s scale statefulset %s --replicas=0" $kubectl $name) }}
+{{- end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) }}
+{{- fail (printf "The name %s must be a DNS label of at most 52 characters that starts with a letter. Set fullnameOverride." $name) }}
+{{- end }}
+{{- if and .Values.tls.existingSecret .Values.tls.certManager.enabled }}
+{{- fail "Set either tls.existingSecret or tls.certManager.enabled, not both." }}
+{{- end }}
+{{- if and .Values.auth.client.enableAuthentication (not (include "quorate.tls" . | fromYaml).client.verify) }}
+{{- fail "auth.client.enableAuthentication needs TLS with a CA. Set tls.existingSecret or tls.certManager.enabled." }}
+{{- end }}
+{{- if or (.Values.disasterRecovery).enabled (.Values.startFromSnapshot).enabled }}
+{{- fail "disasterRecovery and startFromSnapshot are not supported. Turn them off, and set backup.url. See docs/helm.md." }}
+{{- end }}
+{{- if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args }}
+{{- fail "configuration, existingConfigmap, command and args are not supported. Give the settings as ETCD_* variables in extraEnvVars." }}
+{{- end }}
+
+{{- /* The running release. After kubectl delete --cascade=orphan, only its pods are left. */}}
+{{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
+{{- with ($set.spec).template | default (lookup "v1" "Pod" $namespace (print $name "-0")) }}
+{{- $container := first .spec.containers }}
+{{- if ($container.lifecycle).preStop }}
+{{- fail "The running pods have a preStop hook, which removes a member from the cluster when its pod stops. First upgrade the release with its old chart and removeMemberOnContainerTermination=false." }}
+{{- end }}
+{{- $wanted := include "quorate.peerUrl" $ }}
+{{- range $container.env }}
+{{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $.Values.diagnosticMode.enabled) }}
+{{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/helm.md." .value $wanted) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /*
+A template cannot ask etcd for its members. So each volume claim counts as a member, until an annotation says that the
+member was removed. Claims outlive kubectl scale and helm uninstall, and the annotation ends with the member's data.
+*/}}
+{{- $kind := .Values.persistence.enabled | ternary "PersistentVolumeClaim" "Pod" }}
+{{- $resource := .Values.persistence.enabled | ternary "pvc" "pod" }}
+{{- $prefix := print (.Values.persistence.enabled | ternary "data-" "") $name "-" }}
+{{- $members := list }}
+{{- $leaving := list }}
+{{- $stale := list }}
+{{- range (lookup "v1" $kind $namespace "").items }}
+{{- if regexMatch (printf "^%s[0-9]+$" $prefix) .metadata.name }}
+{{- $ordinal := trimPrefix $prefix .metadata.name | atoi }}
+{{- $removed := dig "annotations" "quorate/removed" "" .metadata }}
+{{- if and (ge $ordinal $replicas) (not $removed) }}
+{{- $members = append $members (printf "%s-%d" $name $ordinal) }}
+{{- $leaving = append $leaving .metadata.name }}
+{{- else if and (lt $ordinal $replicas) $removed }}
+{{- $stale = append $stale .metadata.name }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $leaving }}
+{{- $lines := list
+  (printf "replicaCount=%d would stop members that may still vote. While they are running, remove them:\n" $replicas)
+  (printf "  %s exec %s-0 -- quorate member remove --yes %s &&" $kubectl $name (join " " $members))
+  (printf "  %s annotate %s %s quorate/removed=true\n" $kubectl $resource (join " " $leaving))
+  "Then repeat this Helm command." }}
+{{- if .Values.persistence.enabled }}
+{{- $lines = append $lines (printf "Afterward, delete their volumes:\n\n  %s delete pvc %s" $kubectl (join " " $leaving)) }}
+{{- end }}
+{{- fail (join "\n" $lines) }}
+{{- end }}
+{{- if $stale }}
+{{- fail (printf "replicaCount=%d includes removed members, which cannot join with their old data. Finish shrinking, and run:\n\n  %s delete %s %s" $replicas $kubectl $resource (join " " $stale)) }}
+{{- end }}
+
+{{- if and $set (not (dig "metadata" "annotations" "quorate/chart" "" $set)) }}
+{{- fail (printf "The StatefulSet is from another chart, and has fields that cannot be changed. This deletes it, and leaves its pods running:\n\n  %s delete statefulset %s --cascade=orphan\n\nThen repeat this Helm command." $kubectl $name) }}
+{{- end }}

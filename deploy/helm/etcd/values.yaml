@@ -1,0 +1,177 @@
+# See docs/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
+# Unknown values are ignored, because parent charts keep their own values in this section.
+
+image:
+  registry: ""
+  repository: ""  # required: no image is published
+  tag: ""  # the default is the chart's appVersion
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+global:
+  imageRegistry: ""  # overrides image.registry
+  imagePullSecrets: []
+  storageClass: ""  # the default of persistence.storageClass
+
+replicaCount: 3
+
+# These are part of the members' addresses, so set them before the first install.
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+persistence:
+  enabled: true  # if false, a member loses its data with its pod
+  storageClass: ""  # "-" turns dynamic provisioning off
+  accessModes: [ReadWriteOnce]
+  size: 8Gi
+  annotations: {}
+  selector: {}
+
+# A member sizes its buffers and caches by limits.memory.
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+
+# TLS for clients and peers. Set either existingSecret or certManager.enabled.
+tls:
+  existingSecret: ""  # has tls.crt, tls.key and ca.crt
+  certManager:
+    enabled: false
+    issuerRef: {}  # must provide ca.crt; by default the release gets its own CA
+    extraDnsNames: []
+
+auth:
+  rbac:
+    # Enables authentication. If unset, it is on when there is a password: in the values below or in the release's Secret.
+    create:
+    rootPassword: ""  # the default is random
+    existingSecret: ""
+    existingSecretPasswordKey: ""  # the default is etcd-root-password
+  # JWT tokens are used if this Secret is set, or if the Secret NAME-jwt-token exists. Otherwise tokens are simple.
+  token:
+    enabled: true
+    privateKey:
+      existingSecret: ""
+      filename: jwt-token.pem
+    signMethod: RS256
+    ttl: 10m
+  # TLS for one port. secureTransport overrides the section tls for that port.
+  client:
+    enableAuthentication: false  # requires client certificates; also applies to the section tls
+    secureTransport: false
+    useAutoTLS: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""  # the default is ca.crt; setting it implies enableAuthentication
+  peer:
+    enableAuthentication: false
+    secureTransport: false
+    useAutoTLS: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""
+
+backup:
+  url: ""  # turns on continuous backup, such as s3://BUCKET/PREFIX; each release needs its own
+  existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
+  restoreIfEmpty: true  # restore the backup when all volumes are empty
+  keep: ""  # retention policy
+  recipient: ""  # public key that encrypts the backups
+  identitySecret: ""  # has the secret key as backup.key; it must exist only when the cluster is restored
+
+audit:
+  enabled: false  # writes /var/lib/etcd/audit.log on each member's volume
+  maxBytes: 256Mi
+  rules: ""
+
+autopilot:
+  enabled: true
+autoCompactionMode: ""
+autoCompactionRetention: ""
+logLevel: info
+
+# Any other setting, as ETCD_* variables. extraEnvVars overrides the chart's own variables.
+extraEnvVars: []
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+extraVolumes: []
+extraVolumeMounts: []
+
+metrics:
+  serviceMonitor:
+    enabled: false  # also creates the alert rules and the Grafana dashboard
+    interval: 30s
+    labels: {}  # the labels by which your Prometheus selects monitors and rules
+
+service:
+  type: ClusterIP
+  ports:
+    client: 2379  # service.port is an alias
+  nodePorts:
+    client: ""  # service.nodePorts.clientPort is an alias
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  allowExternal: true  # if false, clients need the label NAME-client: "true" or a rule in extraIngress
+  extraIngress: []
+
+pdb:
+  create: true
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}  # for example, a cloud role for backups
+
+podAntiAffinityPreset: soft  # "hard" never puts two members on one node
+affinity: {}  # replaces the preset
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+commonLabels: {}
+
+# On OpenShift, which assigns the IDs, set podSecurityContext.enabled to false.
+podSecurityContext:
+  enabled: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+containerSecurityContext:
+  enabled: true
+  runAsNonRoot: true
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities:
+    drop: [ALL]
+  seccompProfile:
+    type: RuntimeDefault
+
+startupProbe:
+  enabled: true
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 1000000  # a slow start is never a reason to start again
+livenessProbe:
+  enabled: true
+  periodSeconds: 10
+  timeoutSeconds: 10
+  failureThreshold: 6
+readinessProbe:
+  enabled: true
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 3
+
+# New pods sleep instead of running a member, so that you can work on their volumes with kubectl exec.
+diagnosticMode:
+  enabled: false
