@@ -23,7 +23,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.support.oracle import free_port
+from tests.support.oracle import CACHE, free_port
 
 VERSION = "1.37"
 TOKEN = "a-token-of-the-tests"
@@ -31,8 +31,7 @@ TOKEN = "a-token-of-the-tests"
 
 def command(name: str) -> str:
     """Return the path of a Kubernetes binary. Skips the test if it is not installed."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "quorate", f"kubernetes-{VERSION}")
-    found = Path(os.environ.get("QUORATE_KUBERNETES") or cache, name)
+    found = Path(os.environ.get("QUORATE_KUBERNETES") or CACHE / f"kubernetes-{VERSION}", name)
     if not found.exists():
         pytest.skip("Kubernetes is not installed (make kubernetes builds it, which needs Go 1.26)")
     return str(found)
@@ -98,6 +97,7 @@ class ControlPlane:
                 f"--service-account-private-key-file={self.folder}/sa.key",
                 "--use-service-account-credentials=false",
                 "--leader-elect=false",
+                "--node-startup-grace-period=24h",  # no kubelet sends heartbeats
                 "--bind-address=127.0.0.1",
                 f"--secure-port={free_port()}",
                 f"--cert-dir={self.folder}",

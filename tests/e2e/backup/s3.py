@@ -22,11 +22,11 @@ from moto.server import create_backend_app
 from werkzeug.serving import WSGIRequestHandler, make_server
 from werkzeug.wrappers import Request, Response
 
-from tests.support.oracle import free_port
+from tests.support.oracle import CACHE, free_port
 from tests.support.waiting import until
 
 KEY_ID, SECRET = "test-key-id", "test-secret-0123456789"
-MINIO = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate/minio/bin/minio"
+MINIO = CACHE / "minio/bin/minio"
 
 Fault = Callable[[Request, Callable[[], Response]], Response]
 """Gets a request and a function that passes it to the store, and returns the response."""
@@ -71,12 +71,12 @@ class S3:
 
 
 @contextmanager
-def running_minio(folder: Path) -> Iterator[S3]:
+def running_minio(folder: Path, host: str = "127.0.0.1") -> Iterator[S3]:
     """Start MinIO, or skip the test."""
     program = (
         shutil.which(MINIO) or shutil.which("minio") or pytest.skip("MinIO is not installed; `make minio` does it")
     )
-    address, log_path = f"127.0.0.1:{free_port()}", folder / "log"
+    address, log_path = f"{host}:{free_port()}", folder / "log"
     env = {"HOME": str(folder), "MINIO_ROOT_USER": KEY_ID, "MINIO_ROOT_PASSWORD": SECRET}
     # MINIO_CI_CD makes MinIO reserve less memory.
     env |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "on"}
