@@ -83,29 +83,51 @@ def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
     assert "\nWORKDIR /var/lib/etcd\n" in text
 
 
+def start_script(volume: Path, existing: str, command: str) -> subprocess.CompletedProcess[str]:
+    """Run the image's script in a volume with the `existing` folders. A fake member prints its ETCD_DATA_DIR."""
+    fake, links = volume.with_name("fake"), volume.with_name("links")
+    for folder in (fake, links, volume, *(volume / name for name in existing.split())):
+        folder.mkdir(parents=True)
+    (fake / "etcd").write_text('#!/bin/sh\nprintf %s "$ETCD_DATA_DIR"\n')
+    (fake / "etcd").chmod(0o755)
+    for name in ("etcd", "start-etcd"):
+        (links / name).symlink_to(DEPLOY / "container/start-etcd")
+    env = {"PATH": f"{fake}:{Path(sys.executable).parent}:{os.defpath}", "PYTHONPATH": f"{ROOT}/src", "BIN": str(links)}
+    return subprocess.run(command, shell=True, cwd=volume, env=env, capture_output=True, text=True, check=True)
+
+
 @pytest.mark.parametrize(
-    ("existing", "variables", "data_dir"),
+    ("existing", "command", "links"),
     [
-        ([], {}, "VOLUME"),
-        (["member", "default.etcd"], {}, "VOLUME"),
-        ([], {"ETCD_DATA_DIR": "/etcd-data"}, "/etcd-data"),
-        # If etcd's default data directory (NAME.etcd) already exists, the script leaves ETCD_DATA_DIR unset.
-        (["default.etcd"], {}, ""),
-        (["m1.etcd"], {"ETCD_NAME": "m1"}, ""),
+        ("", "$BIN/start-etcd", []),
+        ("default.etcd/member", "$BIN/start-etcd", []),
+        ("member", "$BIN/start-etcd && $BIN/etcd", ["default.etcd"]),
+        ("member default.etcd", "$BIN/start-etcd", ["default.etcd"]),
+        ("member", "ETCD_NAME=m1 $BIN/etcd --log-level=warn", ["m1.etcd"]),
+        ("member", "$BIN/etcd --name=m1", ["m1.etcd"]),
+        ("member", "$BIN/etcd -name m1", ["m1.etcd"]),
+        ("member", "echo 'name: m2' > conf; ETCD_NAME=m1 $BIN/etcd --config-file conf", ["m2.etcd"]),
+        ("member", "echo 'data-dir: .' > conf; ETCD_CONFIG_FILE=conf $BIN/etcd", []),
+        ("member", "$BIN/start-etcd --data-dir=.", []),
+        ("member", 'test "$(ETCD_DATA_DIR=/data $BIN/start-etcd)" = /data', []),
+        ("member", "$BIN/etcd --version && $BIN/etcd gateway start", []),
     ],
 )
-def test_image_start_script_chooses_the_configured_or_existing_data_directory(
-    tmp_path: Path, existing: list[str], variables: dict[str, str], data_dir: str
+def test_start_script_links_the_default_data_directory_to_data_at_the_top_of_the_volume(
+    tmp_path: Path, existing: str, command: str, links: list[str]
 ) -> None:
-    (tmp_path / "etcd").write_text('#!/bin/sh\nprintf %s "$ETCD_DATA_DIR"\n')
-    (tmp_path / "etcd").chmod(0o755)
+    volume = tmp_path / "volume"
+    done = start_script(volume, existing, command)
+    assert (done.stdout, done.stderr) == ("", "")
+    assert [path.name for path in volume.iterdir() if path.samefile(volume)] == links
+
+
+@pytest.mark.parametrize("command", ["start-etcd", "etcd"])
+def test_start_script_warns_about_two_data_directories_and_does_not_switch(tmp_path: Path, command: str) -> None:
     volume = tmp_path.resolve() / "volume"
-    for name in ["", *existing]:
-        (volume / name).mkdir()
-    script = DEPLOY / "container" / Path(image_command()[0]).name
-    env = {"PATH": str(tmp_path), **variables}
-    done = subprocess.run([script], cwd=volume, env=env, capture_output=True, text=True, check=True)
-    assert done.stdout == data_dir.replace("VOLUME", str(volume))
+    done = start_script(volume, "member default.etcd/member", f"$BIN/{command}")
+    assert done.stdout == (str(volume) if command == "start-etcd" else "")
+    assert "both hold a member's data" in done.stderr
 
 
 @pytest.mark.parametrize("layout", ["separate", "cfssl", "kubeadm"])
