@@ -88,6 +88,9 @@ smoke smoke-compiled:
 	.venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
 
+containers: build .venv/.dev $(ETCD) ## Build the image and test it in a private Podman; needs root. ARGS goes to pytest
+	$(MODULE) tests.containers.sandbox $(BIN)/python -m pytest -o testpaths=tests/containers -o faulthandler_timeout=0 $(ARGS)
+
 minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; needs micromamba
 
 ##@ Inject faults

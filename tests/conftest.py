@@ -74,7 +74,12 @@ def _below_tests(path: Path) -> str:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip importing the suites in LONG when the run excludes tests that are marked `long`."""
+    """Skip importing the suites in LONG when the run excludes tests that are marked `long`.
+
+    The tests in containers/ are collected only in their sandbox.
+    """
+    if _below_tests(collection_path) == "containers" and os.environ.get("QUORATE_SANDBOX") != "1":
+        return True
     return (config.option.markexpr == "not long" and f"{_below_tests(collection_path)}/" in LONG) or None
 
 

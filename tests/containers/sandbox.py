@@ -1,0 +1,208 @@
+"""Runs a command with a private Podman that has the images: `python -m tests.containers.sandbox COMMAND...`.
+
+The command runs in network, mount and PID namespaces of its own, with QUORATE_SANDBOX=1. It finds these images:
+
+- `quorate` and `quorate:kubernetes`: the two targets of the Containerfile. QUORATE_PURE=1 skips compilation.
+- `upstream-etcd`: upstream's commands, laid out as in upstream's image.
+
+No registry is used. A Debian system from apt's mirror stands in for the base image, and the build installs packages
+that were downloaded beforehand. The images stay in build/containers. docs/testing.md lists the requirements.
+"""
+
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.support.oracle import ROOT, upstream_binary
+
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"
+STORAGE = ROOT / "build/containers"
+CONTAINERFILE = ROOT / "deploy/container/Containerfile"
+BASE = "python:3.11-slim"
+DEBIAN = "bookworm"  # the release whose Python is that of BASE
+BASE_PACKAGES = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase"
+PROGRAMS = ("podman", "podman-compose", "runc", "debootstrap", "catatonit", "iptables", "ip")
+ULIMITS = ["nofile=4096:4096", "nproc=4096:4096"]  # Podman's defaults can exceed the hard limits
+
+CONTAINERS_CONF = f"""
+[containers]
+default_ulimits = {ULIMITS}
+log_driver = "k8s-file"
+http_proxy = false
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+runtime = "runc"
+pull_policy = "never"
+[network]
+network_backend = "netavark"
+network_config_dir = "/run/networks"
+"""
+STORAGE_CONF = f"""
+[storage]
+driver = "overlay"
+graphroot = "{STORAGE}/storage"
+runroot = "/run/containers/storage"
+"""
+UPSTREAM_CONTAINERFILE = f"""
+FROM {BASE}
+COPY etcd etcdctl etcdutl /usr/local/bin/
+WORKDIR /var/lib/etcd
+CMD ["/usr/local/bin/etcd"]
+"""
+
+
+def run(*command: str | Path) -> str:
+    """Return a command's output. If it fails, exit with what it printed."""
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if done.returncode:
+        sys.exit(f"{done.stdout}{done.stderr}sandbox: failed: {' '.join(map(str, command))}")
+    return done.stdout
+
+
+def cached(name: str, fill: Callable[..., None], *inputs: str) -> Path:
+    """Return the cache's folder for these inputs. If it is missing, `fill(folder, *inputs)` creates it."""
+    folder = CACHE / f"container-{name}-{hashlib.sha256(repr(inputs).encode()).hexdigest()[:12]}"
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / "container.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            print(f"sandbox: preparing {folder}", file=sys.stderr)
+            partial = folder.with_suffix(".new")
+            shutil.rmtree(partial, ignore_errors=True)
+            partial.mkdir()
+            fill(partial, *inputs)
+            partial.rename(folder)
+    return folder
+
+
+def download_base(folder: Path, release: str, installed: str, *wanted: str) -> None:
+    """Write the base system to base.tar, and the `wanted` Debian packages to archives/."""
+    mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
+    if not mirrors:
+        sys.exit("sandbox: apt knows no Debian mirror; run apt-get update")
+    root = folder / "root"
+    run("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={installed}", release, root, mirrors[0])
+    shutil.copy("/etc/hosts", root / "etc")
+    run("chroot", root, "apt-get", "clean")
+    run("chroot", root, "apt-get", "install", "-y", "--download-only", "--no-install-recommends", *wanted)
+    (root / "var/cache/apt/archives").rename(folder / "archives")
+    offline_apt = root / "usr/local/bin/apt-get"
+    offline_apt.write_text('#!/bin/sh\n[ "$1" = update ] || exec /usr/bin/apt-get "$@"\n')
+    offline_apt.chmod(0o755)
+    # The official image has no bytecode either.
+    unwanted = ["*.pyc", "./etc/hosts", "./var/cache/apt/*", "./usr/share/doc/*", "./usr/share/locale/*"]
+    run("tar", "-C", root, "-cf", folder / "base.tar", *(f"--exclude={pattern}" for pattern in unwanted), ".")
+    shutil.rmtree(root)
+
+
+def download_wheels(folder: Path, version: str, *wanted: str) -> None:
+    options = [f"--python-version={version}", "--only-binary=:all:", f"--dest={folder}"]
+    run(sys.executable, "-m", "pip", "download", *options, *wanted)
+
+
+def downloads() -> tuple[Path, Path]:
+    """Return the folders with the base system and with the wheels. Only the first call needs the network."""
+    packages = " ".join(re.findall(r"--no-install-recommends ([\w -]+)", CONTAINERFILE.read_text()))
+    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    requirements = [
+        *pyproject["build-system"]["requires"],
+        *pyproject["dependency-groups"]["compile"],
+        *pyproject["project"]["dependencies"],
+        *pyproject["project"]["optional-dependencies"]["tracing"],
+    ]
+    # pip would evaluate the markers for this interpreter, not for the image's.
+    unconditional = [requirement.partition(";")[0] for requirement in requirements]
+    return (
+        cached("base", download_base, DEBIAN, BASE_PACKAGES, *packages.split()),
+        cached("wheels", download_wheels, "3.11", *unconditional),
+    )
+
+
+def configure() -> None:
+    """Hide the host's Podman and name server, and configure the private Podman."""
+    run("ip", "link", "set", "lo", "up")
+    resolver = Path("/etc/resolv.conf").resolve()
+    for folder in ("/run", "/dev/shm", "/var/lib/containers"):
+        run("mount", "--mkdir", "-t", "tmpfs", "-o", "mode=755", "tmpfs", folder)
+    if not resolver.exists():  # it was in /run
+        resolver.parent.mkdir(parents=True, exist_ok=True)
+        resolver.touch()
+    Path("/run/resolv.conf").write_text("nameserver 127.0.0.1\n")
+    run("mount", "--bind", "/run/resolv.conf", resolver)
+    for variable, text in (("CONTAINERS_CONF", CONTAINERS_CONF), ("CONTAINERS_STORAGE_CONF", STORAGE_CONF)):
+        os.environ[variable] = f"/run/{variable.lower()}"
+        Path(os.environ[variable]).write_text(text)
+    os.environ["QUORATE_SANDBOX"] = "1"
+
+
+def build_images(base: Path, wheels: Path) -> None:
+    print("sandbox: building the images; this takes minutes if the source has changed", file=sys.stderr)
+    pure = int(os.environ.get("QUORATE_PURE") == "1")
+    stand_in = f"localhost/{base.name}:pure-{pure}"
+    if stand_in not in run("podman", "images", "--format={{.Repository}}:{{.Tag}}").split():
+        variables = [
+            "PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin",
+            "LANG=C.UTF-8",
+            "PIP_NO_INDEX=1",
+            "PIP_FIND_LINKS=/wheels",
+            f"QUORATE_PURE={pure}",
+        ]
+        run("podman", "import", *(f"--change=ENV {variable}" for variable in variables), base / "base.tar", stand_in)
+    run("podman", "tag", stand_in, BASE)
+    build = ["podman", "build", "--pull=never", "--network=none", *(f"--ulimit={limit}" for limit in ULIMITS)]
+    offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
+    # The build stage has a tag so that pruning keeps its layers.
+    for target in ("build", "kubernetes"):
+        run(*build, *offline, f"--target={target}", "-t", f"quorate:{target}", "-f", CONTAINERFILE, ROOT)
+    run(*build, *offline, "-t", "quorate", "-f", CONTAINERFILE, ROOT)
+    Path("/run/Containerfile").write_text(UPSTREAM_CONTAINERFILE)
+    run(*build, "-t", "upstream-etcd", "-f", "/run/Containerfile", Path(upstream_binary("etcd")).parent)
+    run("podman", "image", "prune", "--force")
+
+
+def remove_containers() -> None:
+    """Remove all of the sandbox's pods, containers and volumes."""
+    assert os.environ.get("QUORATE_SANDBOX") == "1", "this is the host's Podman"
+    run("podman", "pod", "rm", "--all", "--force", "--time=0")
+    run("podman", "rm", "--all", "--force", "--time=0")
+    run("podman", "volume", "rm", "--all", "--force")
+
+
+def inside(*command: str) -> int:
+    """Prepare the new namespaces, and return the command's exit status."""
+    configure()
+    remove_containers()  # those of a run that was killed
+    build_images(*downloads())
+    try:
+        return subprocess.call(command)
+    finally:
+        remove_containers()
+
+
+def main(command: list[str]) -> int:
+    if not command:
+        sys.exit(__doc__)
+    if os.geteuid() != 0 or not all(map(shutil.which, PROGRAMS)):
+        sys.exit(f"sandbox: needs root, and these programs: {', '.join(PROGRAMS)}")
+    downloads()
+    STORAGE.mkdir(parents=True, exist_ok=True)
+    with (STORAGE / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            sys.exit(f"sandbox: another one is using {STORAGE}")
+        unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child", "catatonit", "--"]
+        code = "import sys; from tests.containers.sandbox import inside; sys.exit(inside(*sys.argv[1:]))"
+        return subprocess.call([*unshare, sys.executable, "-c", code, *command])
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
