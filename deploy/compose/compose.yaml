@@ -2,6 +2,8 @@
 
 x-member: &member
   image: quorate
+  # After a rollback, etcd's image would otherwise run as root, and write files that Quorate's image cannot open.
+  user: "10001:10001"
   restart: unless-stopped
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]
@@ -54,7 +56,7 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://etcd1:2380
     volumes:
       - etcd1-data:/var/lib/etcd
-      - ./pki/etcd1:/etc/etcd/ssl:ro
+      - ./pki/etcd1:/etc/etcd/ssl:ro,z
 
   etcd2:
     <<: *member
@@ -67,7 +69,7 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://etcd2:2380
     volumes:
       - etcd2-data:/var/lib/etcd
-      - ./pki/etcd2:/etc/etcd/ssl:ro
+      - ./pki/etcd2:/etc/etcd/ssl:ro,z
 
   etcd3:
     <<: *member
@@ -80,7 +82,7 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://etcd3:2380
     volumes:
       - etcd3-data:/var/lib/etcd
-      - ./pki/etcd3:/etc/etcd/ssl:ro
+      - ./pki/etcd3:/etc/etcd/ssl:ro,z
 
 volumes:
   etcd1-data:

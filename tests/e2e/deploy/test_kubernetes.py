@@ -1,7 +1,7 @@
 """Run the static pod commands of docs/deploying.md on three machines, each with a fake kubelet.
 
 The fake kubelet runs the manifest's command as the image's user, with the host files that the volumes name, and calls
-the probes. It uses no container; test_compose.py builds the image.
+the probes. It uses no container; tests/containers runs the manifest with the image.
 """
 
 from __future__ import annotations
