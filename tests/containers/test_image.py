@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from quorate.client import BlockingClient
+from quorate.client import BlockingClient, EtcdError
 from tests.containers.shell import sh
 from tests.support.oracle import upstream_binary
 from tests.support.waiting import until
@@ -50,8 +50,10 @@ def test_member_runs_as_any_user_with_a_read_only_root(user: str) -> None:
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_sigterm_right_after_the_start_stops_the_container(command: str) -> None:
+def test_sigterm_while_python_starts_stops_the_container(command: str) -> None:
     sh(f"podman run -d --name=member --network=none --cpus=0.1 {command}")
+    # No PID 1 can have a handler while it is still being loaded, so wait until the interpreter's process exists.
+    sh("until pgrep -f '^/opt/quorate/bin/python'; do sleep 0.01; done")
     stop()
 
 
@@ -89,12 +91,22 @@ def test_member_with_256_mb_survives_large_lists_and_writes() -> None:
         assert done.returncode or len(done.stdout) > 20_000_000
         return done.stderr.decode() if done.returncode else ""
 
+    def put(number: int) -> bool:
+        """Return False if the member refuses the write because it is busy."""
+        try:
+            client.put(f"/large/{number % 20}", bytes(100_000))
+        except EtcdError as error:
+            if "too many requests" not in str(error):
+                raise
+            return False
+        return True
+
     start("--memory=256m --memory-swap=256m quorate")
     with BlockingClient("127.0.0.1:2379", timeout_s=60) as client, ThreadPoolExecutor(64) as pool:
         list(pool.map(lambda number: client.put(f"/list/{number}", bytes(2000)), range(10_000)))
         errors = list(pool.map(list_keys, range(64)))
         assert "" in errors
         assert [error for error in errors if error and "ResourceExhausted" not in error] == []
-        list(pool.map(lambda number: client.put(f"/large/{number % 20}", bytes(100_000)), range(3000)))
+        list(pool.map(lambda number: until(lambda: put(number), 120), range(3000)))
     assert list_keys(0) == ""
     stop()
