@@ -16,12 +16,12 @@ from quorate.gateway import gojson  # noqa: E402
 from quorate.lease.lessor import MAX_TTL_S  # noqa: E402
 from quorate.mvcc import key_count_log  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
-from quorate.peer import stream  # noqa: E402
 from quorate.proto import TIMES_OF_MAX  # noqa: E402
 from quorate.runtime.listeners import RESERVED_DESCRIPTORS  # noqa: E402
 from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
-from quorate.sched import limits  # noqa: E402
+from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
+from quorate.server.boot.bootstrap import MAX_INFLIGHT_BYTES  # noqa: E402
 from quorate.server.consensus.snapshots import HELD_LOGS  # noqa: E402
 from quorate.server.shared.config import ServerConfig  # noqa: E402
 from quorate.server.shared.entry import MAX_TXN_LEVELS  # noqa: E402
@@ -34,7 +34,6 @@ KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 CONFIG = ServerConfig()
 BUDGETS = Budgets()
 CONNECTION = limits.Limits(CONFIG.max_request_bytes + limits.REQUEST_OVERHEAD_BYTES)
-TOTAL_BYTES = sum(budget.limit for budget in BUDGETS.all)
 
 HANDLED = "`grpc_server_handled_total`"
 REJECTIONS = "`quorate_memory_budget_rejections_total`"
@@ -131,7 +130,8 @@ def budgets() -> list[str]:
     return [
         "## Memory budgets",
         text(f"""`--max-client-memory-bytes` bounds the memory that clients can make a member hold. The default is
-            {size(TOTAL_BYTES)} and the minimum {size(limits.MIN_TOTAL_BYTES)}. Any other value scales all budgets in
+            {size(BUDGETS.total())}, or less under a [memory limit](#choosing-a-container-memory-limit). The flag's
+            minimum is {size(limits.MIN_TOTAL_BYTES)}. Any other total scales all budgets in
             proportion. `--max-response-memory-bytes` sets the size of `responses` before that scaling. Memory is
             allocated only when clients need it."""),
         table(
@@ -150,58 +150,59 @@ def budgets() -> list[str]:
     ]
 
 
+def shares(memory_bytes: int) -> tuple[str, ...]:
+    """Return the column of the sizing table for one memory limit."""
+    config = ServerConfig(memory_bytes=memory_bytes)
+    sizes = [config.budgets().total(), config.raft_log_bytes]
+    sizes += map(config.buffer_bytes, (StoreOptions().cache_bytes, limits.UNSAVED_BYTES, MAX_INFLIGHT_BYTES))
+    return (size(memory_bytes) if memory_bytes else "No limit", *map(size, sizes))
+
+
 def sizing() -> list[str]:
-    log = (HELD_LOGS + 1) * CONFIG.snapshot_log_bytes
-    caches = StoreOptions().cache_bytes + key_count_log.BYTES_MAX + limits.WATCH_CACHE_BYTES
-    per_peer = 2 * stream.MAX_QUEUED_BYTES
-    fixed = log + caches + limits.UNSAVED_BYTES + 2 * per_peer
-    entries = CONFIG.log_trim_entries + CONFIG.snapshot_catchup_entries
-    totals = (limits.MIN_TOTAL_BYTES, 512 * MIB, GIB, TOTAL_BYTES)
+    parts = ("Part", "Memory budgets", "Raft log between two snapshots", "Value cache", "Database batch",
+             "Entries on their way to one follower")  # fmt: skip
+    denominators = (memory_limit.CLIENTS, memory_limit.RAFT_LOG, *[memory_limit.BUFFER] * 3)
+    fractions = ("Fraction", *[f"1/{each}" for each in denominators])
     return [
         "## Choosing a container memory limit",
-        text("""First measure the *baseline*: the memory of a member that has your data and no clients. It grows with
-            the number of keys, uncompacted revisions and leases. On Linux, read it shortly after a restart:"""),
+        text(f"""At its start, `etcd` reads the lowest memory limit of its cgroup and of the ancestors that it can see
+            (cgroup v1 or v2). With `--backup-url` it subtracts {size(memory_limit.AGENT_BYTES)} for the backup agent.
+            Each part gets a fraction of the result, but never more than without a limit:"""),
+        table(*zip(parts, fractions, *map(shares, (256 * MIB, GIB, 4 * GIB, 0)), strict=True)),
+        items(
+            f"""The member logs the result as `following the cgroup's memory limit`. It warns if it has less than
+            {size(memory_limit.SMALLEST_BYTES)}. A changed limit takes effect at the next start. An embedded member
+            ignores the limit.""",
+            """`--max-client-memory-bytes` and `--max-response-memory-bytes` take precedence, unless they have their
+            default values. The member warns if the budgets then exceed the limit.""",
+            f"""For a lagging follower, the Raft log grows to {HELD_LOGS + 1} times its size. After that the follower
+            needs a snapshot. Under a limit, a follower that applies too slowly pauses its replication.""",
+            f"""Under a limit, once clients hold twice the `requests` budget, each may hold only
+            {size(limits.STRICT_RESERVE_BYTES)} of requests.""",
+            f"""The cache of watch events has {size(limits.WATCH_CACHE_BYTES)}, or half the size of `unsent_responses`
+            if that is less.""",
+        ),
+        text("""The key index cannot follow a limit. It grows with the number of keys, uncompacted revisions and leases,
+            and a member that installs a snapshot holds two. Choose a limit of at least four times the memory that the
+            member uses shortly after a restart, plus the agent's part:"""),
         "    grep RssAnon /proc/PID/status",
         text(f"""Do not use `process_resident_memory_bytes` for this. It includes pages of the memory-mapped database
             file, which the kernel can reclaim, and which a member releases after its start and after each compaction.
             Virtual memory says even less: unless `ulimit -v` is set, a member reserves {size(RESERVED_BYTES)} of
-            addresses for that file. Then add up the worst case:"""),
-        table(
-            ("Part", "At most", "Notes"),
-            (
-                "Keys and leases",
-                "2 x baseline",
-                "A member that installs a snapshot holds the old and the new key index.",
-            ),
-            ("Client budgets", "`--max-client-memory-bytes`", "See above."),
-            (
-                "Raft log",
-                mib(log),
-                f"Reached only with large values or a lagging follower. Otherwise the log holds up to {entries:,} "
-                f"entries (`--snapshot-catchup-entries` plus {CONFIG.log_trim_entries}).",
-            ),
-            ("Caches", mib(caches), "Values, key counts and recent watch events."),
-            ("Database batch", mib(limits.UNSAVED_BYTES), "Applied entries that wait for a database commit."),
-            ("Peer send queues", f"{mib(per_peer)} per peer", "Reached only if a peer stops reading."),
-        ),
-        "For a member of a three-member cluster, that gives:",
-        table(
-            ("`--max-client-memory-bytes`", "Container memory limit"),
-            *[(f"{total} ({size(total)})", f"{mib(total + fixed)} + 2 x baseline") for total in totals],
-        ),
-        text("""A member rarely reaches all of these at once. To size more tightly, watch
-            `quorate_memory_budget_used_bytes` under your workload. Leave extra memory for the following, which no
-            budget bounds:"""),
+            addresses for that file. Leave extra memory for the following, which do not follow the limit:"""),
         items(
             """The events of the largest watched revision, because one revision may exceed `watch_revisions`. With
             `prev_kv`, deleting a prefix produces events as large as its values. JSON makes them larger still.""",
-            """A few messages per connection. They are served even when a budget is exhausted, so that small requests
-            always work.""",
-            """Messages received from peers. Each peer listener has its own budgets, which the flag does not scale,
-            so allow only members to reach the peer port.""",
-            """The backup agent, with `--backup-url`: allow 150 MB. It is a child process, and starts a second one for
-            each test restore. On Linux both have a high `oom_score_adj`, so that the kernel kills them before the
-            member. Kubernetes, by default, kills all processes of the container.""",
+            """A few messages and the socket buffers of each connection. Small requests are served even when a budget
+            is exhausted.""",
+            f"""The first start with a lower limit, or on etcd's data. A start loads all WAL entries after the last
+            snapshot: up to {size(CONFIG.snapshot_log_bytes)} if Quorate wrote large values without a limit.""",
+            f"Recently deleted keys, if they are very long: up to {size(key_count_log.BYTES_MAX)}.",
+            """Messages received from peers. Each peer listener has its own budgets, which are not scaled, so allow
+            only members to reach the peer port.""",
+            """Child processes: the console, the backup agent and its test restore. On Linux the last two have a high
+            `oom_score_adj`, so that the kernel kills them before the member. Kubernetes, by default, kills all
+            processes of the container.""",
             "The page cache for the database file. Without it, reads go to the disk.",
         ),
     ]

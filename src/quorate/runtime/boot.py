@@ -148,6 +148,7 @@ def _backend_options(settings: MemberSettings) -> BackendOptions:
 
 def _store_options(settings: MemberSettings) -> StoreOptions:
     options = StoreOptions()
+    options.cache_bytes = settings.server.buffer_bytes(options.cache_bytes)
     if settings.compaction_batch_limit > 0:
         options.compaction_batch_limit = settings.compaction_batch_limit
     if settings.compaction_sleep_ns > 0:

@@ -27,6 +27,7 @@ from quorate.runtime.loop import MemberLoop, log_fatal
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
+from quorate.runtime.startup.memory import cgroup_limit, follow_limit
 from quorate.server.boot.join import DiscoveryFailedError
 
 _MAIN: Final = "etcdmain/etcd.go"
@@ -203,6 +204,7 @@ def _keep_free_heap() -> None:
 def serve(settings: MemberSettings, log: ZapLog) -> int:
     """Run a member as this process and return the exit status."""
     try:
+        follow_limit(settings.server, cgroup_limit(), bool(settings.backup_url), log)
         return Process(settings, log).run()
     except Exception as error:
         what = f"{type(error).__name__}: {error}"

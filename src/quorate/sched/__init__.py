@@ -1,5 +1,5 @@
 """How clients share a member's single thread and its memory.
 
-Reading order: `limits` (the limits and their reasons), `scheduler` (divides time), `budget` (divides memory). The third
-fairness mechanism is the transport's flow control, in `wire.flow`.
+Reading order: `limits` (the limits and their reasons), `scheduler` (divides time), `budget` (divides memory),
+`memory_limit` (sizes in a container). The third fairness mechanism is the transport's flow control, in `wire.flow`.
 """

@@ -19,11 +19,18 @@ class Budget:
         self.limit = limit
         self.used = 0
         self.rejections = 0
+        self.strict = False  # under a memory limit: the reserves of all connections together are bounded too
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
 
     def exhausted(self) -> bool:
         """Return whether the limit is reached."""
         return self.used >= self.limit
+
+    def request_reserve(self, connection: limits.Limits) -> int:
+        """Return the bytes of requests that a connection may hold although this budget is exhausted."""
+        if self.strict and self.used > 2 * self.limit + connection.max_receive_bytes:
+            return limits.STRICT_RESERVE_BYTES
+        return connection.reserve_bytes + connection.max_receive_bytes
 
     def take(self, client: str, size: int, share: int) -> bool:
         """Charge a client `size` bytes, unless that exceeds the limit or the client's `share` of it."""
@@ -62,9 +69,13 @@ class Budgets:
         self.token_waits = Budget("token_waits", limits.TOKEN_WAITS_BYTES)
         self.all = [self.requests, self.unsent, self.responses, self.watch_revisions]
         self.all += [self.long_keys, self.proposals, self.token_waits]
-        unscaled = sum([budget.limit for budget in self.all])
+        unscaled = self.total()
         for budget in self.all:
             budget.limit = budget.limit * (total or unscaled) // unscaled
+
+    def total(self) -> int:
+        """Return the sum of the limits."""
+        return sum([budget.limit for budget in self.all])
 
 
 class Allocation:

@@ -38,6 +38,7 @@ MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not h
 
 # What a client gets regardless of the budgets, so that other clients cannot stop its ordinary requests.
 RESERVE_BYTES: Final = MIB  # of unread responses, and of requests in addition to one message
+STRICT_RESERVE_BYTES: Final = 32 * KIB  # of requests under a memory limit, once the reserves have doubled the budget
 SHORT_RESPONSE_BYTES: Final = 256 * KIB
 SHORT_KEY_BYTES: Final = KIB
 

@@ -53,7 +53,7 @@ class AbuseLimits(FlowControl):
         self.stats.requests.used += size
         limits = self.limits
         if self.stats.requests.exhausted():
-            return self.held_bytes <= limits.reserve_bytes + limits.max_receive_bytes
+            return self.held_bytes <= self.stats.requests.request_reserve(limits)
         return self.held_bytes <= limits.max_assembly_bytes
 
     def release(self, stream: Stream) -> None:

@@ -299,7 +299,7 @@ class Http1Connection(Http1Output):
             self._body += data
             self.stats.requests.used += len(data)
             budget = self.stats.requests
-            if budget.exhausted() and len(self._body) > self.limits.reserve_bytes + self.limits.max_receive_bytes:
+            if budget.exhausted() and len(self._body) > budget.request_reserve(self.limits):
                 self._refuse(503, budget.reject().text)
 
     def _drop_body(self) -> None:

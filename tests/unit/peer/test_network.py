@@ -119,9 +119,10 @@ class VirtualDialer(Dialer):
 
 
 class PeerCluster:
-    def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None) -> None:
+    def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None, memory_bytes: int = 0) -> None:
         """Create the cluster. If `log` is given, the first member's peer network writes its log lines to it."""
         self.max_pending_bytes = max_pending_bytes
+        self.memory_bytes = memory_bytes
         self.log = log or NullLog()
         self.loop = FakeLoop(3)
         self.partitioned: set[str] = set()
@@ -150,7 +151,7 @@ class PeerCluster:
         self.loop.later(100 * MS, self._tick)
 
     def boot(self, name: str) -> None:
-        config = ServerConfig(name=name, data_dir="d")
+        config = ServerConfig(name=name, data_dir="d", memory_bytes=self.memory_bytes)
         config.client_urls = [f"http://{name}:2379"]
         config.snapshot_count = 50
         config.snapshot_catchup_entries = 5

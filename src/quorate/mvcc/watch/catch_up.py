@@ -243,7 +243,7 @@ class Batches:
             return
         self._cached[identity] = size = _ENTRY_BYTES + len(identity[0]) + len(identity[1]) + batch.allocation.size
         self._cached_bytes += size
-        while self._cached_bytes > limits.WATCH_CACHE_BYTES:
+        while self._cached_bytes > min(limits.WATCH_CACHE_BYTES, self._budgets.unsent.limit // 2):
             oldest, size = self._cached.popitem(last=False)
             self._cached_bytes -= size
             del self._batches[oldest]

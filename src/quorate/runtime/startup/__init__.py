@@ -1,1 +1,4 @@
-"""What a member without data does before it starts: `waiting` answers clients, and `archive` reads its backups."""
+"""What a member does before it starts.
+
+`memory` reads its memory limit. If it has no data, `waiting` answers clients, and `archive` reads its backups.
+"""

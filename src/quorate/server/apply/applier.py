@@ -93,6 +93,7 @@ class Applier:
         self.consistent_term = 0
         self._stored_index = 0
         self._unsaved = 0  # bytes of the entries applied since the database's last commit began
+        self._unsaved_max = components.config.buffer_bytes(UNSAVED_BYTES)
         self._unfinished: _Unfinished | None = None
         self._waiting: list[Entry] = []  # entries that wait for `resume`
         self._dones: list[Completion] = []
@@ -182,7 +183,7 @@ class Applier:
                 self.consistent_term = entry.term
             else:
                 self.membership.follow(entry, self.consistent_index, self.consistent_term)
-            if started_ns > deadline_ns or place == self.machine.part_keys or self._unsaved > UNSAVED_BYTES:
+            if started_ns > deadline_ns or place == self.machine.part_keys or self._unsaved > self._unsaved_max:
                 self._waiting = entries[place + 1 :]
                 break
 
@@ -192,7 +193,7 @@ class Applier:
 
     def backlogged(self) -> bool:
         """Return whether applying must pause until the database has been committed. If so, request that commit."""
-        if self._unsaved <= UNSAVED_BYTES:
+        if self._unsaved <= self._unsaved_max:
             return False
         self._backend.commit()
         return True

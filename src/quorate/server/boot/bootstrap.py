@@ -97,6 +97,7 @@ FILLED_ENTRIES_MAX: Final = 100_000
 MAX_MESSAGE_BYTES: Final = 512 * 1024
 MAX_COMMITTED_BYTES: Final = 16 << 20  # per Ready: applying it may wait for a slow disk, and delays the next ones
 MAX_INFLIGHT_MESSAGES: Final = 512
+PROPOSING_MEMBERS: Final = 7  # the largest recommended cluster
 # Less than a peer stream buffers. Dropped messages are sent again, and would otherwise saturate a slow link.
 MAX_INFLIGHT_BYTES: Final = 32 << 20
 
@@ -586,6 +587,17 @@ class _RaftLogger(Logger):
         write("etcdserver/zap_raft.go", text, logger="raft")
 
 
+def _max_uncommitted_bytes(config: ServerConfig) -> int:
+    """Return the size at which a leader drops proposals. Proposer._overloaded should refuse requests first.
+
+    That takes twice the budget, because Raft accepts or drops a whole batch. Under a memory limit the budget is so
+    small that all members fill theirs at once, and a forwarded proposal that is dropped can only time out.
+    """
+    budget = config.budgets().proposals.limit
+    forwarded = PROPOSING_MEMBERS * config.buffer_bytes(budget) if config.memory_bytes else 0
+    return max(2 * budget, forwarded)
+
+
 def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, storage: MemoryStorage) -> RawNode:
     """Create the Raft node. It delivers every entry after the storage's snapshot."""
     raft_config = Config(
@@ -597,10 +609,9 @@ def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, stora
         applied=storage.snapshot().index,
         max_size_per_msg=MAX_MESSAGE_BYTES,
         max_committed_size_per_ready=MAX_COMMITTED_BYTES,
-        # Twice the budget, because Raft accepts or drops a whole batch. Proposer._overloaded refuses requests first.
-        max_uncommitted_size=2 * config.budgets().proposals.limit,
+        max_uncommitted_size=_max_uncommitted_bytes(config),
         max_inflight_msgs=MAX_INFLIGHT_MESSAGES,
-        max_inflight_bytes=MAX_INFLIGHT_BYTES,
+        max_inflight_bytes=config.buffer_bytes(MAX_INFLIGHT_BYTES),
         check_quorum=True,
         thrifty=True,
         pre_vote=config.pre_vote,

@@ -70,6 +70,7 @@ from quorate.raft.types import ENTRY_NORMAL, ConfChange, ConfState, Entry, Messa
 from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
+from quorate.server.consensus.apply_window import ApplyWindow
 from quorate.server.consensus.durable_log import DurableLog
 from quorate.server.consensus.periods import Periods
 from quorate.server.consensus.read_index import Read, ReadIndex
@@ -150,6 +151,7 @@ class RaftLoop(SnapshotEvents):
         self._applier = applier
         self._membership = applier.membership
         self._snapshots = snapshots
+        self._window = ApplyWindow(components.raft_storage, config.raft_log_bytes) if config.memory_bytes else None
         self._headers = headers
         self._events = events
         self.proposals = proposals
@@ -555,6 +557,9 @@ class RaftLoop(SnapshotEvents):
     def step(self, message: Message) -> None:
         """Pass a peer's message to Raft. A message that Raft rejects is logged and dropped."""
         if self.dead:
+            return
+        window = self._window
+        if window is not None and not window.admits(message, self._applier.applied_index, self.committed_index):
             return
         try:
             self._node.step(message)

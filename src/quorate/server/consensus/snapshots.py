@@ -44,7 +44,7 @@ from quorate.storage.wal_record import WalSnapshot
 
 _CALLER: Final = "etcdserver/server.go"
 
-# For lagging followers, the log may grow to this multiple of `snapshot_log_bytes`. Beyond that they need another
+# For lagging followers, the log may grow to this multiple of `raft_log_bytes`. Beyond that they need another
 # snapshot, so that a slow link cannot exhaust the leader's memory.
 HELD_LOGS: Final = 2
 _ENTRY_BYTES: Final = 256  # the memory of an entry in addition to its data
@@ -118,7 +118,7 @@ class Snapshots:
                 self.make(then)
         config = self._config
         grown = self._storage.appended_bytes - self._appended_bytes
-        due = applier.applied_index - self.index > config.snapshot_count or grown > config.snapshot_log_bytes
+        due = applier.applied_index - self.index > config.snapshot_count or grown > config.raft_log_bytes
         if due or self.wanted:
             self._begin()
         elif applier.applied_index > self._storage.snapshot().index + config.log_trim_entries and not self.busy:
@@ -175,7 +175,7 @@ class Snapshots:
         storage = self._storage
         size = storage.held_bytes + _ENTRY_BYTES * (storage.last_index() + 1 - storage.first_index())
         droppable = self._droppable(index)
-        if size > HELD_LOGS * self._config.snapshot_log_bytes:
+        if size > HELD_LOGS * self._config.raft_log_bytes:
             return droppable
         return min(droppable, self._replicated_index())
 
@@ -197,12 +197,12 @@ class Snapshots:
         """Return the last entry to drop if only the configured catch-up entries are kept."""
         config, storage = self._config, self._storage
         droppable = max(index - config.snapshot_catchup_entries, storage.first_index() - 1)
-        if droppable >= index or storage.held_bytes <= config.snapshot_log_bytes:
+        if droppable >= index or storage.held_bytes <= config.raft_log_bytes:
             return droppable
         size = 0
         for entry in reversed(storage.entries(droppable + 1, index + 1, NO_LIMIT)):
             size += len(entry.data or b"")
-            if size > config.snapshot_log_bytes:
+            if size > config.raft_log_bytes:
                 return entry.index
         return droppable
 

@@ -10,6 +10,7 @@ from quorate.base.flag import flag
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESPONSES_BYTES, WATCH_STEP_COST
+from quorate.sched.memory_limit import BUFFER, CLIENTS, RAFT_LOG, share
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
 DEFAULT_SNAPSHOT_COUNT: Final = 10_000
@@ -130,9 +131,12 @@ class ServerConfig:
 
     watch_step_cost: int = WATCH_STEP_COST
 
+    memory_bytes: int = 0
+    """The memory that this member may use, which `sched.memory_limit` divides; 0: no limit."""
+
     max_client_memory_bytes: int = flag("max-client-memory-bytes", "int64", 0,
         "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
-        "budgets are scaled to this sum. Set to 0 to use their default sizes, which add up to 4294967296.")
+        "budgets are scaled to this sum. Set to 0 to use a quarter of the cgroup's memory limit, at most 4294967296.")
     max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
         "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
@@ -153,8 +157,24 @@ class ServerConfig:
         self.snapshot_count = self.snapshot_count or DEFAULT_SNAPSHOT_COUNT
 
     def budgets(self) -> Budgets:
-        """Return new memory budgets of the configured sizes."""
-        return Budgets(self.max_client_memory_bytes, self.max_response_memory_bytes)
+        """Return new memory budgets of the configured sizes. A flag takes precedence over the memory limit."""
+        if self.max_client_memory_bytes:
+            budgets = Budgets(self.max_client_memory_bytes, self.max_response_memory_bytes)
+        else:
+            budgets = Budgets(share(self.memory_bytes, CLIENTS, Budgets().total()))
+            if self.max_response_memory_bytes != RESPONSES_BYTES:
+                budgets.responses.limit = max(self.max_response_memory_bytes, 0)
+        budgets.requests.strict = self.memory_bytes > 0
+        return budgets
+
+    def buffer_bytes(self, default: int) -> int:
+        """Return the size of a cache or buffer that has `default` bytes without a memory limit."""
+        return share(self.memory_bytes, BUFFER, default)
+
+    @property
+    def raft_log_bytes(self) -> int:
+        """`snapshot_log_bytes`, reduced to fit the memory limit."""
+        return share(self.memory_bytes, RAFT_LOG, self.snapshot_log_bytes)
 
     @property
     def fragment_bytes(self) -> int:

@@ -1,0 +1,23 @@
+"""The rule by which a member divides the memory limit of its cgroup.
+
+Each part gets a fixed fraction, but never more than it has without a limit. What remains is for the program, the key
+index, connections and the page cache.
+"""
+
+from __future__ import annotations
+
+from quorate._typing import Final
+from quorate.sched.limits import MIB
+
+# The denominators of the fractions.
+CLIENTS: Final = 4  # all memory budgets together
+RAFT_LOG: Final = 32  # entries between two snapshots; the log holds a few times as much while a member lags
+BUFFER: Final = 64  # each of: the value cache, the database batch, and the entries on their way to one follower
+
+SMALLEST_BYTES: Final = 128 * MIB  # a lower limit counts as this, so that each buffer holds one large request
+AGENT_BYTES: Final = 128 * MIB  # set aside for the backup agent and its test restore
+
+
+def share(memory_bytes: int, denominator: int, default: int) -> int:
+    """Return a part's size in a member that has `memory_bytes`. If that is 0, there is no limit."""
+    return min(default, memory_bytes // denominator) if memory_bytes else default

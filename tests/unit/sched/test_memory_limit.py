@@ -1,0 +1,83 @@
+"""Reading the cgroup's memory limit, and dividing it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorate.interfaces import NullLog
+from quorate.runtime.startup.memory import cgroup_limit, follow_limit
+from quorate.sched.limits import KIB, MIB, Limits
+from quorate.server.shared.config import ServerConfig
+
+V1, V2 = "cgroup cgroup rw,cpu,memory", "cgroup2 cgroup2 rw"
+OLD, NEW = "memory.limit_in_bytes", "memory.max"
+CGROUPS = {
+    "v2 container": (V2, "/", "0::/", {NEW: 5}, 5),
+    "v2 unlimited": (V2, "/", "0::/", {NEW: "max"}, 0),
+    "lowest ancestor": (V2, "/", "0::/a/b:c", {NEW: 9, f"a/{NEW}": 5, f"a/b:c/{NEW}": 7, f"x/{NEW}": 1}, 5),
+    "nested container": (V2, "/a", "0::/a/b", {NEW: 9, f"b/{NEW}": 5, f"a/b/{NEW}": 1, f"../{NEW}": 1}, 5),
+    "another subtree": (V2, "/a", "0::/ab", {NEW: 5}, 0),
+    "outside the namespace": (V2, "/", "0::/../a", {NEW: 5}, 0),
+    "v1 container": (V1, "/docker/a", "4:cpu,memory:/docker/a\n3:pids:/\n0::/", {OLD: 5}, 5),
+    "v1 unlimited": (V1, "/", "4:cpu,memory:/", {OLD: 9223372036854771712}, 0),
+    "v1 hidden ancestor": (V1, "/", "4:cpu,memory:/", {OLD: 9, "memory.stat": "rss 1\nhierarchical_memory_limit 5"}, 5),
+    "unreadable": (V2, "/", "0::/", {f"{NEW}/folder": 5}, 0),
+    "malformed": (V2, "/", "nonsense", {NEW: 5}, 0),
+}
+
+
+@pytest.mark.parametrize("case", CGROUPS)
+def test_cgroup_limit(case: str, tmp_path: Path) -> None:
+    kind, root, groups, files, expected = CGROUPS[case]
+    (tmp_path / "cgroup").write_text(f"{groups}\n")
+    mounts = f"1 0 0:1 / / rw - ext4 /dev/a rw\n2 1 0:2 {root} {tmp_path}/c\\040g rw shared:1 - {kind}\n"
+    (tmp_path / "mountinfo").write_text(mounts)
+    for name, value in files.items():
+        path = tmp_path / "c g" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"{value}\n")
+    assert cgroup_limit(tmp_path) == expected
+
+
+def test_there_is_no_limit_without_proc(tmp_path: Path) -> None:
+    assert cgroup_limit(tmp_path) == 0
+
+
+class Warnings(NullLog):
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+
+    def warn(self, caller: str, msg: str, **fields: object) -> None:
+        self.texts.append(msg.partition(",")[0])
+
+
+@pytest.mark.parametrize(
+    ("limit", "agent", "flags", "sizes", "warnings"),
+    [
+        (0, True, {}, (4096, 256, 16), []),
+        (65_536, False, {}, (4096, 256, 16), []),
+        (256, False, {}, (64, 8, 4), []),
+        (256, True, {}, (32, 4, 2), []),
+        (128, True, {}, (32, 4, 2), ["the memory limit is too low"]),
+        (256, False, {"client": 128}, (128, 8, 4), []),
+        (256, False, {"response": 100}, (148, 8, 4), []),
+        (256, False, {"client": 512}, (512, 8, 4), ["the memory budgets exceed the memory limit"]),
+    ],
+)
+def test_sizes_in_mib(limit: int, agent: bool, flags: dict[str, int], sizes: tuple[int], warnings: list[str]) -> None:
+    config, log = ServerConfig(**{f"max_{name}_memory_bytes": size * MIB for name, size in flags.items()}), Warnings()
+    follow_limit(config, limit * MIB, agent, log)
+    found = (config.budgets().total(), config.raft_log_bytes, config.buffer_bytes(16 * MIB))
+    assert tuple(size / MIB for size in found) == sizes
+    assert log.texts == warnings
+
+
+@pytest.mark.parametrize(("memory", "reserve"), [(0, 3 * MIB), (256 * MIB, 32 * KIB)])
+def test_reserves_of_connections_shrink_only_under_a_limit(memory: int, reserve: int) -> None:
+    budget = ServerConfig(memory_bytes=memory).budgets().requests
+    budget.used = 2 * budget.limit
+    assert budget.request_reserve(Limits()) == 3 * MIB
+    budget.used += 3 * MIB
+    assert budget.request_reserve(Limits()) == reserve
