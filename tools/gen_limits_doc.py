@@ -178,7 +178,8 @@ def sizing() -> list[str]:
             f"""For a lagging follower, the Raft log grows to {HELD_LOGS + 1} times its size. After that the follower
             needs a snapshot. Under a limit, a follower that applies too slowly pauses its replication.""",
             f"""Under a limit, once clients hold twice the `requests` budget, each may hold only
-            {size(limits.STRICT_RESERVE_BYTES)} of requests.""",
+            {size(limits.STRICT_RESERVE_BYTES)} of requests. While `unsent_responses` is exhausted, a long range waits
+            until its previous part is sent.""",
             f"""The cache of watch events has {size(limits.WATCH_CACHE_BYTES)}, or half the size of `unsent_responses`
             if that is less.""",
         ),

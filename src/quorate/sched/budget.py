@@ -19,7 +19,7 @@ class Budget:
         self.limit = limit
         self.used = 0
         self.rejections = 0
-        self.strict = False  # under a memory limit: the reserves of all connections together are bounded too
+        self.strict = False  # under a memory limit: clients may exceed this budget by less
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
 
     def exhausted(self) -> bool:
@@ -31,6 +31,10 @@ class Budget:
         if self.strict and self.used > 2 * self.limit + connection.max_receive_bytes:
             return limits.STRICT_RESERVE_BYTES
         return connection.reserve_bytes + connection.max_receive_bytes
+
+    def backlog(self, usual: int) -> int:
+        """Return the unread bytes at which a long response pauses."""
+        return 1 if self.strict and self.exhausted() else usual
 
     def take(self, client: str, size: int, share: int) -> bool:
         """Charge a client `size` bytes, unless that exceeds the limit or the client's `share` of it."""

@@ -81,3 +81,11 @@ def test_reserves_of_connections_shrink_only_under_a_limit(memory: int, reserve:
     assert budget.request_reserve(Limits()) == 3 * MIB
     budget.used += 3 * MIB
     assert budget.request_reserve(Limits()) == reserve
+
+
+@pytest.mark.parametrize(("memory", "backlog"), [(0, MIB), (256 * MIB, 1)])
+def test_backlog_of_long_responses_shrinks_only_under_a_limit(memory: int, backlog: int) -> None:
+    budget = ServerConfig(memory_bytes=memory).budgets().unsent
+    assert budget.backlog(MIB) == MIB
+    budget.used = budget.limit
+    assert budget.backlog(MIB) == backlog

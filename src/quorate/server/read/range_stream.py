@@ -281,7 +281,7 @@ class RangeStream(Job):
     def _send_piece(self, pieces: Iterator[bytes]) -> int:
         """Send a piece of a large message, unless the client has too much unread data."""
         call = self._call
-        if call.queued_bytes() >= call.portion():
+        if call.queued_bytes() >= self._shared.unsent.backlog(call.portion()):
             self._waiting = True
             return DONE
         piece = next(pieces, None)

@@ -44,6 +44,7 @@ class Responses:
         self.slow = slow
         self.slow_ns = min(components.config.warning_apply_ns, TRACE_NS)  # a slower read is logged
         self.memory = components.budgets.responses
+        self.unsent = components.budgets.unsent
         self._waste: list[object] = []
 
     def answered(self, request: object, success: bool, arrived_ns: int) -> None:
@@ -275,7 +276,7 @@ class Response(Job):
 
     def _send(self, call: ServerCall) -> int:
         """Send a part, unless the client has too much unread data."""
-        if call.queued_bytes() >= self.portion:
+        if call.queued_bytes() >= self.shared.unsent.backlog(self.portion):
             call.on_drain = self._resume
             call.on_end = self.close
             return DONE

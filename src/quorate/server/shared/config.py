@@ -164,7 +164,7 @@ class ServerConfig:
             budgets = Budgets(share(self.memory_bytes, CLIENTS, Budgets().total()))
             if self.max_response_memory_bytes != RESPONSES_BYTES:
                 budgets.responses.limit = max(self.max_response_memory_bytes, 0)
-        budgets.requests.strict = self.memory_bytes > 0
+        budgets.requests.strict = budgets.unsent.strict = self.memory_bytes > 0
         return budgets
 
     def buffer_bytes(self, default: int) -> int:
