@@ -60,6 +60,7 @@ class Certificate:
         self.inhibit_any_policy: int | None = None
         self.has_unhandled_critical_extension = False
         self.rsa_bits = 0
+        self.has_unsafe_exponent = False  # Go parses such an RSA key, but verifies no signature with it
         try:
             self._parse()
         except ValueError:
@@ -137,8 +138,10 @@ class Certificate:
                 raise TlsError("x509: RSA key missing NULL parameters")
             numbers = Reader(key).enter()
             self.rsa_bits = numbers.integer().bit_length()
-            if not 0 < numbers.integer() < 2**31:
+            exponent = numbers.integer()
+            if not 0 < exponent < 2**31:
                 raise TlsError("x509: invalid RSA public exponent")
+            self.has_unsafe_exponent = exponent == 1 or exponent % 2 == 0
         elif self.key_algorithm == ECDSA:
             if algorithm.peek() != der.OID:
                 raise TlsError("x509: invalid ECDSA parameters")
@@ -213,7 +216,7 @@ class Certificate:
                 understood &= _add_name(names, kind, name)
                 if kind == IP and not _is_network(name):
                     raise TlsError("x509: invalid IP constraint")
-                if kind in (DNS, URI, EMAIL) and not is_domain(name.decode().rpartition("@")[2].removeprefix(".")):
+                if kind in (DNS, URI, EMAIL) and not _is_domain_constraint(name.decode()):
                     raise TlsError("x509: invalid name constraint")
         return understood
 
@@ -250,6 +253,10 @@ def _add_name(names: Names, kind: int, name: bytes) -> bool:
 def _is_network(packed: bytes) -> bool:
     """Tell whether these bytes are an address followed by a prefix mask."""
     return len(packed) in (8, 32) and "01" not in "".join(f"{byte:08b}" for byte in packed[len(packed) // 2 :])
+
+
+def _is_domain_constraint(name: str) -> bool:
+    return name != "." and is_domain(name.rpartition("@")[2].removeprefix("."))
 
 
 def is_domain(name: str) -> bool:

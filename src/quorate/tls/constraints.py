@@ -13,6 +13,7 @@ from quorate.base.gotext import quote
 from quorate.tls.certificate import DNS, EMAIL, IP, URI, Certificate, is_domain
 
 _KINDS = {IP: "IP address", DNS: "DNS name", URI: "URI", EMAIL: "email address"}
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
 _ANY_POLICY = "2.5.29.32.0"
 
 
@@ -36,8 +37,7 @@ def _check_name(ca: Certificate, kind: int, name: bytes) -> str:
 
     def within(constraint: bytes, excluding: bool) -> bool:
         if kind == IP:
-            network, mask = constraint[: len(name)], int.from_bytes(constraint[len(name) :])
-            return len(constraint) == 2 * len(name) and not (int.from_bytes(name) ^ int.from_bytes(network)) & mask
+            return _within_network(name, constraint, excluding)
         if kind == EMAIL and b"@" in constraint:
             return name.rpartition(b"@")[0] == constraint.rpartition(b"@")[0] and name.lower() == constraint.lower()
         return _within_domain(domain, constraint.decode().lower(), excluding)
@@ -67,6 +67,16 @@ def _domain(kind: int, name: str) -> str | None:
         if not name or parse_address(name) is not None:
             return None
     return name if is_domain(name) else None
+
+
+def _within_network(address: bytes, constraint: bytes, excluding: bool) -> bool:
+    # An IPv4-mapped address matches an IPv4 host. So IPv4 ranges exclude it, and a range like ::/0 does not permit it.
+    if address.startswith(_IPV4_MAPPED):
+        if not excluding and not constraint.startswith(_IPV4_MAPPED):
+            return False
+        address = address[-len(constraint) // 2 :]
+    network, mask = constraint[: len(address)], int.from_bytes(constraint[len(address) :])
+    return len(constraint) == 2 * len(address) and not (int.from_bytes(address) ^ int.from_bytes(network)) & mask
 
 
 def _within_domain(name: str, constraint: str, excluding: bool) -> bool:

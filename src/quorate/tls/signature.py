@@ -11,6 +11,7 @@ from quorate.tls.certificate import ECDSA, ED25519, RSA, Certificate
 from quorate.tls.der import Reader
 
 RSA_BITS_MIN = 1024
+UNSAFE_EXPONENT = "crypto/rsa: public exponent is too small or even"
 _CERT_SIGN = 0x04  # in the first byte of the key usage
 _RSA_PSS = "1.2.840.113549.1.1.10"
 _MGF1 = "1.2.840.113549.1.1.8"
@@ -65,6 +66,8 @@ def _verify(child: Certificate, parent: Certificate) -> str:
         return _UNSUPPORTED
     if kind != parent.key_algorithm:
         return "x509: signature algorithm does not match the issuer's public key"
+    if parent.has_unsafe_exponent:
+        return UNSAFE_EXPONENT
     key = load_der_public_key(parent.public_key)
     if isinstance(key, rsa.RSAPublicKey):
         if key.key_size < RSA_BITS_MIN:

@@ -22,7 +22,7 @@ from quorate.tls import (
 from quorate.tls.certificate import CLIENT_AUTH, ECDSA, ED25519, RSA, SERVER_AUTH, Certificate
 from quorate.tls.constraints import name_problem, policies_valid
 from quorate.tls.identity import matches
-from quorate.tls.signature import RSA_BITS_MIN, signature_problem
+from quorate.tls.signature import RSA_BITS_MIN, UNSAFE_EXPONENT, signature_problem
 
 SIGNATURE_CHECKS_MAX = 100
 RSA_BITS_MAX = 8192
@@ -65,6 +65,8 @@ def parse_peer(sent: Sequence[bytes], peer: str) -> Chain:
     leaf = certificates[0]
     if leaf.key_algorithm not in (RSA, ECDSA, ED25519) or (leaf.key_algorithm == RSA and leaf.rsa_bits < RSA_BITS_MIN):
         raise VerificationError(f"tls: {peer} certificate contains an unsupported public key", UNSUPPORTED_CERTIFICATE)
+    if leaf.has_unsafe_exponent:
+        raise VerificationError(f"tls: invalid signature by the {peer} certificate: {UNSAFE_EXPONENT}")
     return certificates
 
 

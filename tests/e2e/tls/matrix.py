@@ -205,6 +205,10 @@ def _of_constraints(at: str) -> Iterator[Variation]:
         ("IP:::1", "IP:0.0.0.0/0", "", False),
         ("IP:10.1.2.3", "", "IP:10.1.0.0/16", False),
         ("IP:fd00::1", "", "IP:fd00::/8", False),
+        ("IP:::ffff:127.0.0.1", "IP:10.0.0.0/8 IP:::/0", "", False),
+        ("IP:::ffff:10.1.2.3", "IP:10.0.0.0/8", "", False),
+        ("IP:::ffff:10.1.2.3", "IP:::ffff:10.0.0.0/104", "", True),
+        ("IP:::ffff:10.1.2.3", "", "IP:11.0.0.0/8", True),
         ("URI:spiffe://etcd.test:1/a", "URI:etcd.test", "", True),
         ("URI:spiffe://other.test/a", "URI:etcd.test", "", False),
         ("URI:urn:etcd", "DNS:etcd.test", "", False),
@@ -285,6 +289,7 @@ def _of_paths() -> Iterator[Variation]:
     yield "root: path length 1", True, [on("root", basic=basic(TRUE, integer(1)))]
     yield "middle: path length 0", True, [on("middle", basic=basic(TRUE, integer(0)))]
     yield "middle: malformed basic constraints", False, [on("middle", basic=extension("2.5.29.19", NULL))]
+    yield "middle: excludes a single dot", False, [on("middle", names=constraints(excluded="DNS:."))]
     yield "middle: P-224", True, [on("middle", key_kind="p224")]
     yield "middle: secp256k1", False, [on("middle", key_kind="k256")]
     yield (

@@ -21,11 +21,13 @@ from quorate.client.target import TlsOptions, parse_targets
 from quorate.runtime.tls.engine import Engine
 from quorate.runtime.tls.info import TlsInfo
 from quorate.tls import TlsError, VerificationError
-from quorate.tls.certificate import Certificate
+from quorate.tls.certificate import RSA, Certificate
+from quorate.tls.der import Reader
 from quorate.tls.pem import KeyPair
 from quorate.tls.verify import CertPool, parse_peer, verify_client
 from tests.e2e.tls.certs import Authority
-from tests.e2e.tls.matrix import Pki, cases
+from tests.e2e.tls.forge import NULL, integer, oid, seq, tlv
+from tests.e2e.tls.matrix import Pki, cases, constraints, san
 from tests.e2e.tls.members import client_context, embedded, raw, served
 from tests.e2e.tls.test_files import http
 from tests.e2e.tls.test_gate import ResumingClient, info
@@ -48,6 +50,30 @@ def test_chain_with_one_corrupted_byte_is_rejected_without_crash() -> None:
             changed[rng.randrange(len(changed))] ^= rng.choice([1, 0x80, rng.randrange(1, 256)])
             with pytest.raises(VerificationError):
                 verify_client(parse_peer(list(map(bytes, sent)), "client"), roots)
+
+
+@pytest.mark.parametrize("exponent", [1, 4])
+@pytest.mark.parametrize("position", ["leaf", "root"])
+def test_rsa_key_with_an_unsafe_exponent_is_refused(position: str, exponent: int) -> None:
+    pki = Pki(1, "client")
+    pki.root.key_kind = "rsa2048"
+    signed = pki.sign()
+    old = Certificate(signed[position])
+    key = seq(seq(oid(RSA), NULL), tlv(0x03, b"\0", seq(integer(2**2048 - 1), integer(exponent))))
+    fields = Reader(old.signed).read(0x30).replace(old.public_key, key)
+    signed[position] = seq(seq(fields), seq(old.signature_algorithm), tlv(0x03, b"\0", old.signature))
+    roots = CertPool([Certificate(signed[position])])  # a trusted certificate's own signature is not checked
+    with pytest.raises(VerificationError, match="public exponent"):
+        verify_client(parse_peer([signed["leaf"], signed["middle"]], "client"), roots)
+
+
+def test_excluded_ipv4_range_also_excludes_mapped_addresses() -> None:
+    pki = Pki(1, "client")
+    pki.middle.extensions["names"] = constraints(excluded="IP:10.0.0.0/8")
+    pki.leaf.extensions["san"] = san("IP:::ffff:10.1.2.3")
+    signed = {label: Certificate(der) for label, der in pki.sign().items()}
+    with pytest.raises(VerificationError, match="is excluded"):
+        verify_client([signed["leaf"], signed["middle"]], CertPool([signed["root"]]))
 
 
 def test_chain_building_limits_signature_checks() -> None:
