@@ -6,6 +6,7 @@ The installation of Quorate itself is covered by tests/e2e/packaging. scp is rep
 from __future__ import annotations
 
 import shutil
+import subprocess
 import time
 from collections.abc import Iterator
 
@@ -15,6 +16,7 @@ from tests.e2e.deploy.files import DEPLOY
 from tests.e2e.deploy.machines import Machine, Site, unsupported_reason
 from tests.e2e.deploy.page import commands, healthy
 from tests.support.oracle import ROOT, upstream_release
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -140,3 +142,37 @@ def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
 def test_unit_file_passes_systemd_analyze_verify(site: Site) -> None:
     machine = site.machines["etcd1"]
     assert machine.run(f"systemd-analyze verify {DEPLOY}/systemd/etcd.service 2>&1") == ""
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+def test_unit_has_an_exposure_of_at_most_3() -> None:
+    unit = DEPLOY / "systemd" / "etcd.service"
+    subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=30", unit], check=True)
+
+
+def test_wal_directory_backups_audit_log_and_console_work_in_the_sandbox(site: Site) -> None:
+    machine = site.machines["etcd1"]
+    configure = """
+        stop_member
+        install -d -o etcd /mnt/wal /mnt/backups
+        mv "$DATA_DIR"/member/wal /mnt/wal/etcd
+        printf '%s\\n' ETCD_WAL_DIR=/mnt/wal/etcd ETCD_BACKUP_URL=/mnt/backups/etcd \\
+            ETCD_LISTEN_CONSOLE_URL=http://127.0.0.1:2382 >> "$CONF"
+    """
+    restore = """
+        stop_member
+        mv /mnt/wal/etcd "$DATA_DIR"/member/wal
+        sed -i -E '/^ETCD_(WAL_DIR|BACKUP_URL|LISTEN_CONSOLE_URL|AUDIT_LOG)=/d' "$CONF"
+        start_member; wait_member
+    """
+    try:
+        run_as_operator(machine, configure + commands("Turn it on", "audit.md")[0])
+        machine.run("systemctl start etcd")  # returns when the member has notified systemd
+        assert "Seccomp:\t2" in machine.run("cat /proc/$(systemctl show etcd --property=MainPID --value)/status")
+        assert machine.run("systemctl show etcd --property=OOMPolicy --value") == "continue\n"
+        assert "root" in run_as_operator(machine, "etcdctl put sandboxed 1; quorate blame sandboxed")
+        for check in ("quorate restore /mnt/backups/etcd --output sandboxed.db", "curl -s http://127.0.0.1:2382/"):
+            script = f"if {check}; then echo succeeded; fi"
+            until(lambda script=script: "succeeded" in run_as_operator(machine, script), 90)
+    finally:
+        run_as_operator(machine, restore)
