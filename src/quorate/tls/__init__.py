@@ -30,3 +30,7 @@ class VerificationError(TlsError):
     def __init__(self, text: str, alert: int = BAD_CERTIFICATE) -> None:
         super().__init__(text)
         self.alert = alert
+
+
+class OverBudgetError(Exception):
+    """A handshake needs more work than an event loop may do in one step. The peer is neither accepted nor refused."""

@@ -29,6 +29,12 @@ def name_problem(chain: Sequence[Certificate]) -> str:
     return ""
 
 
+def name_checks(chain: Sequence[Certificate]) -> int:
+    """Return an upper bound of the comparisons that `name_problem` makes."""
+    names = sum(len(each) for certificate in chain for each in certificate.names.values())
+    return names * sum(len(each) for ca in chain for each in (*ca.permitted.values(), *ca.excluded.values()))
+
+
 def _check_name(ca: Certificate, kind: int, name: bytes) -> str:
     shown = f"{_KINDS[kind]} {quote(str(ip_address(name)) if kind == IP else name.decode())}"
     domain = "" if kind == IP else _domain(kind, name.decode().lower())

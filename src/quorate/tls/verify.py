@@ -2,6 +2,8 @@
 
 Every path from the leaf to a trusted certificate is tried. Issuers are found by name alone: key identifiers and the
 leaf's key usage play no part. Any certificate of the pool is trusted, including an intermediate CA or a leaf.
+
+With `quick`, verification raises OverBudgetError instead of doing more work than an ordinary chain needs.
 """
 
 from __future__ import annotations
@@ -16,16 +18,19 @@ from quorate.tls import (
     DECODE_ERROR,
     UNKNOWN_CA,
     UNSUPPORTED_CERTIFICATE,
+    OverBudgetError,
     TlsError,
     VerificationError,
 )
 from quorate.tls.certificate import CLIENT_AUTH, ECDSA, ED25519, RSA, SERVER_AUTH, Certificate
-from quorate.tls.constraints import name_problem, policies_valid
+from quorate.tls.constraints import name_checks, name_problem, policies_valid
 from quorate.tls.identity import matches
 from quorate.tls.signature import RSA_BITS_MIN, UNSAFE_EXPONENT, signature_problem
 
 SIGNATURE_CHECKS_MAX = 100
 RSA_BITS_MAX = 8192
+QUICK_SIGNATURE_CHECKS = 8
+QUICK_NAME_CHECKS = 5_000
 
 Chain = list[Certificate]
 
@@ -70,30 +75,33 @@ def parse_peer(sent: Sequence[bytes], peer: str) -> Chain:
     return certificates
 
 
-def verify_client(sent: Chain, roots: CertPool) -> Chain:
+def verify_client(sent: Chain, roots: CertPool, quick: bool = False) -> Chain:
     """Return a valid chain for a client's certificates. Raises VerificationError."""
-    return _verify(sent, roots, CLIENT_AUTH, None)
+    return _verify(sent, roots, CLIENT_AUTH, None, quick)
 
 
-def verify_server(sent: Chain, roots: CertPool, host: str | None) -> Chain:
+def verify_server(sent: Chain, roots: CertPool, host: str | None, quick: bool = False) -> Chain:
     """Return a valid chain for a server's certificates; None skips the host name check. Raises VerificationError."""
     try:
-        return _verify(sent, roots, SERVER_AUTH, host)
+        return _verify(sent, roots, SERVER_AUTH, host, quick)
     except VerificationError as error:
         error.alert = BAD_CERTIFICATE  # Go's client has one alert for all reasons
         raise
 
 
-def _verify(sent: Chain, roots: CertPool, usage: str, host: str | None) -> Chain:
+def _verify(sent: Chain, roots: CertPool, usage: str, host: str | None, quick: bool) -> Chain:
     leaf = sent[0]
-    builder = _PathBuilder(roots, CertPool(sent[1:]))
+    builder = _PathBuilder(roots, CertPool(sent[1:]), quick)
     try:
         builder.check(leaf, [])
         if host is not None and not leaf.identity.is_for(host):
             if not leaf.has_san and matches(leaf.identity.common_name, host):
                 raise VerificationError("x509: certificate relies on legacy Common Name field, use SANs instead")
             raise VerificationError(leaf.identity.not_for(host))
-        return _choose([[leaf]] if leaf in roots.named(leaf.subject) else builder.extend([leaf]), usage)
+        chains = [[leaf]] if leaf in roots.named(leaf.subject) else builder.extend([leaf])
+        if quick and sum(map(name_checks, chains)) > QUICK_NAME_CHECKS:
+            raise OverBudgetError
+        return _choose(chains, usage)
     except VerificationError as error:
         raise VerificationError(f"tls: failed to verify certificate: {error}", error.alert) from None
 
@@ -116,7 +124,8 @@ def _choose(chains: list[Chain], usage: str) -> Chain:
 class _PathBuilder:
     """A depth-first search for paths, limited to SIGNATURE_CHECKS_MAX candidates."""
 
-    def __init__(self, roots: CertPool, intermediates: CertPool) -> None:
+    def __init__(self, roots: CertPool, intermediates: CertPool, quick: bool) -> None:
+        self._quick = quick
         self._roots = roots
         self._intermediates = intermediates
         self._now = datetime.now(UTC)
@@ -145,6 +154,8 @@ class _PathBuilder:
         for pool in (self._roots, self._intermediates):
             for parent in pool.named(child.issuer):
                 self._candidates += 1
+                if self._quick and self._candidates > QUICK_SIGNATURE_CHECKS:
+                    raise OverBudgetError
                 if self._candidates > SIGNATURE_CHECKS_MAX:
                     text = "x509: signature check attempts limit reached while verifying certificate chain"
                     failure = VerificationError(text)

@@ -19,7 +19,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 
-from quorate.runtime.tls import pipe
+from quorate.runtime.tls import contexts, pipe
 from quorate.runtime.tls.info import TlsInfo
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
@@ -383,6 +383,15 @@ def test_session_is_not_resumed_after_server_certificate_changes(authority: Auth
         assert client.request() == (False, b"HTTP/1.1 200")
         engine = member.thread.member.listeners.clients[0].listener.gate.context.engine()  # type: ignore[union-attr]
         assert engine.context.get_session_cache_mode() == SSL.SESS_CACHE_OFF
+
+
+def test_session_is_not_resumed_after_the_ticket_key_expires(
+    authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(contexts, "TICKET_KEY_S", 0)
+    with embedded(tmp_path, info(authority.issue("server"))) as member:
+        client = ResumingClient(member.client_port, client_context(authority))
+        assert [client.request(), client.request()] == [(False, b"HTTP/1.1 200")] * 2
 
 
 def test_resumed_session_is_rejected_after_revocation(authority: Authority, tmp_path: Path) -> None:

@@ -3,13 +3,15 @@
 The certificate, key, trusted CA and revocation files are checked for changes at each connection, so they can be
 replaced while the member runs. Open connections are not verified again.
 
-TLS 1.2 clients can resume a session with a ticket, until the certificate or the CAs change. They are verified like any
-other client. Source: etcd's client/pkg/transport/listener.go (baseConfig, ServerConfig, ClientConfig).
+TLS 1.2 clients can resume a session with a ticket, until the certificate, the CAs or the daily ticket key change. They
+are verified like any other client. The `verify` methods may run in another thread; `tls.verify` explains their `quick`.
+Source: etcd's client/pkg/transport/listener.go (baseConfig, ServerConfig, ClientConfig).
 """
 
 from __future__ import annotations
 
 import ssl
+import time
 from datetime import UTC, datetime
 from typing import Final
 
@@ -24,6 +26,7 @@ from quorate.tls.pem import KeyPair, revoked_serials
 from quorate.tls.verify import CertPool, Chain, parse_peer, verify_client, verify_server
 
 VERIFIED_CLIENTS_MAX: Final = 4096
+TICKET_KEY_S: Final = 24 * 3600
 
 
 class ServerContext:
@@ -45,6 +48,7 @@ class ServerContext:
 
         self._engine_pair: KeyPair | None = None
         self._roots: CertPool | None = None  # the trusted CAs when the engine was created
+        self._rotate_at_s = 0.0
         self._expired: KeyPair | None = None
         self.engine()
         if info.client_cert_file:
@@ -58,12 +62,14 @@ class ServerContext:
             self._on_expiry(pair)
             pair = self._pair.current(self._log, "peer")
         roots = self._cas.current() if self.info.verifies_clients else None
-        if (pair, roots) != (self._engine_pair, self._roots) or len(self._verified) > VERIFIED_CLIENTS_MAX:
+        is_stale = len(self._verified) > VERIFIED_CLIENTS_MAX or time.monotonic() >= self._rotate_at_s
+        if is_stale or (pair, roots) != (self._engine_pair, self._roots):
             self._engine = Engine(self.info, True, pair, self._pair.files)  # it accepts no older tickets
             if roots is not None and self.info.trusted_ca_file:
                 self._engine.announce_cas(roots.subjects())
             self._engine_pair, self._roots = pair, roots
             self._verified = {}
+            self._rotate_at_s = time.monotonic() + TICKET_KEY_S
         return self._engine
 
     def _on_expiry(self, pair: KeyPair) -> None:
@@ -72,19 +78,20 @@ class ServerContext:
             fields = {"cert-file": self.info.cert_file, "not-after": f"{pair.certificate.not_after:%Y-%m-%dT%H:%M:%SZ}"}
             self._log.warn(CALLER, "the server's certificate has expired; clients will refuse it", **fields)
 
-    def verify(self, session: Session) -> Chain:
+    def verify(self, session: Session, quick: bool = False) -> Chain:
         """Return the certificates that a client has sent; none if none were requested. Raises VerificationError."""
         if not self.info.verifies_clients:
             return []
         raw = session.peer_certificates()
-        sent, chain = self._verified.get(raw[0] if raw else b"", ([], []))
+        verified = self._verified  # if the CAs change meanwhile, the result must not enter the new cache
+        sent, chain = verified.get(raw[0] if raw else b"", ([], []))
         now = datetime.now(UTC)
         if not sent or not (session.resumed or raw == [each.raw for each in sent]):
             sent, chain = parse_peer(raw, "client"), []
         if not chain or not all(each.not_before <= now <= each.not_after for each in chain):
             assert self._roots is not None
-            chain = verify_client(sent, self._roots)
-            self._verified[raw[0]] = sent, chain
+            chain = verify_client(sent, self._roots, quick)
+            verified[raw[0]] = sent, chain
         return sent
 
     def revocation(self, sent: Chain) -> str:
@@ -113,6 +120,7 @@ class ClientContext:
         self.info = info
         self._log = log
         self._cas = TrustedCas(info.trusted_ca_file, log)
+        self._roots = CertPool()  # the trusted CAs when the latest connection began
         self._files = info.client_cert_file or info.cert_file, info.client_key_file or info.key_file
         self._pair = None if info.empty else WatchedPair(*self._files)
         self._engine_pair = self._current_pair()
@@ -123,6 +131,8 @@ class ClientContext:
 
     def engine(self) -> Engine:
         """Return the engine for the next connection. Raises TlsError."""
+        if not self.info.self_signed:
+            self._roots = self._cas.current()
         pair = self._current_pair()
         if pair is not self._engine_pair:
             self._engine, self._engine_pair = Engine(self.info, False, pair, self._files), pair
@@ -132,11 +142,11 @@ class ClientContext:
         """Return the name that the certificate of a server at this host must hold."""
         return self.info.server_name or host
 
-    def verify(self, session: Session, server_name: str) -> None:
+    def verify(self, session: Session, server_name: str, quick: bool = False) -> None:
         """Verify a server's certificates. Raises VerificationError."""
         if not self.info.self_signed:
             sent = parse_peer(session.peer_certificates(), "server")
-            verify_server(sent, self._cas.current(), server_name)
+            verify_server(sent, self._roots, server_name, quick)
             self.info.check_allowed(sent[0].identity)
 
     def blocking(self) -> ssl.SSLContext:

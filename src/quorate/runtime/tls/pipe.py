@@ -5,7 +5,8 @@ is encrypted and written once. OpenSSL is fed one record at a time, because it w
 records without data, such as key updates, before it returns.
 
 The `Socket` is created only after the handshake. Until then a client costs one file descriptor, plus an SSL object once
-it has sent something.
+it has sent something. An ordinary handshake runs on the event loop. One with much input, or with a chain that is
+expensive to verify, continues in a thread, because OpenSSL's work cannot be divided into time slices.
 
 The TLS of asyncio and uvloop is as fast for puts and ranges, and slightly slower for handshakes. It is not used because
 it does not report why a handshake failed or for which client, cannot change a listener's context, allows no check
@@ -15,14 +16,16 @@ between the handshake and the first byte, and keeps a 256 KiB buffer per connect
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, cast
 
 from quorate.base import tls_errors
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.tls.records import Records
 from quorate.runtime.transports import prepare_socket, write
-from quorate.tls import TlsError, VerificationError
+from quorate.tls import OverBudgetError, TlsError, VerificationError
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext
@@ -32,9 +35,12 @@ HANDSHAKE_S: Final = 10.0
 RECORD_HEAD_BYTES: Final = 5  # type, version, length
 USELESS_RECORDS: Final = 16  # the most consecutive records without data (Go: maxUselessRecords)
 HANDSHAKE_RECORDS_MAX: Final = 1024  # a chain of 100 KB in fragments of 512 bytes takes 200
+QUICK_HANDSHAKE_BYTES: Final = 12 << 10  # enough for a chain of four certificates with 4096-bit RSA keys
 CHUNK_BYTES: Final = 64 << 10  # output is encrypted in chunks, because OpenSSL's memory buffer never shrinks
 _HANDSHAKE_RECORD: Final = 0x16
 _INTERNAL_ERROR: Final = b"\x15\x03\x01\x00\x02\x02\x50"
+_THREAD: Final = ThreadPoolExecutor(1, "handshake")
+_THREAD_PAUSE: Final = 3  # times the CPU time of each step, because the thread competes with the loop for the GIL
 
 _HANDSHAKING: Final = 0
 _CHECKING: Final = 1
@@ -66,6 +72,8 @@ class TlsPipe:
         self._left = 0  # bytes of the current record that are still missing
         self._useless = 0
         self._handshake_records = 0
+        self._handshake_bytes = 0
+        self._exchanged = False  # OpenSSL has completed the handshake; the peer may not be verified yet
         self._paused = False
 
     # Overridden by the client and server roles
@@ -74,8 +82,8 @@ class TlsPipe:
         """Return the session for the handshake that these bytes begin. Raises TlsError."""
         raise NotImplementedError
 
-    def verify(self, session: Session) -> None:
-        """Verify the peer's certificates. Raises VerificationError."""
+    def verify(self, session: Session, quick: bool) -> None:
+        """Verify the peer's certificates; without `quick`, in a thread. Raises VerificationError or OverBudgetError."""
         raise NotImplementedError
 
     def on_handshake_done(self) -> None:
@@ -142,41 +150,72 @@ class TlsPipe:
     # The handshake
 
     def advance_handshake(self) -> None:
-        if self._state != _HANDSHAKING:
+        raw, session = self._raw, self.tls
+        if self._state != _HANDSHAKING or raw is None:
             return
-        session = self.tls
         assert session is not None
-        records = session.records
         try:
-            complete = self._feed_handshake(session)
-            if complete:
-                self.verify(session)
-        except TlsError as error:
-            self._send_raw(session.rejection(error.alert) if isinstance(error, VerificationError) else records.output())
-            self.refuse(str(error))
+            error = self._step(session, True)
+        except OverBudgetError:
+            raw.pause_reading()  # until the thread is done, only it uses the session and the buffered input
+            step = self._aio.run_in_executor(_THREAD, self._step_in_thread, session)
+            step.add_done_callback(self._on_thread_done)
             return
-        self._send_raw(records.output())
-        if complete:
+        self._finish_step(session, error)
+
+    def _step(self, session: Session, quick: bool) -> TlsError | None:
+        """Process the buffered input, and return why the handshake failed. With `quick`, may raise OverBudgetError."""
+        try:
+            self._feed_handshake(session, quick)
+            if self._exchanged:
+                self.verify(session, quick)
+        except TlsError as error:
+            return error.with_traceback(None)
+        return None
+
+    def _step_in_thread(self, session: Session) -> TlsError | None:
+        if self._state != _HANDSHAKING:
+            return None
+        begun_s = time.thread_time()
+        error = self._step(session, False)
+        time.sleep(_THREAD_PAUSE * (time.thread_time() - begun_s))
+        return error
+
+    def _on_thread_done(self, step: asyncio.Future[TlsError | None]) -> None:
+        error = step.result()
+        if self._state == _HANDSHAKING and self._raw is not None and self.tls is not None:
+            self._raw.resume_reading()
+            self._finish_step(self.tls, error)
+
+    def _finish_step(self, session: Session, error: TlsError | None) -> None:
+        records = session.records
+        self._send_raw(session.rejection(error.alert) if isinstance(error, VerificationError) else records.output())
+        if error is not None:
+            self.refuse(str(error))
+        elif self._exchanged:
             self._state = _CHECKING
             self.on_handshake_done()
 
-    def _feed_handshake(self, session: Session) -> bool:
-        """Continue the handshake, one record at a time so that none after it is consumed; return whether it is done."""
+    def _feed_handshake(self, session: Session, quick: bool) -> None:
+        """Continue the handshake, one record at a time so that none after it is consumed."""
         data, at, left = self._rest, 0, self._left
-        complete = not data and session.handshake()  # a client sends the first message
+        complete = self._exchanged or (not data and session.handshake())  # a client sends the first message
         while not complete and len(data) - at >= (1 if left else RECORD_HEAD_BYTES):
             if left == 0:
                 left = RECORD_HEAD_BYTES + (data[at + 3] << 8 | data[at + 4])
+                self._handshake_bytes += left
                 self._handshake_records += 1
                 if self._handshake_records > HANDSHAKE_RECORDS_MAX:
                     raise TlsError("tls: too many handshake records")
+            if quick and self._handshake_bytes > QUICK_HANDSHAKE_BYTES:
+                self._rest, self._left = data[at:], left
+                raise OverBudgetError
             piece = data[at : at + left]
             session.records.feed(piece)
             at += len(piece)
             left -= len(piece)
             complete = session.handshake()
-        self._rest, self._left = data[at:], left
-        return complete
+        self._rest, self._left, self._exchanged = data[at:], left, complete
 
     def _on_timeout(self) -> None:
         self._timer = None
@@ -373,9 +412,9 @@ class ClientPipe(TlsPipe):
         self.tls = self._engine.session(self._server_name)
         self.advance_handshake()
 
-    def verify(self, session: Session) -> None:
+    def verify(self, session: Session, quick: bool) -> None:
         """Verify the server's certificates."""
-        self._settings.verify(session, self._server_name)
+        self._settings.verify(session, self._server_name, quick)
 
     def open(self) -> None:
         """Open the connection and complete `opened`."""

@@ -187,9 +187,9 @@ class ServerPipe(TlsPipe):
         self._queued = False
         super().advance_handshake()
 
-    def verify(self, session: Session) -> None:
+    def verify(self, session: Session, quick: bool) -> None:
         """Verify the client's certificates, if it was asked for any."""
-        self.certificates = self.gate.context.verify(session)
+        self.certificates = self.gate.context.verify(session, quick)
         if self.certificates:
             self.gate.context.info.check_allowed(self.certificates[0].identity)
 
