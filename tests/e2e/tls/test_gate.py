@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.bindings.openssl.binding import Binding
 from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 
-from quorate.runtime.tls import contexts, pipe
+from quorate.runtime.tls import contexts, pipe, records
 from quorate.runtime.tls.info import TlsInfo
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
@@ -439,3 +440,17 @@ def test_fuzzed_handshakes_cause_no_crash_or_leak(authority: Authority, tmp_path
         assert served(member.client_port, client_context(authority, authority.issue("good")))
         for port in (member.thread.member.listeners.clients[0], member.thread.member.listeners.peers[0]):
             until(lambda: not port.listener.gate.waiting)  # type: ignore[union-attr]  # noqa: B023
+
+
+@pytest.mark.parametrize("name", ["SSL_CTX_set1_curves_list", "d2i_X509_NAME", "sk_X509_NAME_push", "SSL_clear_mode"])
+def test_member_works_without_a_binding_that_pyopenssl_does_not_need(
+    name: str, authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(Binding.lib, name)
+    context = client_context(authority, authority.issue("client"))
+    with embedded(tmp_path, info(authority.issue("server"), authority)) as member:
+        connection = http.client.HTTPSConnection("127.0.0.1", member.client_port, timeout=10, context=context)
+        with contextlib.closing(connection):
+            for _ in range(records.BUSY_RECORDS // 2 + 1):
+                connection.request("GET", "/version")
+                assert b"etcdserver" in connection.getresponse().read()

@@ -11,6 +11,7 @@ import os
 import re
 from dataclasses import dataclass, field
 from enum import Enum
+from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
@@ -58,6 +59,8 @@ _REASONS: Final = {
     "InvalidCertificate": "the server's TLS certificate is invalid",
     "InvalidContentType": "the TLS handshake failed",
 }
+# The server's response, found without obstore's own words, which a new release may change.
+_RESPONSE: Final = rf"((?:{'|'.join(f'{each.value} {each.phrase}' for each in HTTPStatus if each >= 400)}|<Code>).*)"
 _VAGUE: Final = re.compile(r"(error sending request|request or response body error|builder error)$")
 _HINTS: Final = (
     ("/latest/api/token", "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_PROFILE and ~/.aws are not read"),
@@ -91,6 +94,7 @@ class Refusal(Enum):
         """Return whether an error of obstore has such a response. The request's URL is not searched."""
         text = str(error).partition("\n\nDebug source:")[0]
         response = re.search(r"(?:status code|failed for key .*?): (.*)", text, re.DOTALL)
+        response = response or re.search(_RESPONSE, text, re.DOTALL)
         return bool(response and re.search(self.value, response[1], re.DOTALL | re.IGNORECASE))
 
 

@@ -6,6 +6,8 @@ in the verification callback, which does not see all certificates of a client.
 
 The last handshake messages are still in the output buffer then. For a peer that is rejected, `Session.rejection`
 discards them and returns the alert that Go would send.
+
+cryptography removes C bindings that pyOpenSSL does not use. All such bindings are optional here and in `records`.
 """
 
 from __future__ import annotations
@@ -34,6 +36,7 @@ _GROUPS: Final = (
     b"X25519:P-256:P-384:P-521",
 )
 _CA_NAMES_BYTES_MAX: Final = 60_000  # a certificate request holds 64 KiB
+_CA_NAMES_BINDINGS: Final = ("d2i_X509_NAME", "sk_X509_NAME_new_null", "sk_X509_NAME_push")
 _ALERT_RECORD: Final = b"\x15"
 _FATAL: Final = 2
 _lib: Final[Any] = Binding.lib
@@ -69,6 +72,8 @@ def _select_protocol(_: SSL.Connection, offered: list[bytes]) -> bytes:
 
 def _set_groups(context: SSL.Context) -> None:
     """Choose the key exchanges, for which pyOpenSSL has no method. The default can be the much slower P-384."""
+    if not hasattr(_lib, "SSL_CTX_set1_curves_list"):
+        return
     for groups in _GROUPS:
         if _lib.SSL_CTX_set1_curves_list(context._context, groups):
             return
@@ -134,7 +139,8 @@ class Engine:
 
     def announce_cas(self, subjects: list[bytes]) -> None:
         """Send the names of the trusted CAs to clients. Java, for one, chooses its certificate by them."""
-        if sum(len(each) + 2 for each in subjects) > _CA_NAMES_BYTES_MAX:
+        is_supported = all(hasattr(_lib, each) for each in _CA_NAMES_BINDINGS)
+        if not is_supported or sum(len(each) + 2 for each in subjects) > _CA_NAMES_BYTES_MAX:
             return
         names = _lib.sk_X509_NAME_new_null()
         for der in subjects:

@@ -64,5 +64,5 @@ class Records:
 
     def _count_record(self) -> None:
         self._count += 1
-        if self._count == BUSY_RECORDS:
+        if self._count == BUSY_RECORDS and hasattr(self._lib, "SSL_clear_mode"):
             self._lib.SSL_clear_mode(self._ssl, self._lib.SSL_MODE_RELEASE_BUFFERS)
