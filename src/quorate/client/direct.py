@@ -154,7 +154,7 @@ def _open(target: Target, tls: TlsOptions | None, timeout_s: float) -> _socket.s
     full = socket.socket(fileno=sock.detach())
     full.settimeout(timeout_s)
     options = tls if tls is not None else TlsOptions()
-    return options.context().wrap_socket(full, server_hostname=options.server_name or target.tls_name)
+    return target.tls_context(options).wrap_socket(full, server_hostname=options.server_name or target.tls_name)
 
 
 def _plain(host: str) -> str | bytes:

@@ -189,7 +189,7 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     name = None
     if target.tls:
         options = tls if tls is not None else TlsOptions()
-        context = options.context()
+        context = target.tls_context(options)
         name = options.server_name or target.tls_name
     if target.dial is not None:
         await loop.create_unix_connection(lambda: link, sock=target.dial(), ssl=context, server_hostname=name)

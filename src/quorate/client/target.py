@@ -88,6 +88,18 @@ class Target:
         self.first: Target | None = None  # the first endpoint of the list that this one belongs to
         self.dial: Callable[[], socket.socket] | None = None  # returns a connected socket to use instead of `path`
 
+    def tls_context(self, options: TlsOptions) -> ssl.SSLContext:
+        """Return the SSL context for this endpoint. Raises OSError.
+
+        A unix socket's certificate may name "localhost" or, as in etcd's client, the file without any ":port".
+        """
+        from quorate.tls.client import VerifyingContext
+
+        context = options.context()
+        if self.path and not options.server_name and isinstance(context, VerifyingContext):
+            context.other_host = os.path.basename(self.path).rsplit(":", 1)[0]
+        return context
+
     def proxy(self) -> Proxy | None:
         """Return the proxy that HTTPS_PROXY and NO_PROXY select; None for a direct connection.
 

@@ -78,6 +78,7 @@ class VerifyingContext(ssl.SSLContext):
         self.minimum_version = ssl.TLSVersion.TLSv1_2
         self.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
         self.roots = CertPool()
+        self.other_host = ""  # a name that is accepted in place of a connection's host
         self.check: Callable[[Chain], None] | None = None
         """A further check of a verified chain. It raises VerificationError."""
 
@@ -119,7 +120,10 @@ class VerifyingContext(ssl.SSLContext):
         if self.verify_mode == ssl.CERT_NONE:
             return
         try:
-            chain = verify_server(parse_peer(sent, "server"), self.roots, (host or "") if self.check_hostname else None)
+            certificates = parse_peer(sent, "server")
+            if self.other_host and certificates[0].identity.is_for(self.other_host):
+                host = self.other_host
+            chain = verify_server(certificates, self.roots, (host or "") if self.check_hostname else None)
             if self.check is not None:
                 self.check(chain)
         except VerificationError as error:

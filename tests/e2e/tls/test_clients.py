@@ -279,9 +279,10 @@ def test_server_works_with_p384_and_ed25519_keys(key: str, tmp_path: Path) -> No
         assert member.etcdctl("put", "a", "b").stdout == "OK\n"
 
 
-def test_tls_works_over_unix_socket(pki: Pki, tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["localhost", "socket"])
+def test_tls_works_over_unix_socket(pki: Pki, tmp_path: Path, name: str) -> None:
     path = tmp_path / "socket"
-    member = TlsMember("quorate", pki.authority, [*pki.server.flags()])
+    member = TlsMember("quorate", pki.authority, pki.authority.issue(name, hosts=[name, "127.0.0.1"]).flags())
     member.flags += [f"--listen-client-urls=unixs://{path},{member.url}", f"--advertise-client-urls={member.url}"]
     try:
         member.start()
@@ -291,6 +292,9 @@ def test_tls_works_over_unix_socket(pki: Pki, tmp_path: Path) -> None:
             found = client.get("a")
             assert found is not None
             assert found.value == b"b"
+        options.server_name = "other"
+        with pytest.raises(EtcdError, match="not other"), BlockingClient(f"unixs://{path}", tls=options, timeout_s=2) as client:
+            client.get("a")
     finally:
         member.close()
 

@@ -28,7 +28,7 @@ async def scrape(target: Target, tls: TlsOptions | None, path: str = "/metrics")
     """GET a path. Raises OSError if the connection fails or times out, and ValueError if the reply is not HTTP."""
     context = None
     if target.tls:
-        context = (tls or TlsOptions()).context()
+        context = target.tls_context(tls or TlsOptions())
         context.set_alpn_protocols(["http/1.1"])
     name = ((tls and tls.server_name) or target.tls_name) if target.tls else None
     reader, writer = await connect(target, context, name)
