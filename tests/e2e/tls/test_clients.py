@@ -17,6 +17,8 @@ import pytest
 
 from quorate.client import BlockingClient, EtcdError, TlsOptions
 from quorate.proto.rpc_pb2 import RangeRequest
+from tests.e2e.deploy.files import certs
+from tests.e2e.deploy.page import commands
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import TlsMember, client_context, https_get, served, tls_member
 from tests.support.oracle import (
@@ -353,3 +355,17 @@ def test_tls_settings_are_read_from_config_file(pki: Pki, tmp_path: Path) -> Non
     finally:
         process.kill()
         process.wait()
+
+
+def test_upstream_reads_the_revocation_list_of_the_manual(pki: Pki, tmp_path: Path) -> None:
+    folder = tmp_path / "pki"
+    certs(folder, "m1=127.0.0.1")
+    certs(folder, "--client-only", "app")
+    subprocess.run(["bash", "-ec", commands("Revoke a certificate", "certificates.md")[0]], cwd=tmp_path, check=True)
+    (tmp_path / "cas.pem").write_bytes(pki.authority.cert.read_bytes() + (folder / "app" / "ca.pem").read_bytes())
+    flags = [*pki.server.flags(), f"--trusted-ca-file={tmp_path}/cas.pem", f"--client-crl-file={tmp_path}/client.crl"]
+    with tls_member("upstream", pki.authority, flags, pki.server) as member:
+        for name, is_admitted in (("m1", True), ("app", False)):
+            context = client_context(pki.authority)
+            context.load_cert_chain(folder / name / "client.pem", folder / name / "client-key.pem")
+            assert served(member.client_port, context) is is_admitted
