@@ -10,7 +10,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.compat.etcdctl.comparison import ClientComparison
-from tests.support.oracle import quorate_path
+from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_path, running
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 MODES = ("simple", "json", "fields", "protobuf", "table", "nonsense")
@@ -140,7 +140,6 @@ TXNS = (
     'mod("a") > "x"\n\n\n\n',
     'mod("a")>"0"\n\n\n\n',
     'mod("a") ~ "0"\n\n\n\n',
-    'lease("a") = "0"\n\n\n\n',
     "nonsense\n\n\n\n",
     "\nfoo bar\n\n\n",
     "\nput\n\n\n",
@@ -157,6 +156,18 @@ def test_txn_input_is_parsed_as_upstream_does(clients: ClientComparison, text: s
     clients.prepare(lambda client: client.put("a", "value 0"))
     clients.run("txn", stdin=text)
     clients.run("txn", "-w", "json", stdin=text)
+
+
+def test_txn_compares_a_lease_by_its_hexadecimal_id() -> None:
+    """Upstream's etcdctl panics on every lease comparison."""
+    with running("upstream") as member:
+        lease = member.etcdctl("lease", "grant", "600").stdout.split()[1]
+        member.etcdctl("put", "a", "b", f"--lease={lease}")
+        command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "txn"]
+        for wanted, expected in ((lease, "SUCCESS"), ("0", "FAILURE"), ("x", "invalid txn compare request")):
+            text = f'lease("a") = "{wanted}"\n\n\n\n'
+            done = subprocess.run(command, input=text, env=environment(), capture_output=True, text=True, check=False)
+            assert expected in done.stdout + done.stderr
 
 
 def test_txn_flags_match_upstream(clients: ClientComparison) -> None:

@@ -31,6 +31,7 @@ _COMPARISONS: dict[str, Callable[[bytes, Any, Any], pb.Compare]] = {
     "mod": ops.mod_revision,
     "val": ops.value,
     "value": ops.value,
+    "lease": ops.lease,
 }
 
 
@@ -65,13 +66,12 @@ def parse_compare(line: str) -> pb.Compare:
     if not complete:
         text = f"malformed comparison: {line}; got {target}({quote(key)}) {operator} {quote(wanted)}"
         raise ExitError(INVALID_INPUT, text)
-    if target == "lease":
-        raise panic("bad value")
     compare = _COMPARISONS.get(target)
     if compare is None:
         raise ExitError(INVALID_INPUT, f"malformed comparison: {line} (unknown target {target})")
+    base = 16 if compare is ops.lease else 10
     try:
-        value = wanted if compare is ops.value else parse_int64(wanted.decode("utf-8", "replace"), 10)
+        value = wanted if compare is ops.value else parse_int64(wanted.decode("utf-8", "replace"), base)
     except ValueError:
         raise ExitError(INVALID_INPUT, f"invalid txn compare request: {line}") from None
     try:
