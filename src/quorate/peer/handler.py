@@ -129,7 +129,10 @@ class PeerHandler(HttpHandler):
             ("remote-peer-cluster-id", CLUSTER_ID),
         ):
             fields[name] = value_of(headers, header).decode("latin-1")
-        self._log.warn(_CALLER, text, **fields, error=refusal)
+        # As in etcd, a cluster ID mismatch has no "error". Bitnami's start script deletes the data if it finds one.
+        if refusal == INCOMPATIBLE:
+            fields["error"] = refusal
+        self._log.warn(_CALLER, text, **fields)
 
     def _add_remote(self, request: HttpRequest) -> None:
         """Register an unknown sender, so that it can get responses."""

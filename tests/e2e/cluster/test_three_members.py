@@ -192,6 +192,7 @@ def test_cluster_id_mismatch_is_logged_once_with_both_ids() -> None:
         assert receiver["remote-peer-cluster-id"] == sender["local-member-cluster-id"]
         assert receiver["local-member-cluster-id"] == sender["remote-peer-cluster-id"]
         assert receiver["remote-peer-server-name"] == sender["local-member-id"]
+        assert (receiver.get("error"), sender["error"]) == (None, "cluster ID mismatch")
         assert receiver["remote-peer-urls"] == [second.peer_url]
         assert sender["remote-peer-urls"] == [first.peer_url]
         assert len(logged(first, texts[0])) == len(logged(second, texts[1])) == 1
