@@ -7,6 +7,7 @@ Source: github.com/tmc/grpc-websocket-proxy, as etcd's server/embed/serve.go con
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from wsproto.connection import Connection, ConnectionType
@@ -21,12 +22,13 @@ from quorate.wire.pieces import Piece
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
 
 _VERSION: Final = b"13"
+_KEY: Final = re.compile(rb"[A-Za-z0-9+/]{22}==")  # 16 bytes in base64
 
 
 def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
     """Complete the handshake and return the tunnel, or refuse the request and return None."""
-    key = request.header(b"sec-websocket-key")
-    if request.method != b"GET" or not key or _VERSION not in tokens_of(request, b"sec-websocket-version"):
+    key = request.header(b"sec-websocket-key") or b""
+    if request.method != b"GET" or not _KEY.fullmatch(key) or _VERSION not in tokens_of(request, b"sec-websocket-version"):
         status = 400 if request.method == b"GET" else 405
         reply.error(status, STATUS_TEXTS[status].decode(), [(b"Sec-Websocket-Version", _VERSION)])
         return None

@@ -182,3 +182,10 @@ def test_stopping_member_sends_going_away_close_frame(path):
         member.process.terminate()
         frame = socket.recv_frame()
         assert (frame.opcode, frame.data) == (websocket.ABNF.OPCODE_CLOSE, (1001).to_bytes(2, "big"))
+
+
+@pytest.mark.parametrize("key", ["x", "c2hvcnQ=", "!" * 22 + "=="])
+def test_malformed_websocket_key_is_refused(member, key):
+    with pytest.raises(websocket.WebSocketBadStatusException) as refused:
+        connect(member, header={"Sec-WebSocket-Key": key})
+    assert refused.value.status_code == 400
