@@ -199,3 +199,41 @@ def test_merge_removes_duplicates_and_reports_only_common_gaps() -> None:
     assert [each.index for each in found.records] == [9, 8, 7]
     assert found.cursors == {"a": "a8", "b": "b7", "c": ""}
     assert [(gap.first_revision, gap.last_revision) for gap in found.gaps] == [(4, 5)]
+
+
+def test_rotation_keeps_the_mode_and_the_group(files: AuditFiles) -> None:
+    group = 4242 if os.getuid() == 0 else max([os.getgid(), *os.getgroups()])
+    os.chown(files.path, -1, group)
+    os.chmod(files.path, 0o640)
+    for revision in range(2, 50):
+        files.append(line(revision))
+    found = [each.stat() for each in Path(files.path).parent.iterdir()]
+    assert [(each.st_mode & 0o777, each.st_gid) for each in found] == [(0o640, group)] * 3
+
+
+@pytest.mark.parametrize(
+    ("fields", "last_missing"),
+    [
+        ({"op": "put"}, 209),
+        ({"op": "delete", "deleted": 1}, 209),
+        ({"op": "delete", "deleted": 0}, 210),
+        ({"op": "put", "part": 1}, 210),
+        ({"op": "put", "outcome": "denied"}, 210),
+    ],
+)
+def test_oldest_revision_is_no_gap_if_it_is_complete(files: AuditFiles, fields: dict, last_missing: int) -> None:
+    files.append(json.dumps(json.loads(line(210)) | {"outcome": "ok"} | fields).encode() + b"\n")
+    assert [gap.last_revision for gap in search(files, AuditSearchRequest()).gaps] == [last_missing]
+
+
+@pytest.mark.parametrize("path", ["true", "False", '"audit.log"'])
+def test_mistaken_path_is_refused_unless_the_log_exists(path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(sink_module.AuditStartError, match="give the path"):
+        sink_module._checked_path(path)
+    Path(path).touch()
+    assert sink_module._checked_path(path) == path
+
+
+def test_home_directory_is_expanded_in_the_path() -> None:
+    assert sink_module._checked_path("~/audit.log") == str(Path.home() / "audit.log")

@@ -48,6 +48,7 @@ def test_paths_and_file_urls_name_a_directory(url: str, path: str) -> None:
         (" ", "is empty"),
         ("file:///a%00", "NUL"),
         ('"s3://bucket/etcd"', "without quotes"),
+        ('"/mnt/backups"', "without quotes"),
         (f"file://user:{SECRET}@host/a", "absolute path"),
         (f"https://user:{SECRET}@host/bucket", r"use s3://BUCKET/PREFIX\?endpoint=URL"),
         ("ftp://host/a", "unsupported URL scheme 'ftp'"),

@@ -105,6 +105,8 @@ def open_store(url: str, member_dir: str = "") -> Store:
         raise ArchiveError("invalid archive URL: it contains a NUL character")
     if found is None and "://" in url:  # a URL in quotes must not become a local directory
         raise ArchiveError("invalid archive URL: it must start with s3://, gs://, az:// or file://, without quotes")
+    if url.startswith(("'", '"')) and not os.path.isdir(url):
+        raise ArchiveError("invalid archive URL: give the directory without quotes")
     if found is None:
         return DirectoryStore(os.path.expanduser(url), member_dir)
     scheme = found[1].lower()

@@ -16,6 +16,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from quorate.runtime.log.outputs import create_like
+
 FILES: Final = 8  # the total size is divided among this many files
 BLOCK_BYTES: Final = 128 << 10
 
@@ -90,6 +92,7 @@ class AuditFiles:
         with self._names:
             os.rename(self.path, self._name(self._number))
             self._number += 1
+        os.close(create_like(self.path, self._fd, 0))  # a log shipper keeps its access
         self.close()
         self.open()
 

@@ -149,7 +149,10 @@ class _Search:
             time.sleep(_PAUSE_S)
         first = next(filter(None, map(_parse, oldest.splitlines())), None)
         if first is not None:
-            self._add_gap(2, first["revision"], "the log does not go back that far")
+            # Any other line may come after lost records of its revision.
+            is_write = first.get("outcome") == "ok" and (first.get("op") == "put" or first.get("deleted"))
+            begins_revision = bool(is_write) and not first.get("part")
+            self._add_gap(2, first["revision"] - begins_revision, "the log does not go back that far")
 
     def _is_full(self) -> bool:
         return len(self.response.records) >= self._limit or self._parsed >= PARSED_LINES or self._size >= RESPONSE_BYTES

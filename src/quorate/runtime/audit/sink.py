@@ -10,6 +10,7 @@ from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all
 from __future__ import annotations
 
 import errno
+import os
 import queue
 import threading
 import time
@@ -243,7 +244,7 @@ class AuditLog:
             log.warn(_CALLER, "--audit-log-rules may not select the intended records", detail=warning)
         self._recorder: Recorder | None = None
         self._newest: tuple[Position | None, int] = (None, 0)
-        files = AuditFiles(settings.audit_log, settings.audit_log_max_bytes)
+        files = AuditFiles(_checked_path(settings.audit_log), settings.audit_log_max_bytes)
         try:
             files.open()
             self._newest = newest(files)
@@ -281,11 +282,21 @@ def open_audit_log(settings: MemberSettings, loop: UvLoop, log: Log) -> AuditLog
     return None
 
 
+def _checked_path(path: str) -> str:
+    if path in ("-", "stdout", "stderr"):
+        raise AuditStartError(f"--audit-log={path}: give the path of a file, which blame can search")
+    if os.path.exists(path):  # a log that is in use continues, whatever its name
+        return path
+    if path.lower() in ("true", "false", "yes", "no", "on", "off", "1", "0"):
+        raise AuditStartError(f"--audit-log={path}: give the path of a file, or remove the setting for no audit log")
+    if path.startswith(("'", '"')):
+        raise AuditStartError(f"--audit-log={path}: give the path without quotes")
+    return os.path.expanduser(path)
+
+
 def _checked_rules(settings: MemberSettings) -> list[Rule]:
     if settings.audit_log_max_bytes < TOTAL_BYTES_MIN:
         raise AuditStartError(f"--audit-log-max-bytes must be at least {TOTAL_BYTES_MIN}")
-    if settings.audit_log in ("-", "stdout", "stderr"):
-        raise AuditStartError(f"--audit-log={settings.audit_log}: give the path of a file, which blame can search")
     try:
         return parse_rules(settings.audit_log_rules)
     except ValueError as error:

@@ -169,7 +169,7 @@ class RotatingOutput(FileOutput):
         aside = f"{root}-{stamp}{extension}"
         os.rename(self.path, aside)
         try:
-            fresh = _create_like(self.path, self.descriptor, os.O_APPEND)
+            fresh = create_like(self.path, self.descriptor, os.O_APPEND)
         except OSError:
             os.rename(aside, self.path)
             raise
@@ -221,7 +221,7 @@ class RotatingOutput(FileOutput):
         return found
 
 
-def _create_like(path: str, original: int, flags: int) -> int:
+def create_like(path: str, original: int, flags: int) -> int:
     """Create a file for writing, with the mode and, if permitted, the owner of the open file `original`."""
     status = os.fstat(original)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | flags, 0o600)
@@ -238,7 +238,7 @@ def _compress(path: str) -> None:
 
     with (
         open(path, "rb") as source,
-        open(_create_like(f"{path}.gz.part", source.fileno(), os.O_TRUNC), "wb") as file,
+        open(create_like(f"{path}.gz.part", source.fileno(), os.O_TRUNC), "wb") as file,
         gzip.open(file, "wb") as target,
     ):
         shutil.copyfileobj(source, target)
