@@ -28,7 +28,11 @@ _KEY: Final = re.compile(rb"[A-Za-z0-9+/]{22}==")  # 16 bytes in base64
 def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
     """Complete the handshake and return the tunnel, or refuse the request and return None."""
     key = request.header(b"sec-websocket-key") or b""
-    if request.method != b"GET" or not _KEY.fullmatch(key) or _VERSION not in tokens_of(request, b"sec-websocket-version"):
+    if (
+        request.method != b"GET"
+        or not _KEY.fullmatch(key)
+        or _VERSION not in tokens_of(request, b"sec-websocket-version")
+    ):
         status = 400 if request.method == b"GET" else 405
         reply.error(status, STATUS_TEXTS[status].decode(), [(b"Sec-Websocket-Version", _VERSION)])
         return None

@@ -295,7 +295,10 @@ def test_tls_works_over_unix_socket(pki: Pki, tmp_path: Path, name: str) -> None
             assert found is not None
             assert found.value == b"b"
         options.server_name = "other"
-        with pytest.raises(EtcdError, match="not other"), BlockingClient(f"unixs://{path}", tls=options, timeout_s=2) as client:
+        with (
+            pytest.raises(EtcdError, match="not other"),
+            BlockingClient(f"unixs://{path}", tls=options, timeout_s=2) as client,
+        ):
             client.get("a")
     finally:
         member.close()

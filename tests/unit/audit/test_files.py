@@ -227,7 +227,9 @@ def test_oldest_revision_is_no_gap_if_it_is_complete(files: AuditFiles, fields: 
 
 
 @pytest.mark.parametrize("path", ["true", "False", '"audit.log"'])
-def test_mistaken_path_is_refused_unless_the_log_exists(path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mistaken_path_is_refused_unless_the_log_exists(
+    path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     with pytest.raises(sink_module.AuditStartError, match="give the path"):
         sink_module._checked_path(path)

@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.ops.backup.bucket import cause_of, is_missing_object, parse_bucket
-from quorate.ops.backup.bucket import Refusal
+from quorate.ops.backup.bucket import Refusal, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.store import ABANDONED_S, Entry, is_abandoned, open_store
 
