@@ -64,6 +64,7 @@ random 1 8
 urandom 1 9
 tty 5 0
 DEVICES
+ln -s pts/ptmx dev/ptmx  # PrivateDevices= needs it
 mkdir dev/shm
 mount -t tmpfs tmpfs dev/shm
 rm -rf etc/systemd/system/* etc/etcd etc/kubernetes opt/quorate usr/local/bin/etcd*
