@@ -35,10 +35,14 @@ _IS_SERIALIZABLE: Final[dict[bytes, Callable[[bytes], bool]]] = {
 
 
 class NoQuorumMode:
-    """Restricts the router's methods, and calls `serve`, once a starting member qualifies. `end` lifts that."""
+    """Restricts the router's methods, and calls `serve`, once a starting member qualifies. `end` lifts that.
 
-    def __init__(self, server: Server, router: Router, serve: Callable[[], None]) -> None:
+    With `needs_auth`, the member does not qualify while authentication is disabled.
+    """
+
+    def __init__(self, server: Server, router: Router, serve: Callable[[], None], needs_auth: bool = False) -> None:
         self._server = server
+        self._needs_auth = needs_auth
         self._router = router
         self._serve = serve
         self._restricted: list[_Restricted] = []
@@ -46,18 +50,23 @@ class NoQuorumMode:
         server.no_leader_calls.append(self._begin)
         server.history.on_refusal.append(self._begin)
 
+    def _lacks_auth(self) -> bool:
+        return self._needs_auth and not self._server.auth.enabled
+
     def _begin(self) -> None:
         server = self._server
         if not self._waiting or server.raft.stopping or server.applier.membership.removed:
             return
         own = server.cluster.member(server.member_id)
-        if own is None or not own.client_urls:
+        if own is None or not own.client_urls or self._lacks_auth():
             return
         if server.applier.applied_index < server.raft.committed_index or server.applier.behind():
             return
         self._waiting = False
         methods = self._router.methods.values()
-        self._restricted = [_Restricted(server, method) for method in methods if not method.path.startswith(_LOCAL)]
+        self._restricted = [
+            _Restricted(server, method, self._lacks_auth) for method in methods if not method.path.startswith(_LOCAL)
+        ]
         if server.history.refusal is None:
             text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
             server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
@@ -74,7 +83,8 @@ class NoQuorumMode:
 class _Restricted:
     """Takes the place of a method's handler. While there is no leader, it refuses the calls that need one."""
 
-    def __init__(self, server: Server, method: Method) -> None:
+    def __init__(self, server: Server, method: Method, lacks_auth: Callable[[], bool]) -> None:
+        self._lacks_auth = lacks_auth  # the member may learn that authentication was disabled while it was down
         self._server = server
         self._method = method
         self._unary = method.unary
@@ -94,6 +104,8 @@ class _Restricted:
         return self._server.raft.leader != 0 or self._server.history.refusal is not None
 
     def _allows(self, raw: bytes) -> bool:
+        if self._lacks_auth():
+            return False
         if self._is_lifted():
             return True
         try:
@@ -119,7 +131,7 @@ class _Restricted:
             stream(call)
             _deliver(call, raw)
 
-        if self._is_lifted():
+        if self._is_lifted() and not self._lacks_auth():
             stream(call)
         elif self._is_serializable is None:
             _refuse(call)

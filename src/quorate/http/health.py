@@ -77,6 +77,7 @@ class Health:
         self.log = log
         self.server = server
         self.stats = HealthStats()
+        self.not_ready = ""  # if set, the linearizable checks fail with this reason
         self.suites: dict[str, dict[str, Callable[[Callback], None]]] = {
             "livez": {"serializable_read": partial(self._read, True)},
             "readyz": {
@@ -186,7 +187,7 @@ class Health:
             then(refusal.text)
             return
         request = RangeRequest(key=b"\0", limit=1, keys_only=True, serializable=serializable)
-        self.server.reads.range(request, _Read(then))
+        self.server.reads.range(request, _Read(then if serializable else lambda error: then(error or self.not_ready)))
 
     def _data_corruption(self, then: Callback) -> None:
         then("alarm activated: CORRUPT" if self.server.alarms.list(CORRUPT) else "")

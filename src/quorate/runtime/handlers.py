@@ -52,13 +52,13 @@ class Handlers:
             settings.max_concurrent_streams,
             self._gateway_failed,
         )
-        self._health = Health(log, server)
+        self.health = Health(log, server)
         self._versions = Versions(server)
         self.metrics = Metrics(
             server,
             router,
             lambda: [self._gateway.stats, *listeners.client_stats()],
-            self._health.stats,
+            self.health.stats,
             settings.features,
             lambda: {**process_usage(), "quorate_log_dropped_lines_total": log.dropped()},
             PAUSES.summary,
@@ -80,7 +80,7 @@ class Handlers:
     def for_metrics(self) -> HttpHandler:
         """Return the handler for --listen-metrics-urls."""
         mux = Mux(self._log)
-        self._health.register(mux)
+        self.health.register(mux)
         self.metrics.register(mux)
         return mux
 
@@ -88,7 +88,7 @@ class Handlers:
         """Return the handler for one client URL."""
         settings = self._settings
         mux = Mux(self._log)
-        self._health.register(mux)
+        self.health.register(mux)
         self._versions.register_client(mux)
         self.metrics.register(mux)
         add_vars(mux, self._server, sys.argv, descriptor_limit, go_memory_stats, self._loop.steps.summary)

@@ -46,6 +46,7 @@ from quorate.runtime.peers import PeerDialer
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.archive import ArchiveProcess
+from quorate.runtime.startup.root_user import RootUser, read_password
 from quorate.runtime.startup.waiting import Waiting
 from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
@@ -80,6 +81,7 @@ class Member:
         self.ready = False
         self.stopping = False
         self._serves_clients = False
+        self._root_password = b""
         self.router = Router()
         self.server: Server | None = None
         self._startup: Startup | None = None
@@ -98,6 +100,8 @@ class Member:
 
         Raises StartError, ListenError, CorruptError or OSError, after closing everything that was opened.
         """
+        if self.settings.root_password_file:
+            self._root_password = read_password(self.settings.root_password_file)
         with ExitStack() as failed:
             failed.callback(self._open.close)
             self._start_tracing()
@@ -175,8 +179,15 @@ class Member:
         text = "now serving peer/client/metrics"
         self.log.info(_EMBED, text, local_member_id=hex_id(server.member_id), **self.settings.shown_urls())
         self._security.log_clients()
-        no_quorum = NoQuorumMode(server, self.router, lambda: self._serve_clients(handlers))
-        server.members.call_when_published(lambda: self._published(handlers, no_quorum))
+        self._serve_when_ready(server, handlers)
+
+    def _serve_when_ready(self, server: Server, handlers: Handlers) -> None:
+        password = self._root_password
+        no_quorum = NoQuorumMode(server, self.router, lambda: self._serve_clients(handlers), bool(password))
+        ready = partial(self._published, handlers, no_quorum)
+        if password:
+            handlers.health.not_ready = "waiting until authentication is enabled"
+        server.members.call_when_published(RootUser(server, password, ready).start if password else ready)
 
     def _start_tracing(self) -> None:
         wanted = self.settings.tracing
@@ -226,6 +237,7 @@ class Member:
         self.log.info("embed/serve.go", "ready to serve client requests")
         self.loop.steps.log = self.log
         no_quorum.end()
+        handlers.health.not_ready = ""
         self._serve_clients(handlers)
         if self._backup is not None:
             self._backup.start()

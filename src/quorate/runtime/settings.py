@@ -145,6 +145,10 @@ class MemberSettings:
     backup_identity: str = flag("backup-identity", "string", "",
         "Path to the age secret key with which --backup-restore-if-empty reads an encrypted archive.")
 
+    root_password_file: str = flag("initial-root-password-file", "string", "",
+        "If authentication is disabled when the member starts, give the user root the password in this file, and "
+        "enable authentication before serving clients.")
+
     audit_log: str = flag("audit-log", "string", "",
         "Path of a file in which to record who wrote, logged in, or changed users or members. Set it on all members.")
     audit_log_max_bytes: int = flag("audit-log-max-bytes", "int64", 1 << 30,

@@ -155,6 +155,12 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
     from quorate.cli.etcd.backup import restore_if_empty
     from quorate.runtime.process import serve
 
+    if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.root_password_file:
+        log.warn(
+            _CONFIG,
+            "ETCD_ROOT_PASSWORD is a setting of Bitnami's image, and does not enable authentication here; "
+            "put the password in a file, and set --initial-root-password-file",
+        )
     may_start = not settings.backup_restore_if_empty or restore_if_empty(settings, log)
     status = serve(settings, log) if may_start else 1
     log.flush()

@@ -1,4 +1,5 @@
-"""What a member does before it starts.
+"""What a member does before it is ready.
 
-`memory` reads its memory limit. If it has no data, `waiting` answers clients, and `archive` reads its backups.
+`memory` reads its memory limit, `waiting` answers clients, `archive` reads the backups of a member without data, and
+`root_user` enables authentication.
 """

@@ -1,0 +1,114 @@
+"""Enables authentication before the member serves clients (--initial-root-password-file).
+
+The member proposes the entries that etcdctl would cause, one at a time, and starts again after any failure. It proposes
+an entry only while it sees authentication disabled, so the entry names no user. If another member enables
+authentication first, all members therefore refuse the entry when they apply it.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from google.protobuf.message import Message
+
+from quorate import errors
+from quorate.auth.password import MAX_BYTES, hash_password, matches
+from quorate.auth.store import ROOT
+from quorate.base.start_error import StartError
+from quorate.errors import RpcError, path_error
+from quorate.proto import rpc_pb2 as pb
+from quorate.proto.auth_pb2 import User
+from quorate.server.core import Server
+from quorate.server.shared import entry as kinds
+from quorate.storage.schema import AUTH_USERS
+
+FLAG: Final = "--initial-root-password-file"
+_CALLER: Final = "startup/root_user.py"
+_READ_BYTES: Final = 4096
+
+
+def read_password(path: str) -> bytes:
+    """Return the password in a file, without a byte order mark or final line breaks. Raises StartError."""
+    try:
+        with open(path, encoding="utf-8-sig", newline="") as file:
+            password = file.read(_READ_BYTES).rstrip("\r\n").encode()
+    except OSError as error:
+        problem = path_error("open", path, error)
+    except UnicodeError:
+        problem = f"{path} is not UTF-8 text"
+    else:
+        if 0 < len(password) <= MAX_BYTES:
+            return password
+        problem = f"the password in {path} is longer than {MAX_BYTES} bytes" if password else f"{path} is empty"
+    failure = StartError(f"{FLAG}: {problem}")
+    failure.headline = "failed to read the root password"
+    raise failure
+
+
+class RootUser:
+    """After `start`, calls `then` once the cluster has authentication enabled."""
+
+    def __init__(self, server: Server, password: bytes, then: Callable[[], None]) -> None:
+        self._server = server
+        self._password = password
+        self._then = then
+
+    def start(self) -> None:
+        self._server.reads.when_current(self._decide, self._retry)
+
+    def _retry(self, error: BaseException) -> None:
+        server = self._server
+        if not server.raft.stopping:
+            server.log.warn(_CALLER, f"failed to apply {FLAG}; retrying", error=str(error))
+            server.loop.later(server.config.election_ns, self.start)
+
+    def _decide(self) -> None:
+        server = self._server
+        if server.auth.enabled:
+            self._finish()
+        else:
+            job = partial(hash_password, self._password, server.passwords.cost, os.urandom(16))
+            server.loop.compute(job, self._hashed)
+
+    def _stored(self) -> User:
+        return User.FromString(self._server.backend.get(AUTH_USERS, ROOT.encode()) or b"")
+
+    def _hashed(self, result: object, error: BaseException | None) -> None:
+        if error is not None or self._server.raft.stopping:
+            self._retry(error or errors.STOPPED)
+            return
+        assert isinstance(result, bytes), "the job returns a hash"
+        hashed = base64.b64encode(result).decode()
+        steps: list[tuple[int, Message]] = [
+            (kinds.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT)),
+            (kinds.AUTH_USER_ADD, pb.AuthUserAddRequest(name=ROOT, hashedPassword=hashed)),
+            # The user may have existed with another password.
+            (kinds.AUTH_USER_CHANGE_PASSWORD, pb.AuthUserChangePasswordRequest(name=ROOT, hashedPassword=hashed)),
+            (kinds.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)),
+            (kinds.AUTH_ENABLE, pb.AuthEnableRequest()),
+        ]
+        if self._stored().options.no_password:  # such a user cannot be given a password
+            steps.insert(0, (kinds.AUTH_USER_DELETE, pb.AuthUserDeleteRequest(name=ROOT)))
+        self._propose(steps, None)
+
+    def _propose(self, steps: list[tuple[int, Message]], error: RpcError | None) -> None:
+        """Propose the first of `steps`. `error` is the outcome of the step before it."""
+        if self._server.auth.enabled:
+            self._finish()
+        elif steps and error in (None, errors.ROLE_ALREADY_EXIST, errors.USER_ALREADY_EXIST):
+            self._server.proposer.propose(*steps[0], partial(self._propose, steps[1:]))
+        else:
+            self._retry(error or errors.AUTH_NOT_ENABLED)
+
+    def _finish(self) -> None:
+        self._server.loop.compute(partial(matches, self._password, self._stored().password), self._compared)
+        self._then()
+
+    def _compared(self, matched: object, _error: BaseException | None) -> None:
+        if matched is False:
+            text = f"authentication was already enabled, and the password of root is not the one in {FLAG}"
+            self._server.log.warn(_CALLER, text, advice="update the file, or run `etcdctl user passwd root`")
