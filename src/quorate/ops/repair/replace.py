@@ -39,7 +39,7 @@ _RETRIED = {
 
 
 class Reporter(Protocol):
-    """Receives the progress of a replacement."""
+    """Receives the progress of a change."""
 
     def step(self, event: str, node: Node | None, text: str) -> None:
         """A step has been completed."""
@@ -62,31 +62,14 @@ async def prepare(session: Session, request: Request) -> tuple[View, Plan]:
         await session.sleep()
 
 
-class Replacement:
-    """The steps of one plan. They raise RepairError or EtcdError."""
+class Change:
+    """The steps that replacing and removing members share. They raise RepairError or EtcdError."""
 
-    def __init__(self, session: Session, request: Request, plan: Plan, reporter: Reporter) -> None:
+    def __init__(self, session: Session, reporter: Reporter) -> None:
         self._session = session
-        self._request = request
-        self._plan = plan
         self._reporter = reporter
 
-    async def register(self) -> Node:
-        """Remove the old member, add the new one as a learner, and return it."""
-        plan = self._plan
-        if plan.remove is not None:
-            await self._retry(f"remove {plan.remove.label}", self._remove)
-            self._reporter.step("removed", plan.remove, f"Removed {plan.remove.label} (ID {plan.remove.id:x}).")
-        await self._retry("disarm the NOSPACE alarm of a removed member", self._disarm)
-        view = await self._retry(f"add {plan.name}", self._add)
-        node = next(each for each in view.nodes if each.urls == plan.urls)
-        if plan.present is None:
-            self._reporter.step("added", node, f"Added {plan.name} as a learner (ID {node.id:x}).")
-        if not node.member.name and not node.is_running:
-            self._reporter.settings(node, settings_of(view, plan))
-        return node
-
-    async def _retry(self, what: str, attempt: Callable[[View], Awaitable[bool]]) -> View:
+    async def _retry(self, what: str, attempt: Callable[[View], Awaitable[bool]], leaving: Node | None = None) -> View:
         """Call `attempt` until it finds its step done, and return that view."""
         until_s = self._session.now_s() + RETRY_S
         view = View()
@@ -103,29 +86,41 @@ class Replacement:
             except EtcdError as error:
                 if not _is_temporary(error):
                     raise
-                problem = _explain(error, view, self._plan.remove)
+                problem = _explain(error, view, leaving)
             if self._session.now_s() >= until_s:
                 raise RepairError(f"failed to {what}: {problem}")
             self._reporter.waiting(f"Waiting to {what}: {problem}")
             await self._session.sleep()
 
-    async def _remove(self, view: View) -> bool:
-        assert self._plan.remove is not None
-        node = view.node(self._plan.remove.id)
-        if node is None:
-            return True
-        # The confirmation may have taken long, so all checks are repeated.
-        if make_plan(view, self._request).remove is not node:
-            raise RepairError(f"{node.label} was not removed, because the cluster has changed since the plan was made")
-        if node.id == view.leader_id and node.healthy:
-            # This avoids an election. Of two voters, the remaining one must also be the first to learn of the commit.
-            successor = await self._session.move_leader(view)
-            self._reporter.step("leader-moved", successor, f"Moved leadership from {node.label} to {successor.label}.")
-        else:
-            await self._session.remove(view, node)
-        return False
+    async def _remove(self, old: Node, plan: Callable[[View], list[Node]]) -> None:
+        """Remove a member. `plan` checks a view, and returns all members that are to be removed."""
 
-    async def _disarm(self, view: View) -> bool:
+        async def attempt(view: View) -> bool:
+            node = view.node(old.id)
+            if node is None:
+                return True
+            leaving = plan(view)  # the confirmation may have taken long, so all checks are repeated
+            if node not in leaving or (node.healthy and not leaving[0].healthy):
+                raise RepairError(
+                    f"{node.label} was not removed, because the cluster has changed since the plan was made"
+                )
+            if node.id == view.leader_id and node.healthy:
+                # This avoids an election. Of two voters, the remaining one must also learn of the commit first.
+                successor = await self._session.move_leader(view, leaving)
+                self._reporter.step(
+                    "leader-moved", successor, f"Moved leadership from {node.label} to {successor.label}."
+                )
+            else:
+                await self._session.remove(view, node)
+            return False
+
+        await self._retry(f"remove {old.label}", attempt, old)
+        self._reporter.step("removed", old, f"Removed {old.label} (ID {old.id:x}).")
+
+    async def _disarm(self) -> View:
+        return await self._retry("disarm the NOSPACE alarm of a removed member", self._disarm_stale)
+
+    async def _disarm_stale(self, view: View) -> bool:
         """An alarm outlives its member, and would keep the cluster read-only."""
         stale = [each for each in view.alarms(pb.NOSPACE) if view.node(each.memberID) is None]
         if all(each.has_room for each in view.nodes if each.status):
@@ -133,6 +128,33 @@ class Replacement:
                 await self._session.disarm(view, alarm)
                 self._reporter.step("disarmed", None, f"Disarmed NOSPACE of the removed member {alarm.memberID:x}.")
         return True
+
+
+class Replacement(Change):
+    """The steps of one plan. They raise RepairError or EtcdError."""
+
+    def __init__(self, session: Session, request: Request, plan: Plan, reporter: Reporter) -> None:
+        super().__init__(session, reporter)
+        self._request = request
+        self._plan = plan
+
+    async def register(self) -> Node:
+        """Remove the old member, add the new one as a learner, and return it."""
+        plan = self._plan
+        if plan.remove is not None:
+            await self._remove(plan.remove, self._leaving)
+        await self._disarm()
+        view = await self._retry(f"add {plan.name}", self._add)
+        node = next(each for each in view.nodes if each.urls == plan.urls)
+        if plan.present is None:
+            self._reporter.step("added", node, f"Added {plan.name} as a learner (ID {node.id:x}).")
+        if not node.member.name and not node.is_running:
+            self._reporter.settings(node, settings_of(view, plan))
+        return node
+
+    def _leaving(self, view: View) -> list[Node]:
+        node = make_plan(view, self._request).remove
+        return [node] if node else []
 
     async def _add(self, view: View) -> bool:
         if any(each.urls == self._plan.urls for each in view.nodes):
@@ -164,6 +186,8 @@ class Replacement:
                 if not _is_temporary(error):
                     raise
                 problem = f"the leader to accept the promotion: {error}"
+                if error.text == errors.MEMBER_NOT_LEARNER.text:  # autopilot was first
+                    problem = "the promotion to take effect"
             if not problem:
                 return
             if timeout_s and self._session.now_s() >= until_s:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
@@ -86,9 +87,9 @@ class Session:
         """Send a request to one member, without retries. Raises EtcdError."""
         return await self.client(node.endpoint).channel.unary(method, request, timeout_s or None, node.endpoint)
 
-    async def move_leader(self, view: View) -> Node:
-        """Transfer leadership to the healthy voter with the longest log, and return it. Raises EtcdError."""
-        others = [each for each in view.voters() if each.healthy and each.id != view.leader_id]
+    async def move_leader(self, view: View, leaving: Sequence[Node] = ()) -> Node:
+        """Transfer leadership to the healthy, staying voter with the longest log, and return it. Raises EtcdError."""
+        others = [each for each in view.voters() if each.healthy and each.id != view.leader_id and each not in leaving]
         successor = max(others, key=lambda each: each.status.raftIndex if each.status else 0)
         await self.call(view.coordinator(), methods.MOVE_LEADER, pb.MoveLeaderRequest(targetID=successor.id))
         return successor

@@ -1,4 +1,4 @@
-"""`quorate member replace`: show the plan, ask, and report the steps.
+"""`quorate member replace` and `remove`: show the plan, ask, and report the steps.
 
 The settings of the new member go to stdout, so that they can be piped or appended to a file. All other text goes to
 stderr. With `-w json`, stdout has one JSON object per line for each event instead.
@@ -21,10 +21,11 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import command_line
 from quorate.cli.quorate.shared.repair import in_session
+from quorate.ops.repair.remove import Removal, members_named, plan_removal
 from quorate.ops.repair.replace import Replacement, prepare
 from quorate.ops.repair.replace_plan import Plan, Request, RunningError
 from quorate.ops.repair.session import Session
-from quorate.ops.repair.view import Node, View
+from quorate.ops.repair.view import Node, View, labels
 
 CHANGED_S, REPEAT_S = 2.0, 30.0  # the least time between progress lines that differ, and that are equal
 MAX_WIDTH = 100
@@ -48,12 +49,9 @@ def run_replace(context: Context) -> None:
         output.step("unchanged", plan.present, f"{plan.name} is a healthy {role}. Nothing was changed.")
         _say(_by_id(context, request, plan.present))
         return
-    output.plan(view, plan, _steps(view, plan, request))
-    if context.on("dry-run"):
-        _say("Dry run: nothing was changed.")
+    output.plan(view, _steps(view, plan, request), plan.warnings, name=plan.name, peer_urls=plan.urls)
+    if not _is_confirmed(context):
         return
-    if not context.on("yes"):
-        confirm("Continue?")
     # The user's endpoint may be the member that is about to be removed.
     staying = [each.endpoint for each in view.voters() if each.healthy and each is not plan.remove]
     endpoints = [] if set(staying) & set(access.endpoints) else staying
@@ -72,6 +70,40 @@ def run_replace(context: Context) -> None:
         in_session(access, change)
     except ExitError as error:
         raise ExitError(error.status, f"{error.text}\nTo continue, run:\n  {resume}") from None
+
+
+def run_remove(context: Context) -> None:
+    """Remove members."""
+    output = _Output(context, simple_or_json(context))
+    names = list(dict.fromkeys(context.args))
+    if not names or not all(re.fullmatch(r"[^,]+", name) and "://" not in name for name in names):
+        raise bad_args("member remove needs the names or IDs of the members, as separate arguments")
+    access = access_of(context)
+
+    async def look(session: Session) -> tuple[View, list[Node]]:
+        view = await session.view()
+        return view, plan_removal(view, names)
+
+    view, leaving = in_session(access, look)
+    for name in names:
+        if not members_named(view, name):
+            output.step("unchanged", None, f"{name} is not a member. The members are {labels(view.nodes)}.")
+    if not leaving:
+        return
+    two = sum(each not in leaving for each in view.voters()) == 2
+    warnings = ["Two voters will remain, and they tolerate no failure."] if two else []
+    output.plan(view, [step for each in leaving for step in _removal_steps(view, each)], warnings, names=names)
+    if _is_confirmed(context):
+        in_session(access, lambda session: Removal(session, output).run(names, leaving))
+
+
+def _is_confirmed(context: Context) -> bool:
+    if context.on("dry-run"):
+        _say("Dry run: nothing was changed.")
+        return False
+    if not context.on("yes"):
+        confirm("Continue?")
+    return True
 
 
 def _request_of(context: Context) -> Request:
@@ -106,13 +138,14 @@ def _by_id(context: Context, request: Request, node: Node) -> str:
     )
 
 
+def _removal_steps(view: View, old: Node) -> list[str]:
+    steps = [f"Move leadership away from {old.label}."] if old.id == view.leader_id else []
+    effect = " It is running, and will stop serving." if old.is_running else ""
+    return [*steps, f"Remove {old.label} (ID {old.id:x}). It can never rejoin with its data.{effect}"]
+
+
 def _steps(view: View, plan: Plan, request: Request) -> list[str]:
-    steps = []
-    if old := plan.remove:
-        if old.id == view.leader_id:
-            steps.append(f"Move leadership away from {old.label}.")
-        effect = " It is running, and will exit." if old.is_running else ""
-        steps.append(f"Remove {old.label} (ID {old.id:x}). It can never rejoin with its data.{effect}")
+    steps = _removal_steps(view, plan.remove) if plan.remove else []
     if plan.present is None:
         steps.append(f"Add {plan.name} at {','.join(plan.urls)} as a learner, which does not count for quorum.")
     if plan.present is None or not plan.present.is_running:
@@ -145,7 +178,7 @@ def _quoted(value: str) -> str:
 
 
 class _Output:
-    """Prints the events of a replacement."""
+    """Prints the events of a replacement or a removal."""
 
     def __init__(self, context: Context, wants_json: bool) -> None:
         self._context = context
@@ -157,13 +190,13 @@ class _Output:
         if self._wants_json:
             self._context.print(json.dumps({"event": event, **fields}) + "\n")
 
-    def plan(self, view: View, plan: Plan, steps: list[str]) -> None:
+    def plan(self, view: View, steps: list[str], warnings: list[str], **fields: object) -> None:
         rows = [["NAME", "ID", "PEER URLS", "ROLE", "STATE"], *[_state(view, each) for each in view.nodes]]
         _say(columns(rows, "<<<<<"))
         _say("\n".join(["Plan:", *[_wrap(f"  {n}. {step}", " " * 5) for n, step in enumerate(steps, 1)], ""]))
-        for warning in plan.warnings:
+        for warning in warnings:
             _say(_wrap(f"Warning: {warning}") + "\n")
-        self._event("plan", name=plan.name, peer_urls=plan.urls, steps=steps, warnings=plan.warnings)
+        self._event("plan", **fields, steps=steps, warnings=warnings)
 
     def step(self, event: str, node: Node | None, text: str) -> None:
         _say(clean(text))

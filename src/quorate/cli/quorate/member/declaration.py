@@ -1,10 +1,11 @@
-"""The declarations of `quorate member` and its subcommand."""
+"""The declarations of `quorate member` and its subcommands."""
 
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import seconds, strings, switch
 
+_CONFIRMATION = [switch("dry-run", "only show the plan"), switch("yes", "do not ask for confirmation")]
 _REPLACE = Command(
     "replace [options] <name or ID>",
     "Replace a member, or add one",
@@ -14,8 +15,7 @@ _REPLACE = Command(
         switch("learner", "keep the new member as a learner"),
         switch("no-wait", "exit after printing the settings; run the command again to promote"),
         seconds("timeout", "how long to wait for the new member (default: no limit)"),
-        switch("dry-run", "only show the plan"),
-        switch("yes", "do not ask for confirmation"),
+        *_CONFIRMATION,
     ],
     long="Remove a member, add its successor as a learner, print the settings to start it with, wait until it has "
     "caught up, and promote it. The command shows its plan and asks first. It refuses any step that could lose quorum. "
@@ -33,10 +33,24 @@ quorate member replace etcd3 --peer-urls=https://192.0.2.13:2380
 # Replace a member that is still running
 quorate member replace fd422379fda50e48""",
 )
+_REMOVE = Command(
+    "remove [options] <name or ID>...",
+    "Remove members, to shrink the cluster",
+    "member.command:run_remove",
+    _CONFIRMATION,
+    long="Remove members one at a time, after moving leadership to a member that stays. The command shows its plan and "
+    "asks first. It refuses if the remaining voters would have no quorum. Stop the members only afterwards.\n\n"
+    "A name that is not a member is reported and is not an error, so the command is safe to run again. A member that "
+    "has never started has no name, and is found by the first label of the host in its peer URL.\n\n"
+    "If authentication is enabled, the user needs the root role.",
+    example="""\
+# Shrink from five members to three
+quorate member remove etcd4 etcd5""",
+)
 MEMBER = Command(
     "member <subcommand>",
-    "Replace or add a member",
+    "Replace, add or remove members",
     long='Change the members of a cluster safely. For the single steps, see "quorate ctl member".',
     example="quorate member replace etcd3",
-    commands=[_REPLACE],
+    commands=[_REMOVE, _REPLACE],
 )
