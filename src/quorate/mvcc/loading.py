@@ -16,6 +16,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
+from quorate.base.gil import let_threads_run
 from quorate.errors import CorruptError
 from quorate.mvcc.compaction import read_meta_revision
 from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
@@ -84,7 +85,7 @@ class Loading:
 
     def run(self, limit: int) -> None:
         while self.step(limit):
-            pass
+            let_threads_run()
 
     def _add(self, cursor: Cursor) -> None:
         index, leases, compacted = self.index, self._lease_by_key, self._compacted

@@ -41,7 +41,7 @@ from quorate.storage.backend import Backend
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
-_RESTORE_CHUNK: Final = 10_000
+_RESTORE_CHUNK: Final = 1_000
 _NO_WATCHERS: Final[list[Watcher]] = []
 
 

@@ -134,7 +134,7 @@ class Listener:
 
         Bidirectional streams are ended immediately. Connections that remain after `limit_ns` are aborted.
         """
-        self._stop_accepting()
+        self.stop_accepting()
         self.group.emptied = lambda: self._drained(done)
         if not self.group.sockets:
             self.loop.soon(lambda: self._drained(done))
@@ -146,7 +146,7 @@ class Listener:
             if isinstance(sock.endpoint, ServerConnection):
                 _end_streams(sock.endpoint)
 
-    def _stop_accepting(self) -> None:
+    def stop_accepting(self) -> None:
         if self._server is not None:
             self._server.close()
         if self.gate is not None:
@@ -160,7 +160,7 @@ class Listener:
         done()
 
     def close(self) -> None:
-        self._stop_accepting()
+        self.stop_accepting()
         self.group.abort_all()
 
 

@@ -25,6 +25,7 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.startup.probes import Probes
 from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, Limits, streams_allowed
@@ -67,7 +68,7 @@ class Port:
 class Listeners:
     """All ports of one member."""
 
-    def __init__(self, settings: MemberSettings, loop: UvLoop, log: ZapLog, security: Security) -> None:
+    def __init__(self, settings: MemberSettings, loop: UvLoop, log: ZapLog, security: Security, probes: Probes) -> None:
         self.peers: list[Port] = []
         self.clients: list[Port] = []
         self.web: list[Port] = []
@@ -77,6 +78,7 @@ class Listeners:
         self._loop = loop
         self._log = log
         self._security = security
+        self._probes = probes
         self._tasks: set[asyncio.Task[None]] = set()
 
     # Bind
@@ -108,7 +110,9 @@ class Listeners:
             raise StartError(f"{text} {min([url.text for url in both])}")
         self._listen(self.clients, settings.listen_client_urls, shared=True)
         self._listen(self.web, settings.listen_client_http_urls, shared=True)
-        self._listen(self.metrics, settings.listen_metrics_urls)
+        bound = self._probes.sockets
+        self.metrics += [Port(url, sock.dup(), False) for url, sock in bound.items()]
+        self._listen(self.metrics, [url for url in settings.listen_metrics_urls if url not in bound])
 
     def _listen(self, ports: list[Port], urls: list[Url], shared: bool = False) -> None:
         """Bind the URLs; with `shared`, http and https may have the same port."""
@@ -124,7 +128,8 @@ class Listeners:
         """Serve all ports until the returned function is called. They stay bound, for the server to take over."""
         security = self._security
         ports = [(port, peers, security.gate_for_peers(port.url)) for port in self.peers]
-        ports += [(port, web, security.gate_for_metrics(port.url)) for port in self.metrics]
+        metrics = [port for port in self.metrics if port.url not in self._probes.sockets]
+        ports += [(port, web, security.gate_for_metrics(port.url)) for port in metrics]
         for port in (*self.clients, *self.web):
             ports.append((port, web, security.gate_for_clients(port.url, port.allow_plaintext)))
         serving = ExitStack()
@@ -144,9 +149,17 @@ class Listeners:
             self._log.info(_EMBED, "serving peer traffic", address=address_of(port.sock))
 
     def serve_metrics(self, handler: HttpHandler) -> None:
+        self._probes.pause()
         for port in self.metrics:
             self._serve(port, Router(), handler, self._security.gate_for_metrics(port.url))
             self._log.info(_EMBED, "serving metrics", address=port.url.text)
+
+    def leave_metrics(self, reason: str) -> None:
+        """Give the metrics ports back to `Probes`, which outlives this member."""
+        self._probes.answer(lambda: reason)
+        for port in self.metrics:
+            if port.listener is not None and port.url in self._probes.sockets:
+                port.listener.stop_accepting()
 
     def serve_clients(self, router: Router, web: Callable[[Url], HttpHandler]) -> None:
         """Serve gRPC with `router`, and HTTP with the handler that `web` returns for each URL."""

@@ -46,6 +46,7 @@ from quorate.runtime.peers import PeerDialer
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.archive import ArchiveProcess
+from quorate.runtime.startup.probes import Probes
 from quorate.runtime.startup.root_user import RootUser, read_password
 from quorate.runtime.startup.waiting import Waiting
 from quorate.runtime.tracing import Tracing, start_tracing
@@ -70,7 +71,9 @@ _EMBED: Final = "embed/etcd.go"
 class Member:
     """One member. Call its methods on the loop's thread, or before the loop runs."""
 
-    def __init__(self, settings: MemberSettings, log: ZapLog, loop: UvLoop, disk: Disk) -> None:
+    def __init__(
+        self, settings: MemberSettings, log: ZapLog, loop: UvLoop, disk: Disk, probes: Probes | None = None
+    ) -> None:
         self.settings = settings
         self.log = log
         self.loop = loop
@@ -90,7 +93,8 @@ class Member:
         self._open = ExitStack()  # resources to close after the server has stopped
         self._disk = disk
         self._security = Security(settings, self.loop, self._disk, log)
-        self.listeners = Listeners(settings, self.loop, log, self._security)
+        self._probes = probes or Probes()
+        self.listeners = Listeners(settings, self.loop, log, self._security, self._probes)
         PAUSES.watch()
 
     # -- Start
@@ -127,6 +131,7 @@ class Member:
         if not startup.must_wait():
             self._start_server(options)
             return
+        self._probes.answer(lambda: startup.reason)
         answers = Waiting(lambda: startup.reason)
         waiting = self._open.enter_context(ExitStack())
         waiting.callback(self.listeners.serve_while_waiting(startup, answers.router, answers))
@@ -142,6 +147,7 @@ class Member:
         startup.run(self._dialer, start)
 
     def _start_server(self, options: BootstrapOptions) -> None:
+        self._probes.answer(lambda: "loading its data, or looking for its cluster; see its log")
         with ExitStack() as failed:
             audit = open_audit_log(self.settings, self.loop, self.log)
             if audit is not None:
@@ -257,6 +263,7 @@ class Member:
 
     def _removed(self) -> None:
         """Handle this member's removal. As in etcd, earlier requests get one more second to complete."""
+        self.listeners.leave_metrics("it was removed from its cluster")
         self.loop.later(_LEAVE_NS, self._leave)
 
     def _leave(self) -> None:

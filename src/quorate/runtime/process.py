@@ -28,6 +28,7 @@ from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
 from quorate.runtime.startup.memory import cgroup_limit, follow_limit
+from quorate.runtime.startup.probes import Probes
 from quorate.server.boot.join import DiscoveryFailedError
 
 _MAIN: Final = "etcdmain/etcd.go"
@@ -46,11 +47,12 @@ _MACOS_DESCRIPTOR_LIMITS: Final = (245_760, 61_440, 24_576, 10_240)
 class Process:
     """Runs a member, handles signals, and logs why a start failed."""
 
-    def __init__(self, settings: MemberSettings, log: ZapLog) -> None:
+    def __init__(self, settings: MemberSettings, log: ZapLog, probes: Probes) -> None:
+        self._probes = probes
         self.settings = settings
         self.log = log
         self.loop = MemberLoop(log)
-        self.member = Member(settings, log, self.loop, OsDisk())
+        self.member = Member(settings, log, self.loop, OsDisk(), probes)
         self.member.on_ready = self._ready
         self.member.on_removed = self._removed
         self.status = 0
@@ -144,7 +146,7 @@ class Process:
         if self.signal is not None:
             self.loop.stop()
             return
-        self.member = Member(self.settings, self.log, self.loop, OsDisk())
+        self.member = Member(self.settings, self.log, self.loop, OsDisk(), self._probes)
         try:
             self.member.start()
         except (StartError, ListenError, OSError) as error:
@@ -201,11 +203,11 @@ def _keep_free_heap() -> None:
     bytes(_HEAP_BLOCK_BYTES)
 
 
-def serve(settings: MemberSettings, log: ZapLog) -> int:
+def serve(settings: MemberSettings, log: ZapLog, probes: Probes) -> int:
     """Run a member as this process and return the exit status."""
     try:
         follow_limit(settings.server, cgroup_limit(), bool(settings.backup_url), log)
-        return Process(settings, log).run()
+        return Process(settings, log, probes).run()
     except Exception as error:
         what = f"{type(error).__name__}: {error}"
         log.fatal(_MAIN, "unexpected error; stopping the member", error=what, stacktrace=stack_of(error))

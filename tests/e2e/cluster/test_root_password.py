@@ -1,7 +1,5 @@
 """--initial-root-password-file on real processes."""
 
-import urllib.error
-import urllib.request
 from contextlib import closing
 
 import pytest
@@ -12,6 +10,7 @@ from quorate.client.errors import EtcdError
 from quorate.runtime.startup.root_user import read_password
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.cluster.test_auto_membership import automatic, lose_volumes, wait_until_ready
+from tests.e2e.cluster.test_probes import probe
 from tests.support.oracle import free_port
 from tests.support.waiting import until
 
@@ -99,13 +98,10 @@ def test_member_without_quorum_serves_only_if_authentication_is_enabled(flag):
 def test_member_is_not_ready_before_authentication_is_enabled(flag):
     url = f"http://127.0.0.1:{free_port()}"
     with closing(Cluster(["quorate"], [flag, "--bcrypt-cost=25", f"--listen-metrics-urls={url}"])) as made:
-        member = made.members[0].start(wait=False)
-        until(lambda: "published local member" in member.log_tail(), 30)
+        made.members[0].start(wait=False)
         for path in ("/readyz", "/health"):
-            with pytest.raises(urllib.error.HTTPError) as refused:
-                urllib.request.urlopen(url + path, timeout=10)
-            with refused.value as response:
-                assert b"until authentication is enabled" in response.read()
+            until(lambda path=path: "until authentication is enabled" in probe(url + path), 30)
+            assert probe(url + path).startswith("503 ")
 
 
 def test_bitnami_variable_gets_a_warning_that_names_the_flag():

@@ -154,6 +154,7 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
 def _run_member(settings: MemberSettings, log: ZapLog) -> int:
     from quorate.cli.etcd.backup import restore_if_empty
     from quorate.runtime.process import serve
+    from quorate.runtime.startup.probes import Probes
 
     if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.root_password_file:
         log.warn(
@@ -161,8 +162,11 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
             "ETCD_ROOT_PASSWORD is a setting of Bitnami's image, and does not enable authentication here; "
             "put the password in a file, and set --initial-root-password-file",
         )
+    probes = Probes()
+    probes.bind(settings)
+    probes.answer(lambda: "checking or restoring its data directory")
     may_start = not settings.backup_restore_if_empty or restore_if_empty(settings, log)
-    status = serve(settings, log) if may_start else 1
+    status = serve(settings, log, probes) if may_start else 1
     log.flush()
     return status
 

@@ -25,6 +25,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterator
 
+from quorate.base.gil import let_threads_run
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, Disk, File, Log
 from quorate.storage.bolt.check import check_state
@@ -49,6 +50,7 @@ from quorate.storage.bolt.tx import Commit, Readers, ReadTx, WriteTx
 
 INITIAL_PAGES = 4
 BOTH_METAS_INVALID = "both meta pages are invalid"  # `ops.offline.files.explain` looks for this text
+_SEARCH_PAGES = 64  # per step at startup, when each page may have to be read from the disk
 _SOURCE = "storage/bolt"  # the caller field of log lines
 
 
@@ -95,8 +97,8 @@ class Db:
             db = Db(path, file, meta, None)
             if not read_only:
                 db._reach = Reach(db.pages, meta)
-                while search and db.search_free(meta.high_water, log):
-                    pass
+                while search and db.search_free(_SEARCH_PAGES, log):
+                    let_threads_run()
             opened = True
             return db
         finally:

@@ -1,0 +1,78 @@
+"""/livez on the metrics port succeeds through a member's whole life, and /readyz says why the member is not ready."""
+
+import fcntl
+import threading
+import urllib.error
+import urllib.request
+from contextlib import contextmanager
+
+import pytest
+
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.cluster.test_auto_membership import automatic, remove, wait_until_ready
+from tests.support.oracle import free_port
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.process
+
+
+def probe(url):
+    try:
+        with urllib.request.urlopen(url, timeout=10) as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return f"{error.code} {error.read().decode()}"
+    except OSError as error:
+        return repr(error)
+
+
+@contextmanager
+def always_alive(member):
+    """Start a member, yield its metrics URL, and check that no liveness probe fails after the first has succeeded."""
+    url, done, answers = f"http://127.0.0.1:{free_port()}", threading.Event(), set()
+    member.flags.append(f"--listen-metrics-urls={url}")
+    member.start(wait=False)
+    until(lambda: probe(f"{url}/livez") == "ok\n", 30, member.log_tail)
+
+    def poll():
+        while not done.wait(0.002):
+            answers.add(probe(f"{url}/livez"))
+
+    thread = threading.Thread(target=poll)
+    thread.start()
+    try:
+        yield url
+    finally:
+        done.set()
+        thread.join()
+    assert answers == {"ok\n"}
+
+
+def test_member_is_alive_while_opening_its_database_blocks():
+    with cluster(["quorate"]) as made:
+        (member,) = made.members
+        member.stop()
+        with open(f"{member.data_dir}/member/snap/db", "rb") as database:
+            fcntl.flock(database, fcntl.LOCK_EX)
+            with always_alive(member) as url:
+                until(lambda: "loading its data" in probe(f"{url}/readyz"))
+                for path in ("/readyz", "/health", "/health?serializable=false"):
+                    assert probe(url + path).startswith("503 ")
+                assert probe(f"{url}/health?exclude=NOSPACE&serializable=true").startswith('{"health":"true"')
+                fcntl.flock(database, fcntl.LOCK_UN)
+                until(lambda: probe(f"{url}/readyz") == "ok\n", 30)
+                assert all("etcd_server_has_leader 1" in probe(f"{url}/metrics") for _ in range(10))
+
+
+@pytest.mark.long
+def test_member_is_alive_from_waiting_for_peers_until_after_its_removal():
+    with automatic() as made, always_alive(made.members[0]) as url:
+        member, *others = made.members
+        until(lambda: "does not respond" in probe(f"{url}/readyz"))
+        for other in others:
+            other.start(wait=False)
+        wait_until_ready(made)
+        assert probe(f"{url}/readyz") == "ok\n"
+        remove(made, member, others[0])
+        assert "it was removed from its cluster; to join again" in probe(f"{url}/readyz")
