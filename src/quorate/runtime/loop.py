@@ -16,11 +16,13 @@ import errno
 import os
 import queue
 import random
+import stat
 import threading
 import time
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import uvloop
@@ -261,6 +263,21 @@ class MemberLoop(UvLoop):
         log_fatal(self.zap, error)
 
 
+def permission_advice(error: BaseException | None) -> dict[str, object]:
+    """If access to a path was denied, return a log field that names this process's user and the path's owner."""
+    if isinstance(error, PermissionError) and isinstance(error.filename, str):
+        denied = Path(error.filename)
+        for path in [denied, *denied.parents]:
+            if os.path.exists(path):
+                found = path.stat()
+                return {
+                    "advice": f"the member runs as user {os.geteuid()}:{os.getegid()}, and {path.absolute()} belongs "
+                    f"to {found.st_uid}:{found.st_gid} with mode {stat.filemode(found.st_mode)}; change its owner or "
+                    "mode, or the member's user"
+                }
+    return {}
+
+
 def log_fatal(log: ZapLog, error: BaseException) -> None:
     """Log why a member must stop, with the file and offset if the error has them."""
     if isinstance(error, CorruptError):
@@ -270,7 +287,7 @@ def log_fatal(log: ZapLog, error: BaseException) -> None:
         text = "data is corrupt; stopping the member. Replace the member, or restore the cluster from a snapshot"
         log.fatal("etcdserver/server.go", text, **fields)
     elif isinstance(error, StartError):
-        log.fatal("etcdmain/etcd.go", error.headline, error=str(error))
+        log.fatal("etcdmain/etcd.go", error.headline, error=str(error), **permission_advice(error.__context__))
     elif isinstance(error, OSError):
         if error.errno in _DISK_FULL:
             what = "the disk is full; stopping the member. Free some disk space, then restart the member"
@@ -278,7 +295,7 @@ def log_fatal(log: ZapLog, error: BaseException) -> None:
             what = "out of memory or address space; stopping the member. Raise its memory limit or ulimit -v"
         else:
             what = "a file operation failed; stopping the member. Check the disk and the file's permissions"
-        fields = {"error": reason_of(error)}
+        fields = {"error": reason_of(error), **permission_advice(error)}
         if error.filename:
             fields["path"] = error.filename
         log.fatal("etcdserver/server.go", what, **fields, stacktrace=stack_of(error))

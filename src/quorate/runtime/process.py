@@ -23,7 +23,7 @@ from quorate.runtime.bind import ListenError
 from quorate.runtime.console import Console
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.log.zap import ZapLog, stack_of
-from quorate.runtime.loop import MemberLoop, log_fatal
+from quorate.runtime.loop import MemberLoop, log_fatal, permission_advice
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
@@ -113,7 +113,8 @@ class Process:
         except FileNotFoundError:
             names = []
         except OSError as error:
-            self.log.fatal(_MAIN, "failed to list data directory", dir=path, error=path_error("open", path, error))
+            problem = path_error("open", path, error)
+            self.log.fatal(_MAIN, "failed to list data directory", dir=path, error=problem, **permission_advice(error))
             return False
         for name in sorted(names):
             if name not in ("member", "proxy"):

@@ -41,7 +41,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
         path.chmod(0o700)
 
 
-def last_error(command: list[str], words: list[str], folder: Path) -> str:
+def last_error(command: list[str], words: list[str], folder: Path, field: str = "error") -> str:
     """Run a command that must fail, and return the error message from the last line that it prints."""
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": quorate_path() or str(Path(__file__).parents[3] / "src")}
     done = subprocess.run(
@@ -55,7 +55,7 @@ def last_error(command: list[str], words: list[str], folder: Path) -> str:
     )
     assert done.returncode != 0
     last = done.stderr.splitlines()[-1]
-    return str(json.loads(last)["error"]) if last.startswith("{") else last.removeprefix("Error: ")
+    return str(json.loads(last)[field]) if last.startswith("{") else last.removeprefix("Error: ")
 
 
 @pytest.mark.parametrize(
@@ -73,6 +73,10 @@ def test_etcd_error_names_inaccessible_path(folder: Path, words: list[str], mess
     urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
     found = last_error([*quorate_command(), *urls], [word.format(folder) for word in words], folder)
     assert found == message.replace("{}", str(folder))
+    if words[0].startswith("--data-dir") and DENIED in message:
+        advice = last_error([*quorate_command(), *urls], [words[0].format(folder)], folder, "advice")
+        assert f"runs as user {os.geteuid()}:{os.getegid()}, and {folder}" in advice
+        assert f"belongs to {folder.stat().st_uid}:" in advice
 
 
 @pytest.mark.parametrize(

@@ -49,6 +49,8 @@ def test_backups_begin_when_the_work_directory_appears(member: Member, tmp_path:
     (tmp_path / "work").mkdir()
     until(lambda: member.metric("quorate_backup_last_upload_timestamp_seconds"), 60, member.log_tail)
     assert not member.metric("quorate_backup_problems")
+    assert "set this flag to a writable directory that exists" in member.log_tail(1 << 20)
+    assert "check that its volume is mounted" in member.log_tail(1 << 20)
 
 
 def test_member_cleans_up_after_a_restore_without_a_backup_url(member: Member) -> None:

@@ -99,7 +99,8 @@ def _check_agent(values: Values, settings: MemberSettings) -> None:
         name = "backup-url"
         check_settings(AgentSettings(settings.backup_url, work_dir=settings.backup_work_dir))
     except ArchiveError as error:
-        raise SettingError(f"--{name}: {error}") from None
+        advice = "; set this flag to a writable directory that exists" if name == "backup-work-dir" else ""
+        raise SettingError(f"--{name}: {error}{advice}") from None
 
 
 def _check_alone(settings: MemberSettings) -> None:

@@ -19,7 +19,7 @@ class Scratch:
     """A directory for temporary files. The default is $TMPDIR, or else /var/tmp, because /tmp is often in memory."""
 
     def __init__(self, path: str = "") -> None:
-        usual = "/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp"
+        usual = "/var/tmp" if os.access("/var/tmp", os.W_OK) or not os.access("/tmp", os.W_OK) else "/tmp"
         self.path = path or os.environ.get("TMPDIR") or usual
 
     def file(self) -> IO[bytes]:

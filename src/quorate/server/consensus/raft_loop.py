@@ -461,12 +461,13 @@ class RaftLoop(SnapshotEvents):
     def _follow(self, leader: int) -> None:
         """Record a new leader, or none, and log the lines of raft's node.go, which operators search for."""
         prefix = f"raft.node: {self._member_id:x}"
+        term = self._node.raft.term  # after a restart, `self.term` is 0 until the hard state changes
         if leader == 0:
-            text = f"{prefix} lost leader {self.leader:x} at term {self.term}"
+            text = f"{prefix} lost leader {self.leader:x} at term {term}"
         elif self.leader == 0:
-            text = f"{prefix} elected leader {leader:x} at term {self.term}"
+            text = f"{prefix} elected leader {leader:x} at term {term}"
         else:
-            text = f"{prefix} changed leader from {self.leader:x} to {leader:x} at term {self.term}"
+            text = f"{prefix} changed leader from {self.leader:x} to {leader:x} at term {term}"
         self._log.info("etcdserver/zap_raft.go", text, logger="raft")
         self.leader = leader
         self.leading = leader == self._member_id

@@ -8,6 +8,7 @@ cluster has just died.
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import re
 import time
@@ -38,7 +39,7 @@ from quorate.ops.backup.records import Head
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.status import AgentStatus
-from quorate.ops.backup.store import open_store
+from quorate.ops.backup.store import DirectoryStore, open_store
 from quorate.ops.probe.access import Access
 
 RECONNECT_S: Final = 0.2
@@ -104,6 +105,9 @@ class Agent:
         """Run until canceled. Unless the agent is supervised, raises ArchiveError or EtcdError if it cannot start."""
         if not self._established:
             await in_thread(history_names, self._store)  # report an unusable store even if the cluster is down
+        elif isinstance(self._store, DirectoryStore) and not await in_thread(os.path.isdir, self._store.url):
+            text = "the archive directory does not exist, and will be created; check that its volume is mounted"
+            self._log.warn(CALLER, text, path=self._store.url)
         while True:
             try:
                 if self._standby is not None:
