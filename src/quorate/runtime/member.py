@@ -104,8 +104,8 @@ class Member:
 
         Raises StartError, ListenError, CorruptError or OSError, after closing everything that was opened.
         """
-        if self.settings.root_password_file:
-            self._root_password = read_password(self.settings.root_password_file)
+        if self.settings.initial_root_password_file:
+            self._root_password = read_password(self.settings.initial_root_password_file)
         with ExitStack() as failed:
             failed.callback(self._open.close)
             self._start_tracing()

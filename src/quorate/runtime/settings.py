@@ -145,7 +145,7 @@ class MemberSettings:
     backup_identity: str = flag("backup-identity", "string", "",
         "Path to the age secret key with which --backup-restore-if-empty reads an encrypted archive.")
 
-    root_password_file: str = flag("initial-root-password-file", "string", "",
+    initial_root_password_file: str = flag("initial-root-password-file", "string", "",
         "If authentication is disabled when the member starts, give the user root the password in this file, and "
         "enable authentication before serving clients.")
 

@@ -156,7 +156,7 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
     from quorate.runtime.process import serve
     from quorate.runtime.startup.probes import Probes
 
-    if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.root_password_file:
+    if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.initial_root_password_file:
         log.warn(
             _CONFIG,
             "ETCD_ROOT_PASSWORD is a setting of Bitnami's image, and does not enable authentication here; "
