@@ -88,10 +88,12 @@ smoke smoke-compiled:
 	.venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
 
-containers: build .venv/.dev $(ETCD) ## Build the image and test it in a private Podman; needs root. ARGS goes to pytest
+containers: .venv/.dev $(ETCD) $(KUBERNETES) helm minio ## Test the image and the chart in a private Podman; needs root. ARGS goes to pytest
 	$(MODULE) tests.containers.sandbox $(BIN)/python -m pytest -o testpaths=tests/containers -o faulthandler_timeout=0 $(ARGS)
 
 minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; needs micromamba
+
+helm: $(CACHE)/helm/bin/helm ## Install Helm for the tests of the chart; needs micromamba
 
 ##@ Inject faults
 
@@ -279,6 +281,9 @@ $(CACHE)/kubernetes-%:
 
 $(CACHE)/minio/bin/minio:
 	micromamba create -q -y -p $(CACHE)/minio -c conda-forge minio-server
+
+$(CACHE)/helm/bin/helm:
+	micromamba create -q -y -p $(CACHE)/helm -c conda-forge kubernetes-helm
 
 $(CACHE)/python-%/bin/python:
 	micromamba create -q -y -p $(CACHE)/python-$* -c conda-forge python=$*

@@ -322,7 +322,11 @@ def scheduling() -> list[str]:
         table(
             ("Priority", "Work", "Time per iteration"),
             ("consensus", "Raft, apply, peer connections, lease timers", f"slices of {consensus}"),
-            ("client", "requests and TLS handshakes", f"{duration(limits.CLIENT_SLICE_NS)} per connection"),
+            (
+                "client",
+                "requests, and TLS handshakes, which cannot be divided; [expensive ones](security.md#tls) use a thread",
+                f"{duration(limits.CLIENT_SLICE_NS)} per connection",
+            ),
             (
                 "client",
                 "long ranges, watch catch-up, hashes, JSON translation",

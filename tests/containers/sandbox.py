@@ -20,9 +20,8 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.support.oracle import ROOT, upstream_binary
+from tests.support.oracle import CACHE, ROOT, upstream_binary
 
-CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"
 STORAGE = ROOT / "build/containers"
 CONTAINERFILE = ROOT / "deploy/container/Containerfile"
 BASE = "python:3.11-slim"

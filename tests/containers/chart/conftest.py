@@ -5,7 +5,7 @@ import pytest
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.containers.chart.node import HOST, Node
 from tests.containers.chart.release import Release
-from tests.containers.podman import podman
+from tests.containers.shell import sh
 from tests.support.oracle import running
 
 NAMESPACES = (f"test{number}" for number in itertools.count())
@@ -13,7 +13,7 @@ NAMESPACES = (f"test{number}" for number in itertools.count())
 
 @pytest.fixture(scope="package")
 def node(tmp_path_factory):
-    podman("tag", "quorate", "quorate:3.7.4", "quorate:next")
+    sh("podman tag quorate quorate:3.7.4 quorate:next")
     with (
         running("upstream") as store,
         ControlPlane(store.url, f"--advertise-address={HOST}", controllers=True) as plane,

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from http.client import HTTPException
 
-from tests.containers.podman import podman
+from tests.containers.shell import sh
 
 SUBNET = "198.51.100"
 HOST = "203.0.113.1"  # the address at which pods reach servers of the test
@@ -36,10 +36,10 @@ class Node:
         self._tasks = []
 
     def __enter__(self):
-        podman("network", "create", "--disable-dns", f"--subnet={SUBNET}.0/24", "pods")
-        subprocess.run(["ip", "address", "replace", HOST, "dev", "lo"], check=True)
+        sh(f"podman network create --disable-dns --subnet={SUBNET}.0/24 pods")
+        sh(f"ip address replace {HOST} dev lo")
         self.hosts.write_text("127.0.0.1 localhost\n")
-        subprocess.run(["mount", "--bind", self.hosts, "/etc/hosts"], check=True)
+        sh(f"mount --bind {self.hosts} /etc/hosts")
         self.plane.api("POST", "/api/v1/nodes", {"metadata": {"name": "node"}})
         self._tasks.append(self._threads.submit(self._run))
         return self
@@ -47,8 +47,8 @@ class Node:
     def __exit__(self, *_):
         self.closing.set()
         self._threads.shutdown()
-        subprocess.run(["umount", "/etc/hosts"], check=True)
-        podman("network", "rm", "--force", "pods")
+        sh("umount /etc/hosts")
+        sh("podman network rm --force pods")
         for task in self._tasks:
             task.result()
 
@@ -129,7 +129,7 @@ class Pod:
         startup, liveness, readiness = (Probe(self, kind) for kind in ("startup", "liveness", "readiness"))
         running = ready = False
         while self._lives() and process.poll() is None and False not in (startup.result, liveness.result):
-            running = running or self.name in podman("ps", "--format={{.Names}}").split()
+            running = running or self.name in sh("podman ps --format={{.Names}}").split()
             if running and (startup.result or startup.poll()):
                 liveness.poll()
                 if bool(readiness.poll()) != ready:

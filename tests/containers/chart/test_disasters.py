@@ -6,7 +6,7 @@ import pytest
 
 from tests.containers.chart.node import HOST
 from tests.containers.chart.release import SECURE, Writer, manual
-from tests.containers.podman import podman
+from tests.containers.shell import sh
 from tests.e2e.backup import s3
 from tests.support.waiting import until
 
@@ -34,7 +34,7 @@ def destroy(release, *names):
     victims = [pod for pod in release.pods() if pod.metadata["name"] in names and not pod.deleted.is_set()]
     for pod in victims:
         pod.frozen = True
-    podman("kill", *(pod.name for pod in victims))
+    sh("podman kill " + " ".join(pod.name for pod in victims))
     release.run("kubectl delete " + " ".join(f"pvc/data-{name} pod/{name}" for name in names))
 
 
