@@ -12,7 +12,7 @@ image:
 global:
   imageRegistry: ""  # overrides image.registry
   imagePullSecrets: []
-  storageClass: ""  # the default of persistence.storageClass
+  storageClass: ""  # the default of persistence.storageClass; defaultStorageClass is an alias
 
 replicaCount: 3
 
@@ -33,7 +33,7 @@ persistence:
 resources:
   requests:
     cpu: 100m
-    memory: 256Mi
+    memory: 128Mi
 
 # TLS for clients and peers. Set either existingSecret or certManager.enabled.
 tls:
@@ -66,7 +66,7 @@ auth:
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
-    caFilename: ""  # the default is ca.crt; setting it implies enableAuthentication
+    caFilename: ""  # the default is ca.crt; if it is set, clients need a certificate
   peer:
     enableAuthentication: false
     secureTransport: false
@@ -115,6 +115,8 @@ service:
   nodePorts:
     client: ""  # service.nodePorts.clientPort is an alias
   annotations: {}
+  # The fields clusterIP, externalIPs, loadBalancerClass and loadBalancerIP are passed on too.
+  loadBalancerSourceRanges: []
 
 networkPolicy:
   enabled: true

@@ -25,6 +25,8 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
     anonymous = "kubectl exec etcd-0 -- env -u ETCDCTL_USER -u ETCDCTL_PASSWORD etcdctl put a b"
     assert "user name is empty" in release.run(anonymous, fails=True)
     assert "differs from the password" in release.run(f"{UPGRADE} --set auth.rbac.rootPassword=other", fails=True)
+    release.run("echo typed | kubectl create secret generic typed --from-file=etcd-root-password=/dev/stdin")
+    assert "ends with a newline" in release.run(f"{UPGRADE} --set auth.rbac.existingSecret=typed", fails=True)
 
     release.run("helm uninstall etcd --cascade=foreground --wait")
     release.install()
@@ -104,11 +106,16 @@ def test_no_write_is_lost_through_a_takeover_of_bitnami_volumes(release, count):
     for step in (f"user add root:{password}", "auth enable"):
         release.run(f"kubectl exec etcd-0 -- etcdctl {step}")
 
-    (migrate,) = manual("Migrate from Bitnami's chart")
+    migrate, orphan = manual("Migrate from Bitnami's chart")
+    if count == 1:
+        assert "replicaCount=1" in release.run(migrate, fails=True)
+        migrate = migrate.replace("--set ", "--set replicaCount=1,")
     with Writer(release, password=password).running() as writer:
-        refusal = release.run(re.sub(r"kubectl delete.*", "", migrate), fails=True)
+        refusal = release.run(migrate, fails=True)
         assert "--cascade=orphan" in printed_commands(refusal)[0]
-        release.run(migrate)
+        release.run(orphan + migrate)
+        assert writer.check(count) == members
+        release.run(f"{UPGRADE} --set replicaCount=3")
         assert writer.check(3).items() >= members.items()
     assert "Quorate" in release.run("kubectl exec etcd-0 -- etcd --version")
     assert release.secret("etcd-jwt-token", "jwt-token.pem") == token_key

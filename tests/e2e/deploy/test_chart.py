@@ -62,6 +62,7 @@ VARIANTS = {
     "ephemeral": "{persistence: {enabled: false}, diagnosticMode: {enabled: true}}",
     "OpenShift": "podSecurityContext: {enabled: false}",
     "automatic TLS": "auth: {peer: &auto {secureTransport: true, useAutoTLS: true}, client: *auto}",
+    "empty values": "{image: {pullSecrets: }, commonLabels: , podLabels: , resources: , extraEnvVars: }",
     **PARENTS,
 }
 
@@ -127,6 +128,11 @@ def test_a_parent_chart_finds_the_services_and_the_password(tmp_path):
     assert objects["Secret", "app-etcd"]["data"] == {"etcd-root-password": "c2VjcmV0"}
 
 
+def test_a_load_balancer_keeps_its_source_ranges():
+    objects = render("service: {type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]}")
+    assert objects["Service", "app-etcd"]["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
+
+
 def test_only_members_may_reach_the_peer_port():
     objects = render()
     rules = objects["NetworkPolicy", "app-etcd"]["spec"]["ingress"]
@@ -157,6 +163,10 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
         ("auth.client.enableAuthentication=true", "needs TLS"),
         ("auth.peer.secureTransport=true", "needs auth.peer.existingSecret"),
         ("disasterRecovery.enabled=true", "set backup.url"),
+        ("networkPolicy.allowExternal=no", "boolean"),
+        ("auth.rbac.create=no", "boolean"),
+        ("backup=null", "backup"),
+        ("tls.enabled=true", "existingSecret"),
         ("existingConfigmap=a", "extraEnvVars"),
     ],
 )

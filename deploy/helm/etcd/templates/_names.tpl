@@ -31,7 +31,7 @@ metadata:
   name: {{ .name | default (print (include "quorate.name" $root) (.suffix | default "")) | quote }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels:
-    {{- merge (include "quorate.selector" $root | fromYaml) $helm (.labels | default dict) $root.Values.commonLabels | toYaml | nindent 4 }}
+    {{- merge (include "quorate.selector" $root | fromYaml) $helm (.labels | default dict) ($root.Values.commonLabels | default dict) | toYaml | nindent 4 }}
   {{- with .annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}

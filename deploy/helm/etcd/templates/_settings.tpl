@@ -31,7 +31,7 @@ ETCD_LOG_LEVEL: {{ toJson .Values.logLevel }}
 {{- end }}
 {{- if .verify }}
 {{ $prefix }}_TRUSTED_CA_FILE: /etc/etcd/{{ $port }}/{{ .ca }}
-{{ $prefix }}_CLIENT_CERT_AUTH: true
+{{ $prefix }}_CLIENT_CERT_AUTH: {{ or (eq $port "peer") $.Values.auth.client.enableAuthentication }}
 {{- end }}
 {{- end }}
 {{- end }}

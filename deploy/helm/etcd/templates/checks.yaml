@@ -26,10 +26,16 @@
 {{- if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args }}
 {{- fail "configuration, existingConfigmap, command and args are not supported. Give the settings as ETCD_* variables in extraEnvVars." }}
 {{- end }}
+{{- with include "quorate.password" . | fromYaml }}
+{{- if lookup "v1" "Secret" $namespace .name | dig "data" .key "" | b64dec | hasSuffix "\n" }}
+{{- fail (printf "The password in the Secret %s ends with a newline. Clients that get it as a variable could not log in, so remove the newline." .name) }}
+{{- end }}
+{{- end }}
 
 {{- /* The running release. After kubectl delete --cascade=orphan, only its pods are left. */}}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
-{{- with ($set.spec).template | default (lookup "v1" "Pod" $namespace (print $name "-0")) }}
+{{- $firstPod := lookup "v1" "Pod" $namespace (print $name "-0") }}
+{{- with ($set.spec).template | default $firstPod }}
 {{- $container := first .spec.containers }}
 {{- if ($container.lifecycle).preStop }}
 {{- fail "The running pods have a preStop hook, which removes a member from the cluster when its pod stops. First upgrade the release with its old chart and removeMemberOnContainerTermination=false." }}
@@ -39,6 +45,24 @@
 {{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $.Values.diagnosticMode.enabled) }}
 {{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/helm.md." .value $wanted) }}
 {{- end }}
+{{- if and (eq .name "ETCD_PEER_AUTO_TLS") (include "quorate.tls" $ | fromYaml).peer.verify (not $.Values.diagnosticMode.enabled) }}
+{{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see docs/helm.md." }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Upstream members admit no new one, and a pod that waits blocks the rollout. The first pod is replaced last. */}}
+{{- $migrating := and $firstPod (not (toJson $firstPod.spec | contains "ETCD_AUTO_MEMBERSHIP")) }}
+{{- if $migrating }}
+{{- $running := 0 }}
+{{- range (lookup "v1" "Pod" $namespace "").items }}
+{{- if regexMatch (printf "^%s-[0-9]+$" $name) .metadata.name }}
+{{- $running = trimPrefix (print $name "-") .metadata.name | add1 | max $running }}
+{{- end }}
+{{- end }}
+{{- $running = ($set.spec).replicas | default $running | int }}
+{{- if ne $running $replicas }}
+{{- fail (printf "Migrate with the current number of members, replicaCount=%d. Scale when all pods run Quorate." $running) }}
 {{- end }}
 {{- end }}
 
@@ -64,7 +88,7 @@ member was removed. Claims outlive kubectl scale and helm uninstall, and the ann
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if $leaving }}
+{{- if and $leaving (not $migrating) }}
 {{- $lines := list
   (printf "replicaCount=%d would stop members that may still vote. While they are running, remove them:\n" $replicas)
   (printf "  %s exec %s-0 -- quorate member remove --yes %s &&" $kubectl $name (join " " $members))

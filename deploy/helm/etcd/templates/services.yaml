@@ -3,6 +3,11 @@ kind: Service
 {{ include "quorate.metadata" (dict "root" . "annotations" .Values.service.annotations) }}
 spec:
   type: {{ .Values.service.type }}
+  {{- range $field, $value := pick .Values.service "clusterIP" "externalIPs" "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" }}
+  {{- if $value }}
+  {{ $field }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
   selector: {{- include "quorate.selector" . | nindent 4 }}
   ports:
     - name: client

@@ -21,7 +21,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (dict "app.kubernetes.io/component" "etcd") $selector (tpl (toYaml .Values.podLabels) . | fromYaml) .Values.commonLabels | toYaml | nindent 8 }}
+        {{- merge (dict "app.kubernetes.io/component" "etcd") $selector (tpl (toYaml .Values.podLabels) . | fromYaml) (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- tpl (toYaml .) $ | nindent 8 }}
       {{- end }}
@@ -31,7 +31,7 @@ spec:
       # A service named etcd would add ETCD_* variables.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.diagnosticMode.enabled | ternary 1 30 }}
-      {{- with concat .Values.global.imagePullSecrets .Values.image.pullSecrets }}
+      {{- with concat (.Values.global.imagePullSecrets | default list) (.Values.image.pullSecrets | default list) }}
       imagePullSecrets:
         {{- range . }}
         - {{ kindIs "map" . | ternary . (dict "name" .) | toJson }}
@@ -99,6 +99,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
             - {name: tmp, mountPath: /var/tmp}
+            - {name: tmp, mountPath: /tmp}
             {{- range $volume, $_ := $secrets }}
             - {name: {{ $volume }}, mountPath: /etc/etcd/{{ $volume }}, readOnly: true}
             {{- end }}
@@ -132,7 +133,7 @@ spec:
         resources:
           requests:
             storage: {{ include "quorate.text" .size | quote }}
-        {{- with .storageClass | default $.Values.global.storageClass }}
+        {{- with coalesce .storageClass $.Values.global.storageClass $.Values.global.defaultStorageClass }}
         storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         {{- with .selector }}
