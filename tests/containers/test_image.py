@@ -65,6 +65,12 @@ def test_orphans_are_reaped(command: str) -> None:
     until(lambda: orphan not in sh("podman exec member ls /proc").split())
 
 
+def test_json_gateway_works_with_the_python_of_the_image() -> None:
+    start("quorate")
+    sh("""curl -fsS 127.0.0.1:2379/v3/kv/put -d '{"key": "YQ==", "lease": 0, "value": "Yg=="}'""")
+    assert sh("podman exec member etcdctl get a --print-value-only") == "b"
+
+
 def test_failed_start_keeps_its_exit_status() -> None:
     assert sh("podman run --rm --network=none quorate etcd --no-such-flag || echo $?") == "2"
 
