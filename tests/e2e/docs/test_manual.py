@@ -119,7 +119,7 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     lab.run(renew)
     assert lab.run(expiry) != before
 
-    revoke, install, check = commands("Revoke a certificate", "certificates.md")
+    revoke, install, check = commands("Revoke a certificate", "security.md")
     lab.run(check)
     lab.run(revoke)
     lab.run_on_each(install)
