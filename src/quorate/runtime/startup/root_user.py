@@ -27,7 +27,7 @@ from quorate.server.shared import entry as kinds
 from quorate.storage.schema import AUTH_USERS
 
 FLAG: Final = "--initial-root-password-file"
-_CALLER: Final = "startup/root_user.py"
+_CALLER: Final = "runtime/startup/root_user.py"
 _READ_BYTES: Final = 4096
 
 
