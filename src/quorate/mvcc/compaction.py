@@ -8,6 +8,10 @@ entries. A step reads fewer entries if values are large. It deletes the revision
 index entries of their keys. Every indexed revision is in the bucket, so this compacts the whole index without a
 separate long scan.
 
+A commit writes each changed page to a new place before the old one is free, so deletions can grow the file. A
+compaction therefore waits for a commit whenever the records that it kept between its deletions reach a share of the
+space that is left below the quota. Far from the quota, that rarely or never happens.
+
 Progress is stored for crash recovery:
     meta/scheduledCompactRev     written when a compaction is accepted
     meta/finishedCompactRev      written with the last step
@@ -22,6 +26,8 @@ left: etcd skips those entries here, but not on a member that has not compacted 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
+from typing import Final
 
 from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram, exponential
@@ -39,6 +45,10 @@ from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
+
+_SPACE_SHARES: Final = 6  # a commit rewrites up to two shares of the remaining space, on pages that may be half empty
+_QUOTA_SHARES: Final = 1000  # the smallest share is this part of the quota, which bounds the number of commits
+_UNLIMITED: Final = 1 << 60
 
 
 def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:
@@ -84,6 +94,8 @@ class _Job:
         self.next = b""
         self.end = revision_key(rev + 1, 0)
         self.since_pause = 0  # entries
+        self.slice_bytes = 0  # of the records that the current slice has read and not deleted
+        self.waiting = False  # for a commit
         self.hasher: RevisionHasher | None = None
         self.any_key = False  # whether any key exists at `rev`
         self.due_ns = due_ns  # when it was scheduled
@@ -103,6 +115,8 @@ class Compactor:
         self.index_pause_ms = Histogram(exponential(0.5, 2, 14))  # of the index alone, summed over the slices
         self.total_ms = Histogram(exponential(100, 2, 14))
         self.owed = 0  # entries that should be scanned soon; until they are, steps last up to ITERATION_NS
+        self.quota_bytes = -1  # of the database file; negative if there is none
+        self._rewritten_bytes = 0  # of the records kept between deletions, since the last wait for a commit
         self._batch_limit = batch_limit
         self._sleep_ns = sleep_ns
         self._loop = loop
@@ -155,7 +169,7 @@ class Compactor:
 
     def _step(self) -> None:
         self._armed = False
-        if not self._jobs:
+        if not self._jobs or self._jobs[0].waiting:
             return
         job, now_ns = self._jobs[0], self._loop.monotonic_ns()
         if self._pins.hold(job.rev, now_ns - job.due_ns):
@@ -163,7 +177,7 @@ class Compactor:
         else:
             try:
                 self._slice()
-                while self.owed > 0 and self._jobs and self._jobs[0] is job:
+                while self.owed > 0 and self._jobs and self._jobs[0] is job and not job.waiting:
                     if self._loop.monotonic_ns() - now_ns > ITERATION_NS:
                         break
                     self._slice()
@@ -184,8 +198,13 @@ class Compactor:
             hasher = RevisionHasher(job.index, job.rev, job.before, job.any_key)
             job.hasher = hasher
             self._pins.deleted_rev = job.rev
+        share_bytes = self._share_bytes(job.backend)
+        if self._rewritten_bytes >= share_bytes:
+            job.waiting = True
+            job.backend.commit(partial(self._committed, job))
+            return
         rows: list[ScannedRevision] = []
-        count = self._read(job, hasher, rows)
+        count = self._read(job, hasher, rows, share_bytes)
         self.owed -= min(self.owed, count)
         index_started_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
@@ -201,12 +220,29 @@ class Compactor:
             self._finish(job, hasher)
         self.pause_ms.observe((self._loop.monotonic_ns() - started_ns) // MILLISECOND)  # whole milliseconds, as in etcd
 
-    def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision]) -> int:
+    def _share_bytes(self, backend: Backend) -> int:
+        """Return how many bytes of records may be rewritten before the compaction waits for a commit."""
+        quota = self.quota_bytes
+        if quota < 0 or backend.size() >= quota:  # such a file needs a defragmentation in any case
+            return _UNLIMITED
+        reusable = (backend.size() - backend.size_in_use()) // 2  # large records need adjacent free pages
+        return max((quota - backend.size() + reusable) // _SPACE_SHARES, quota // _QUOTA_SHARES)
+
+    def _committed(self, job: _Job) -> None:
+        job.waiting = False
+        self._rewritten_bytes = 0
+        self._arm(0)
+
+    def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision], limit_bytes: int) -> int:
         """Hash the next entries and return their number. Add those that may have to be deleted to `rows`."""
         cursor = job.backend.cursor(KEY, job.next, job.end, self._batch_limit - job.since_pause)
-        count = 0
+        count = job.slice_bytes = 0
         while cursor.next():
+            if job.slice_bytes >= limit_bytes:
+                job.next = cursor.key()
+                return count
             count += 1
+            job.slice_bytes += cursor.end_at - cursor.key_at
             main = revision_in(cursor.data, cursor.key_at, cursor.value_at)[0]
             if job.index.superseded.may_contain(main):
                 row = _scanned(cursor)
@@ -227,6 +263,9 @@ class Compactor:
                 job.backend.delete(KEY, row.revision)
                 deleted.append(row)
                 self.bytes_deleted += row.record_length
+                job.slice_bytes -= len(row.revision) + row.record_length
+        if deleted:
+            self._rewritten_bytes += job.slice_bytes
         self.keys_deleted += len(deleted)
         self._pins.deleted(deleted)
 

@@ -146,6 +146,43 @@ def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: 
     assert hash_now(machine) == before
 
 
+def compact_with_quota(value_bytes: int, percent: int) -> tuple[float, int, tuple[int, int]]:
+    """Compact a fifth of a file that fills `percent` of its quota (negative: no quota).
+
+    Return the growth factor of the file, the number of commits, and the hash with the number of deleted revisions.
+    """
+    loop, disk = FakeLoop(), SimDisk(0)
+    disk.make_dirs("d")
+    backend = Backend(loop, disk, "d/db", NullLog())
+    for name in BUCKETS:
+        backend.create_bucket(name)
+    store = Store(backend, FakeLeases(), WatchHub(Budgets()), StoreOptions(), loop, NullLog())
+    store.restore()
+    for number in range((2 << 20) // value_bytes):
+        store.put(b"k%d" % (number if number % 5 else 0), bytes(value_bytes), 0, False)
+    backend.commit()
+    loop.run()
+    size, commits = backend.size(), backend.commits
+    store.compactor.quota_bytes = size * 100 // percent
+    done: list[bool] = []
+    store.compact(store.current_rev, lambda: done.append(True))
+    loop.run_until(lambda: done)
+    return backend.size() / size, backend.commits - commits, (store.hashes[-1].hash, store.compactor.keys_deleted)
+
+
+@pytest.mark.parametrize("value_bytes", [300, 2500, 12_000])
+def test_compaction_keeps_the_file_below_the_quota(value_bytes: int) -> None:
+    unlimited_growth, _, expected = compact_with_quota(value_bytes, -1)
+    growth, _, result = compact_with_quota(value_bytes, 95)
+    assert growth < 100 / 95 < unlimited_growth
+    assert result == expected
+
+
+@pytest.mark.parametrize("percent", [10, 101])
+def test_compaction_adds_no_commits_far_below_or_above_the_quota(percent: int) -> None:
+    assert compact_with_quota(300, percent) == compact_with_quota(300, -1)
+
+
 def test_startup_hash_and_compaction_use_little_memory_with_large_values(tmp_path: Path) -> None:
     size, count = 1 << 20, 60
     path = str(tmp_path / "db")

@@ -522,6 +522,7 @@ class Bootstrap:
         budgets = config.budgets()
         hub = WatchHub(budgets, config.watch_step_cost, config.fragment_bytes)
         store = Store(backend, lessor, hub, self.options.store, self.loop, self.log)
+        store.compactor.quota_bytes = config.quota_bytes
         store.restore()
         store.backend.evict_map()
         alarms = Alarms(backend)
