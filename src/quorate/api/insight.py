@@ -49,10 +49,6 @@ class InsightService:
         add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, NEEDS_USER)
         add_unary(router, guard, prefix + "History", HistoryRequest, self.history, LEARNER_ALWAYS, NEEDS_USER)
 
-    def start_background_refresh(self) -> None:
-        """Keep the usage figures up to date from now on, so that requests need not wait for a scan."""
-        self._usage.start_background_refresh()
-
     def space(self, call: ServerCall, request: SpaceRequest) -> None:
         prefix = request.prefix
         if prefix and not prefix.endswith(b"/"):

@@ -66,8 +66,8 @@ class Pins:
         self._pins.pop(pin, None)
 
     def deleted(self, rows: list[ScannedRevision]) -> None:
-        """Notify the pins of the revisions that a compaction has deleted."""
-        for pin in self._pins:
+        """Notify the pins of the revisions that a compaction has deleted. A pin may remove itself."""
+        for pin in list(self._pins):
             pin.deleted(rows)
 
     def restored(self) -> None:

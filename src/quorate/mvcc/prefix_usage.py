@@ -1,12 +1,10 @@
 """Space usage per key prefix: the number of keys, their bytes, the bytes of their history, and the largest value.
 
-This adds no cost to a put, because the statistics are computed from the history afterwards. The existing data is summed
-first. Each later change is then counted against the record that it replaced. `start_background_refresh` does this in
-short steps while the write rate is low, so the result is usually almost ready when it is requested.
+The statistics are computed from the history on demand, so they cost nothing until a client asks for them. The first
+query sums the existing data. A later query counts each change since then against the record that it replaced.
 
-A pin keeps unread history from being compacted, and a waiting compaction makes the scan run without pauses. If the
-write rate is high or the compaction would wait long, the statistics are discarded instead, unless only a short burst of
-writes is missing. They are rebuilt when the load drops, or for the next query.
+A pin keeps unread history from being compacted. During a query and shortly after it, a waiting compaction makes the
+scan catch up. At other times, or if it would wait long, a compaction discards the statistics.
 
     /registry/pods/a/web-0      b""  <-  /  <-  /registry/  <-  /registry/pods/  <-  /registry/pods/a/
 
@@ -36,14 +34,10 @@ from quorate.storage.schema import KEY
 LEVELS_MAX: Final = 20_000
 DEPTH_MAX: Final = 32
 FOLLOWED_MAX: Final = 100_000  # if the scan lags by more revisions than this, it starts over instead of catching up
-REBUILD_RATIO: Final = 4  # with so many keys per uncounted revision, catching up takes half the time of a rebuild
 RESULT_LEVELS_MAX: Final = 10_000
 RESULT_BYTES_MAX: Final = 2 << 20  # of the names of the levels in one result
 STEP: Final = 100
 EVICT_BYTES: Final = 8 << 20  # after reading this much, release the mapped pages, or the whole file would stay resident
-PAUSE_NS: Final = 10_000_000  # between background steps
-POLL_INTERVAL_NS: Final = 1 * SECOND  # between checks for background work
-BUSY: Final = 500  # puts per poll interval above which the background refresh stops
 QUERY_IDLE_NS: Final = 10 * SECOND  # after this long without a query, no client is assumed to be waiting
 _ABSENT: Final = -1
 _UNKNOWN: Final = -1
@@ -128,10 +122,6 @@ class PrefixUsage:
         self._next = b""  # the first revision that has not been counted
         self._asked_ns = store.loop.monotonic_ns() - QUERY_IDLE_NS
         self._catching_up = False
-        self._poll_ns = store.loop.monotonic_ns()  # when the write rate was last sampled,
-        self._poll_puts = store.counts.puts  # and the put counter at that time
-        self._busy = False
-        self._failed = False
         self._read_bytes = 0  # since the mapped pages were last released
 
     def ask(self) -> None:
@@ -213,44 +203,17 @@ class PrefixUsage:
             self._pin = None
         self._levels = {}
 
-    # Background refresh
+    # Compactions
 
-    def start_background_refresh(self) -> None:
-        """Keep the statistics up to date from now on, unless an error occurs."""
-        if not self._failed:
-            self._store.loop.later(POLL_INTERVAL_NS, self._poll)
-
-    def _poll(self) -> None:
-        """Sample the write rate, and continue counting if it is low."""
-        store = self._store
-        now_ns = store.loop.monotonic_ns()
-        written = store.counts.puts - self._poll_puts
-        self._busy = written * POLL_INTERVAL_NS > BUSY * (now_ns - self._poll_ns)
-        self._poll_ns, self._poll_puts = now_ns, store.counts.puts
-        if self._busy or self._catching_up:
-            self.start_background_refresh()
-        else:
-            store.loop.scheduler.submit(CLIENT, self._work)
-
-    def _work(self) -> None:
-        loop = self._store.loop
-        if not self._try_advance():
-            self.start_background_refresh()
-        elif loop.monotonic_ns() - self._poll_ns > POLL_INTERVAL_NS:
-            self._poll()
-        else:
-            loop.later(PAUSE_NS, self._resume)
-
-    def _resume(self) -> None:
-        self._store.loop.scheduler.submit(CLIENT, self._work)
+    def _idle(self) -> bool:
+        """Return whether there has been no recent query."""
+        return self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS
 
     def on_compaction_waiting(self) -> None:
         """Catch up quickly because a compaction is waiting, or discard the statistics."""
         if self._catching_up:
             return
-        alone = self._store.loop.monotonic_ns() - self._asked_ns > QUERY_IDLE_NS
-        near = not self._building() and self._lag() * REBUILD_RATIO < self._store.index.live.count(b"", b"")
-        if (alone and self._busy and not near) or self._lag() > self._followed_max:
+        if self._idle() or self._lag() > self._followed_max:
             self.let_go()
         else:
             self._catching_up = True
@@ -269,8 +232,7 @@ class PrefixUsage:
         except Exception as error:
             if is_fatal(error):
                 raise
-            self._failed = True  # not fatal to the member; the next query reports the error
-            return False
+            return False  # not fatal to the member; the next query reports the error
 
     # Counting
 
@@ -332,6 +294,9 @@ class PrefixUsage:
 
     def deleted(self, rows: list[ScannedRevision]) -> None:
         """Subtract revisions that a compaction has deleted. None of them is a key's current revision."""
+        if self._idle():
+            self.let_go()
+            return
         for row in rows:
             if row.revision < self._next:
                 self._change(row.key, _ABSENT, _ABSENT, -len(row.key) - row.value_length)

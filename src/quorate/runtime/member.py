@@ -179,7 +179,6 @@ class Member:
         self._time_calls()
         network.start(server)
         server.start()
-        services.insight.start_background_refresh()
         self.listeners.serve_peers(handlers.for_peers(network, self._disk))
         self.listeners.serve_metrics(handlers.for_metrics())
         text = "now serving peer/client/metrics"

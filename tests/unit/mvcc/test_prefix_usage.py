@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quorate.errors import RpcError
-from quorate.mvcc.prefix_usage import BUSY, EVICT_BYTES, POLL_INTERVAL_NS, QUERY_IDLE_NS, Level, PrefixUsage
+from quorate.mvcc.prefix_usage import EVICT_BYTES, QUERY_IDLE_NS, Level, PrefixUsage
 from quorate.mvcc.record import key_and_value_length
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import StoreOptions
@@ -143,54 +143,22 @@ def test_prefix_usage_stops_delaying_compaction_when_too_far_behind() -> None:
     assert by_name(refreshed(usage, 1000).levels(b"", 1)) == {b"": (1, 5, 0, 2), b"a/": (1, 5, 0, 2)}
 
 
-def test_background_refresh_keeps_up_with_light_writes_and_recovers_after_heavy_writes() -> None:
+@pytest.mark.parametrize("later_puts", [0, 5])
+@pytest.mark.parametrize("idle", [False, True])
+def test_compaction_maintains_prefix_usage_only_after_a_recent_query(idle: bool, later_puts: int) -> None:
     member = Member()
-    store, loop = member.store, member.loop
-    usage = PrefixUsage(store)
-    usage.start_background_refresh()
-
-    def write(count: int) -> None:
-        for number in range(count):
-            store.put(b"a/%d" % (number % 500), b"x" * (number % 9), 0, False)
-
-    def run_until(until_ns: int) -> None:
-        while loop.now_ns < until_ns:
-            loop.turn()
-
-    write(BUSY // 2)
-    run_until(loop.now_ns + 3 * POLL_INTERVAL_NS)
-    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
-    run_until(loop.now_ns + QUERY_IDLE_NS)
-    while loop.calls:
-        loop.turn()
-
-    write(2 * BUSY)
-    run_until(loop.now_ns + 1)
-    store.compact(store.current_rev, None)
-    loop.turn()
-    # When writes are heavy and nobody has queried prefix usage recently, the tracker must not hold back compaction.
-    assert len(store.pins) == 0
-    run_until(loop.now_ns + 3 * POLL_INTERVAL_NS)
-    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
-
-
-def test_prefix_usage_needs_no_rebuild_after_short_write_burst_and_compaction() -> None:
-    member = Member()
-    store, loop = member.store, member.loop
-    for number in range(10 * BUSY):
-        store.put(b"a/%d" % number, b"x", 0, False)
+    store = member.store
+    for number in range(50):
+        store.put(b"a/%d" % (number % 5), b"x" * number, 0, False)
     usage = refreshed(PrefixUsage(store), 1000)
-    loop.now_ns += 2 * QUERY_IDLE_NS
-    usage._poll()
-    for number in range(2 * BUSY):
-        store.put(b"a/%d" % number, b"xx", 0, False)
-    usage._poll()
-    assert usage._busy
+    for number in range(later_puts):
+        store.put(b"a/%d" % number, b"x", 0, False)
+    member.loop.now_ns += 2 * QUERY_IDLE_NS if idle else 0
     store.compact(store.current_rev, None)
-    while store.compactor.busy():
-        loop.turn()
-        assert len(store.pins) == 1
-    assert by_name(usage.levels(b"", 9)) == full_scan(member, b"")
+    member.loop.run()
+    assert store.compactor.keys_deleted == 45 + later_puts
+    assert len(store.pins) == (0 if idle else 1)
+    assert by_name(refreshed(usage, 1000).levels(b"", 9)) == full_scan(member, b"")
 
 
 def test_a_compaction_after_a_received_snapshot_does_not_use_the_old_index() -> None:

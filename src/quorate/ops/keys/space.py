@@ -28,7 +28,7 @@ PAGES = 20  # split a range with more pages, because the member counts all remai
 DOMINANT_SHARE = 0.95  # a level with this share of all bytes is replaced by its children
 DOMINANT_LEVELS = 2  # the usual number of such levels: "/" and "/registry/" in Kubernetes
 DEPTH_MAX = 2**31 - 1  # the largest depth that a request can carry
-COUNT_TIMEOUT_S = 60.0  # timeout for a member that has to count for the first time
+COUNT_TIMEOUT_S = 600.0  # the member may have to read its whole database
 _NO_COUNTS = (UNIMPLEMENTED, RESOURCE_EXHAUSTED, PERMISSION_DENIED)  # upstream etcd, too deep, or not permitted
 _TOO_LARGE = (DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED)  # errors that can mean that a page was too large
 
