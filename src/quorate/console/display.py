@@ -10,7 +10,7 @@ from quorate.client import KeyValue
 from quorate.console.escaping import escape_stacked_marks
 from quorate.console.redact import masked, redact, with_repeated
 from quorate.console.urls import quote_key
-from quorate.ops.keys.kubernetes import ENCRYPTED, read_json
+from quorate.ops.keys.kubernetes import ENCRYPTED, decompress, read_json
 from quorate.ops.keys.linediff import changes
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, Rendered, hex_lines, in_order, render
 
@@ -48,12 +48,14 @@ def _readable(key: bytes, data: bytes, reveal: bool) -> Rendered:
     # the value could not be parsed, so its secrets cannot be located
     if found.note and not reveal and not data.startswith(ENCRYPTED):
         return Rendered(TEXT, masked(data) + "\n", found.note)
-    plain = render(data).text
-    if found.form != JSON or _exact(data.decode()) == _exact(plain):
+    if found.form != JSON:
         return found
-    every = read_json(data.decode(), with_repeated)
+    plain, stored = render(data).text, decompress(data).decode()
+    if _exact(stored) == _exact(plain):
+        return found
+    every = read_json(stored, with_repeated)
     if found.text == plain and hide(every) == every:
-        return Rendered(JSON, in_order(data.decode().strip()) + "\n")
+        return Rendered(JSON, in_order(stored.strip()) + "\n")
     return replace(
         found, note="while secrets are hidden, numbers or duplicate fields may look different from the stored value"
     )

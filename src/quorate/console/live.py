@@ -14,6 +14,7 @@ from contextlib import suppress
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError, Watcher
 from quorate.console.browse import RESPONSE_TIMEOUT_S
 from quorate.console.past import Past
+from quorate.ops.keys.kubernetes import decompressed_size
 from quorate.proto.kv_pb2 import Event
 
 EVENTS_MAX = 50  # events buffered; older ones are only counted
@@ -87,7 +88,7 @@ class Feed:
 
     def _keep(self, events: list[Event]) -> None:
         for event in events:
-            if max(len(event.kv.value), len(event.prev_kv.value)) > DIFFED_BYTES:
+            if max(decompressed_size(event.kv.value), decompressed_size(event.prev_kv.value)) > DIFFED_BYTES:
                 event.kv.value = event.prev_kv.value = b""
             self.revision = event.kv.mod_revision
         self._others += max(len(self._events) + len(events) - EVENTS_MAX, 0)

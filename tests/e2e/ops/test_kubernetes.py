@@ -7,14 +7,18 @@ import gzip
 import json
 import shutil
 import subprocess
+import tracemalloc
+import zlib
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import yaml
+from google_crc32c import extend
 
-from quorate.base.protowire import bytes_field, message_field, varint_field
-from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, read_value
+from quorate.base.protowire import bytes_field, message_field, varint, varint_field
+from quorate.console.display import render_value
+from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, decompressed_size, read_value
 from quorate.ops.keys.rendering import as_yaml, difference, document
 from tests.e2e.ops.commands import etcdctl
 from tests.support.oracle import running
@@ -96,6 +100,64 @@ def test_absent_protobuf_fields_are_omitted_and_empty_ones_are_shown() -> None:
 )
 def test_non_kubernetes_and_undecodable_values_are_rendered_as_yaml(value: bytes, shown: str) -> None:
     assert document(value) == shown
+
+
+def framed(algorithm: int, body: bytes) -> bytes:
+    head = b"\0k8s" + bytes([algorithm])
+    return head + extend(0, head + body).to_bytes(4, "little") + body
+
+
+def deflated(value: bytes, declared: int | None = None) -> bytes:
+    return varint(len(value) if declared is None else declared) + zlib.compress(value, wbits=-15)
+
+
+def test_compression_frames_of_the_api_server_are_decoded() -> None:
+    """The tests of k8s.io/apiserver v0.38.0 define the format with these two frames."""
+    assert read_value(bytes.fromhex("006b38730051be280e") + b"hello") == "hello"
+    frame = bytes.fromhex(
+        "006b3873013c0c8d998001bcc7b10900300804c055b240c84ec1af44145e0bb7770bcbd3fab86c26ec85cbd9f6040000ffff"
+    )
+    assert read_value(frame) == "kube-system/pod " * 8
+    assert decompressed_size(frame) == 128
+
+
+@pytest.mark.parametrize("value", [SECRET, b'{"password":"hunter2"}', b'{"price": 1.10}'])
+def test_compressed_value_is_shown_and_masked_like_the_plain_value(value: bytes) -> None:
+    for frame in (framed(0, value), framed(1, deflated(value))):
+        assert document(frame) == document(value)
+        for reveal in (False, True):
+            assert render_value(b"/a", frame, reveal) == render_value(b"/a", value, reveal)
+
+
+def test_invalid_compression_frames_are_reported() -> None:
+    for frame, reason in (
+        (b"\0k8s", "checksum"),
+        (framed(0, SECRET)[:-1], "checksum"),
+        (framed(2, SECRET), "algorithm 2"),
+        (framed(1, b""), "corrupt"),
+        (framed(1, b"\5\xff\xff"), "corrupt"),
+        (framed(1, deflated(SECRET, 0)), "invalid length"),
+        (framed(1, deflated(SECRET, len(SECRET) + 1)), "declared length"),
+        (framed(1, deflated(SECRET)[:-1]), "declared length"),
+        (framed(1, deflated(SECRET) + b"x"), "declared length"),
+    ):
+        with pytest.raises(UnreadableError, match=reason):
+            read_value(frame)
+        assert decompressed_size(frame) >= len(frame)
+
+
+def test_decompressed_size_is_bounded() -> None:
+    limit = 1_507_328
+    assert len(read_value(framed(1, deflated(bytes(limit))))) == limit
+    frames = [framed(1, deflated(bytes(limit + 1), declared)) for declared in (10, limit + 1)]
+    tracemalloc.start()
+    try:
+        for frame in frames:
+            with pytest.raises(UnreadableError, match="length"):
+                read_value(frame)
+        assert tracemalloc.get_traced_memory()[1] < limit // 2
+    finally:
+        tracemalloc.stop()
 
 
 def test_corruption_is_reported_and_never_crashes_the_reader() -> None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.errors import TOO_MANY_OPS
+from quorate.ops.keys.kubernetes import decompressed_size
 from quorate.proto import rpc_pb2 as pb
 
 PUT, DELETE = "put", "delete"
@@ -63,7 +64,7 @@ async def history(
             found.revision = found.revision or answer.header.revision
             if answer.kvs:
                 pair = answer.kvs[0]
-                size += len(pair.value)
+                size += decompressed_size(pair.value)
                 if found.revisions and size > bytes_max:
                     break
                 step = Revision(PUT, pair.mod_revision, pair.version, pair.create_revision, pair.lease, pair.value)

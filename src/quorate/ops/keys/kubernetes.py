@@ -13,6 +13,12 @@ schema or, respectively, a bool, a list of schemas or a list of strings. The mar
 keys, * pointer, ? omitempty, 0 omitzero.
 
 A field without a name is embedded: its fields are merged into the parent.
+
+Since Kubernetes 1.38, a value may be in a compression frame (k8s.io/apiserver: storage/value/compression/format.go):
+
+    b"\0k8s" + algorithm + CRC32C of all other bytes, little-endian + body
+
+The body is the value itself (algorithm 0), or its length as a varint and a raw DEFLATE stream (algorithm 1).
 """
 
 from __future__ import annotations
@@ -22,17 +28,28 @@ import gzip
 import json
 import re
 import struct
+import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib.resources import files
 from typing import Any, Final
 
-from quorate.base.protowire import FieldScanner, signed
+from google_crc32c import extend
+
+from quorate.base.protowire import FieldScanner, read_varint, signed
 
 PROTOBUF: Final = b"k8s\0"
 ENCRYPTED: Final = b"k8s:enc:"
 JSON_SPACES: Final = " \t\r\n"
+
+_FRAME: Final = b"\0k8s"
+_STORED: Final = _FRAME + b"\0"
+_DEFLATED: Final = _FRAME + b"\1"
+_CRC_AT: Final = 5
+_BODY_AT: Final = 9
+_INFLATED_MAX: Final = (1536 - 64) << 10  # the API server's MaxPlaintextBytes
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # A JSON escape sequence. A match without group 1 is a lone surrogate.
@@ -59,6 +76,7 @@ def read_value(value: bytes) -> Any:
     if value.startswith(ENCRYPTED):
         provider, version, key = [*_text(value[len(ENCRYPTED) : 200]).split(":"), "", "", ""][:3]
         raise UnreadableError(f"encrypted by the API server: provider {provider} {version}, key {key}")
+    value = decompress(value)
     if value.startswith(PROTOBUF):
         try:
             return _Reader().envelope(value[len(PROTOBUF) :])
@@ -73,6 +91,42 @@ def read_value(value: bytes) -> Any:
         except RecursionError:
             raise UnreadableError("JSON that is nested too deeply") from None
     return text
+
+
+def decompress(value: bytes) -> bytes:
+    """Return the content of a compression frame, and any other value unchanged. Raises UnreadableError."""
+    if not value.startswith(_FRAME):
+        return value
+    head, body = value[:_CRC_AT], value[_BODY_AT:]
+    if value[_CRC_AT:_BODY_AT] != struct.pack("<I", extend(extend(0, head), body)):
+        raise UnreadableError("corrupt compressed Kubernetes object: checksum mismatch")
+    if head == _STORED:
+        return body
+    if head != _DEFLATED:
+        raise UnreadableError(f"cannot decode Kubernetes object: the compression algorithm {head[-1]} is not known")
+    try:
+        return _inflate(body)
+    except (ValueError, zlib.error) as error:
+        raise UnreadableError(f"corrupt compressed Kubernetes object: {error}") from None
+
+
+def _inflate(body: bytes) -> bytes:
+    size, at = read_varint(body, 0)
+    if not 0 < size <= _INFLATED_MAX:
+        raise ValueError(f"invalid length {size}")
+    stream = zlib.decompressobj(-zlib.MAX_WBITS)
+    content = stream.decompress(body[at:], size + 1)
+    if len(content) != size or not stream.eof or stream.unused_data:
+        raise ValueError("the data does not match its declared length")
+    return content
+
+
+def decompressed_size(value: bytes) -> int:
+    """Return an upper bound on the length of `decompress(value)`, without decompressing."""
+    if value.startswith(_DEFLATED):
+        with suppress(ValueError):
+            return max(len(value), min(read_varint(value, _BODY_AT)[0], _INFLATED_MAX))
+    return len(value)
 
 
 def text_or_bytes(value: bytes) -> str | bytes:
