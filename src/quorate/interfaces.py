@@ -139,6 +139,17 @@ class Loop:
         """Like `work`, for an fsync that clients wait for. In the WAL thread, if any, it waits only for fsyncs."""
         self.work(job, done)
 
+    def sync_within(
+        self, wait_ns: int, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
+    ) -> bool:
+        """Like `sync`, but block for up to `wait_ns`, and return whether the job has ended. No `sync` may be pending.
+
+        If it has ended, its error is raised here and `done` is not called. A loop without threads runs the job itself.
+        """
+        del wait_ns, done
+        job()
+        return True
+
     def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Like `work`, for a long computation. If there is a compute thread, it does not delay disk work."""
         self.work(job, done)

@@ -72,7 +72,11 @@ class UvLoop(Loop):
         self._arm_iteration = partial(self.aio.call_soon, self._run_iteration, context=copy_context())
         self._threads: dict[str, tuple[threading.Thread, queue.SimpleQueue[Job | None]]] = {}  # by name
         self._outcomes: list[Outcome] = []
-        self._outcomes_lock = threading.Lock()
+        self._outcomes_lock = threading.Lock()  # also guards `_awaited`
+        self._awaited: Callable[[], object] | None = None  # the job that `sync_within` is waiting for
+        self._awaited_error: BaseException | None = None
+        self._awaited_ended = threading.Lock()  # a signal: the WAL thread releases it, and the loop takes it again
+        self._awaited_ended.acquire()
 
     def monotonic_ns(self) -> int:
         return _monotonic_ns()
@@ -153,6 +157,21 @@ class UvLoop(Loop):
         """Run an fsync in the WAL thread."""
         self._submit("log", job, done)
 
+    def sync_within(
+        self, wait_ns: int, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
+    ) -> bool:
+        """Run an fsync in the WAL thread, and wait briefly, so that a fast one ends within this iteration."""
+        self._awaited = job
+        self._submit("log", job, done)
+        if not self._awaited_ended.acquire(True, wait_ns / 1e9):
+            with self._outcomes_lock:
+                self._awaited = None
+                if not self._awaited_ended.acquire(False):  # the job may have ended since the timeout
+                    return False
+        if self._awaited_error is not None:
+            raise self._awaited_error
+        return True
+
     def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run a long computation in the compute thread. The job must release the GIL."""
         self._submit("compute", job, done)
@@ -180,6 +199,11 @@ class UvLoop(Loop):
             except BaseException as error:
                 outcome = (done, None, error)
             with self._outcomes_lock:
+                if job is self._awaited:
+                    self._awaited = None
+                    self._awaited_error = outcome[2]
+                    self._awaited_ended.release()
+                    continue
                 self._outcomes.append(outcome)
                 first = len(self._outcomes) == 1
             if first:

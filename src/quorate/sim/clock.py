@@ -137,6 +137,16 @@ class NodeLoop(Loop):
     def sync(self, job: Job, done: Done) -> None:
         self.workers[0].add(job, done)
 
+    def sync_within(self, wait_ns: int, job: Job, done: Done) -> bool:
+        result, error = self.run_worker(job)
+        self.spend(min(wait_ns, self._worker_ns))
+        if self._worker_ns > wait_ns:
+            self.deliver_later(lambda: done(result, error))
+            return False
+        if error is not None:
+            raise error
+        return True
+
     def random_bits(self, bits: int) -> int:
         return self.rng.getrandbits(bits)
 

@@ -4,10 +4,10 @@
 and `sync` makes it durable. Nothing that depends on a batch may leave the member before that. As in etcd, a hard state
 that changes only the commit index is held in memory until the next write.
 
-Threads: `sync` blocks on the disk and may run in the storage thread. No other method except `release_to` may be called
-meanwhile. When a segment is full, `sync` also cuts it: it ends the segment and starts the next one. This takes several
-times as long as a plain fsync, and `cut_due` announces it. etcd cuts in `save`; cutting in `sync` keeps the wait off
-the event loop. A segment can exceed SEGMENT_BYTES by what is saved before the next `sync`.
+Threads: `sync` and `save_snapshot` block on the disk and may run in another thread. No other method except `release_to`
+may be called meanwhile. When a segment is full, `sync` also cuts it: it ends the segment and starts the next one. This
+takes several times as long as a plain fsync, and `cut_due` announces it. etcd cuts in `save`; cutting in `sync` keeps
+the wait off the event loop. A segment can exceed SEGMENT_BYTES by what is saved before the next `sync`.
 
 Errors: after any OSError the WAL rejects further calls. It is unknown what the failed call wrote, and a second
 fdatasync may succeed although the first one lost pages. The member must stop, and recovers at the next start.
@@ -89,6 +89,7 @@ class Wal:
         self.write_seconds: Histogram = Histogram(DISK_SECONDS)
         self.bytes_written: int = 0
         self.cut_due: bool = False
+        self.skips_fsync: bool = options.unsafe_no_fsync
         self._disk: Disk = disk
         self._log: Log = log
         self._options: WalOptions = options

@@ -113,3 +113,19 @@ def test_loop_provides_random_bits_and_wall_clock_time(loop):
     assert len(values) == 10
     assert all(0 <= value < 2**64 for value in values)
     assert loop.time_ns() > 10**18
+
+
+def test_sync_within_reports_a_fast_job_directly_and_a_stalled_one_later(loop):
+    disk, outcomes = threading.Event(), []
+
+    def done(result, error):
+        outcomes.append((result, error))
+        loop.stop()
+
+    with pytest.raises(ZeroDivisionError):
+        loop.sync_within(10**10, lambda: 1 / 0, done)
+    assert not loop.sync_within(10**6, lambda: disk.wait(10), done)
+    loop.soon(disk.set)
+    loop.run()
+    assert loop.sync_within(10**10, int, done)
+    assert outcomes == [(True, None)]

@@ -36,7 +36,6 @@ from quorate.proto.rpc_pb2 import (
 from quorate.raft.types import NO_LIMIT, HardState, Snapshot
 from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.boot.bootstrap import Bootstrap
-from quorate.server.consensus.durable_log import DurableLog
 from quorate.server.consensus.read_index import Read
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, CLUSTER_VERSION_SET, COMPACTION, LEASE_CHECKPOINT, PUT
@@ -102,8 +101,6 @@ def test_concurrent_puts_are_batched_and_applied_in_order() -> None:
 def test_write_is_not_acknowledged_before_the_wal_fsync() -> None:
     config = ServerConfig(sync_inline_ns=0)  # Every fsync runs on the storage thread.
     node = Node(config=config).start()
-    # Startup has already run some fsyncs inline (on the event loop), so take that count as the baseline.
-    inline = node.server.stats.syncs_inline_total
     answer = Answer()
     request = PutRequest(key=b"k", value=b"v")
     node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
@@ -115,7 +112,7 @@ def test_write_is_not_acknowledged_before_the_wal_fsync() -> None:
     node.server.reads.range(RangeRequest(key=b"k"), read)
     assert read.done
     node.loop.run_until(lambda: answer.done)
-    assert node.server.stats.syncs_inline_total == inline
+    assert node.server.stats.syncs_inline_total == 0
     assert node.get(b"k") == b"v"
 
 
@@ -535,22 +532,6 @@ def test_successor_process_reads_the_data_directory_only_after_getting_the_lock(
 
     disk.wait = predecessor
     assert Node(disk=disk, config=config).start().get(b"k") == b"last"
-
-
-def test_snapshot_install_waits_for_background_fsync_and_then_fsyncs_inline() -> None:
-    node = Node(config=ServerConfig(sync_inline_ns=0)).start()
-    node.loop.settle()
-    log = DurableLog(node.components)
-    log.sync_in_thread(lambda _result, _error: log.synced([], 0))
-    replaced: list[bool] = []
-    assert not log.is_short([])
-    log.stay_on_loop(lambda: replaced.append(log.syncing()))
-    assert not replaced
-    node.loop.advance(SECOND)
-    assert replaced == [False]
-    assert log.is_short([])
-    log.may_leave_loop()
-    assert not log.is_short([])
 
 
 def test_unwritable_wal_directory_fails_at_startup() -> None:

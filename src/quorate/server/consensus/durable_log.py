@@ -1,12 +1,13 @@
-"""Writes Raft entries to the in-memory log and the WAL, and decides where each fsync runs.
+"""Writes Raft entries to the in-memory log and the WAL, and runs the fsyncs in the WAL thread.
 
-An fsync runs on the loop while recent ones have been fast, and in the WAL thread otherwise. Nothing is written to the
-WAL while an fsync runs in that thread.
+While recent fsyncs have been fast, the loop waits for the next one, but for no longer than `sync_inline_ns`. An fsync
+that ends in that time is called inline. Nothing is written to the WAL while an fsync runs.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.errors import CorruptError
@@ -17,6 +18,8 @@ from quorate.storage.wal_record import WalSnapshot
 
 # The weight of the latest fsync in the moving average of their durations: 1/8.
 _AVERAGE_SHIFT: Final = 3
+
+Done = Callable[[object, BaseException | None], None]
 
 
 class DurableLog:
@@ -29,8 +32,6 @@ class DurableLog:
         self._storage = components.raft_storage
         self._stats = components.stats
         self._syncing = False
-        self._on_loop = False  # all fsyncs must run on the loop
-        self._waiting: Callable[[], None] | None = None  # called when the fsync in the WAL thread ends
         self._sync_ns = 0  # moving average
         self._inline_ns = config.sync_inline_ns
         self._inline_entries = config.sync_inline_entries
@@ -59,10 +60,11 @@ class DurableLog:
         if entries:
             self._storage.append(entries)
 
-    def save_snapshot(self, record: WalSnapshot) -> None:
-        """Write a snapshot's record, unless the leader has sent a newer one meanwhile."""
-        if record.index >= self._storage.snapshot().index:
-            self._wal.save_snapshot(record)
+    def save_snapshot(self, record: WalSnapshot, done: Done) -> bool:
+        """Write a snapshot's record, unless the leader has sent a newer one meanwhile. Returns as `sync` does."""
+        if record.index < self._storage.snapshot().index:
+            return True
+        return self._start(partial(self._timed_snapshot, record), [], done)
 
     def restart_after_snapshot(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
         """Restart the in-memory log after a snapshot from the leader. All arguments are already durable in the WAL."""
@@ -72,10 +74,8 @@ class DurableLog:
         self._storage.append(entries)
         self.durable_index = self._storage.last_index()
 
-    def is_short(self, entries: list[Entry]) -> bool:
-        """Return whether an fsync of these entries is likely to be faster on the loop than in the WAL thread."""
-        if self._on_loop:
-            return True
+    def _is_short(self, entries: list[Entry]) -> bool:
+        """Return whether an fsync of these entries is likely to be so fast that the loop should wait for it."""
         if self._sync_ns >= self._inline_ns or self._wal.cut_due or len(entries) > self._inline_entries:
             return False
         size = 0
@@ -85,19 +85,34 @@ class DurableLog:
                 size += len(data)
         return size <= self._inline_bytes
 
-    def sync(self, entries: list[Entry]) -> None:
-        """Make everything durable now; `entries` were saved last."""
-        started_ns = self.fsyncs.started_ns = self._loop.monotonic_ns()
-        self._wal.sync()
-        self.synced(entries, self._loop.monotonic_ns() - started_ns)
-        self._stats.syncs_inline_total += 1
+    def sync(self, entries: list[Entry], done: Done) -> bool:
+        """Make everything durable; `entries` were saved last. Return whether that has finished.
 
-    def sync_in_thread(self, done: Callable[[object, BaseException | None], None]) -> None:
-        """Make everything durable in the WAL thread. `done` gets the duration, for `synced`, or the error."""
-        self._syncing = True
-        self._stats.syncs_worker_total += 1
-        self.fsyncs.started_ns = self._loop.monotonic_ns()
-        self._loop.sync(self._timed_sync, done)
+        If it has not, `done` later gets the duration, for `synced`, or the error.
+        """
+        return self._start(self._timed_sync, entries, done)
+
+    def _start(self, job: Callable[[], int], entries: list[Entry], done: Done) -> bool:
+        started_ns = self.fsyncs.started_ns = self._loop.monotonic_ns()
+        inline = self._is_short(entries)
+        if not inline:
+            self._loop.sync(job, done)
+        elif self._wal.skips_fsync:
+            job()
+        else:
+            inline = self._loop.sync_within(self._inline_ns, job, done)
+        if inline:
+            self.synced(entries, self._loop.monotonic_ns() - started_ns)
+            self._stats.syncs_inline_total += 1
+        else:
+            self._syncing = True
+            self._stats.syncs_worker_total += 1
+        return inline
+
+    def _timed_snapshot(self, record: WalSnapshot) -> int:
+        started_ns = self._loop.monotonic_ns()
+        self._wal.save_snapshot(record)
+        return self._loop.monotonic_ns() - started_ns
 
     def _timed_sync(self) -> int:
         started_ns = self._loop.monotonic_ns()
@@ -107,23 +122,9 @@ class DurableLog:
     def synced(self, entries: list[Entry], took_ns: int) -> None:
         self._syncing = False
         self.fsyncs.add(self.fsyncs.started_ns, self.fsyncs.started_ns + took_ns)
-        waiting, self._waiting = self._waiting, None
-        if waiting is not None:
-            waiting()
         self._sync_ns += (took_ns - self._sync_ns) >> _AVERAGE_SHIFT
         if entries:
             self.durable_index = entries[len(entries) - 1].index
-
-    def stay_on_loop(self, then: Callable[[], None]) -> None:
-        """Call back once no fsync runs in the WAL thread. No new one starts there until `may_leave_loop`."""
-        self._on_loop = True
-        if self._syncing:
-            self._waiting = then
-        else:
-            then()
-
-    def may_leave_loop(self) -> None:
-        self._on_loop = False
 
     def syncing(self) -> bool:
         """Return whether an fsync is running in the WAL thread."""

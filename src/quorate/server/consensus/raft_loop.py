@@ -33,9 +33,11 @@ The loop is in one state of each of these four groups.
     state (attribute)               event                                       next state
     ------------------------------  ------------------------------------------  ------------------------------
     idle                            a Ready needs no fsync, or an inline one    idle
-                                    a Ready needs an fsync in the WAL thread    syncing
+                                    a Ready needs a longer fsync                syncing
+                                    a snapshot's record needs a longer fsync    recording
                                     a Ready has a snapshot                      storing, and restoring
     syncing (`_in_flight`)          `_sync_done`                                idle
+    recording (in `DurableLog`)     `_record_done`                              idle
     storing (`_in_flight`)          `snapshot_stored`                           idle
     ------------------------------  ------------------------------------------  ------------------------------
     applying                        entries outlast a time slice                backlogged
@@ -59,6 +61,7 @@ Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.g
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -185,7 +188,7 @@ class RaftLoop(SnapshotEvents):
     def run(self) -> None:
         """Process pending work. If an fsync is in flight, do nothing: its completion calls this again."""
         self._scheduled = False
-        if self._in_flight is not None or self._running or self.dead:
+        if self._in_flight is not None or self._durable_log.syncing() or self._running or self.dead:
             return
         self._running = True
         try:
@@ -199,7 +202,8 @@ class RaftLoop(SnapshotEvents):
         record = self._snapshot_record
         if record is not None:
             self._snapshot_record = None
-            self._durable_log.save_snapshot(record)
+            if not self._durable_log.save_snapshot(record, partial(self._record_done, record)):
+                return
             self._snapshots.recorded(record)
         self._propose()
         if self.reads.waiting():
@@ -290,13 +294,11 @@ class RaftLoop(SnapshotEvents):
         if not ready.must_sync and not change:
             self._finish(ready, committed)
             return True
-        if change or durable_log.is_short(entries):
-            durable_log.sync(entries)
+        if durable_log.sync(entries, self._sync_done):
             self._finish(ready, committed)
             return True
         self._in_flight = ready
-        durable_log.sync_in_thread(self._sync_done)
-        self._late = self._apply_durable(committed)
+        self._late = committed if change else self._apply_durable(committed)
         return False
 
     def _sync_done(self, result: object, error: BaseException | None) -> None:
@@ -404,6 +406,16 @@ class RaftLoop(SnapshotEvents):
         self._snapshot_record = record
         self.schedule()
 
+    def _record_done(self, record: WalSnapshot, result: object, error: BaseException | None) -> None:
+        if self.dead:
+            return
+        if error is not None:
+            self._die(error)
+            return
+        self._durable_log.synced([], result if isinstance(result, int) else 0)
+        self._snapshots.recorded(record)
+        self.run()
+
     def snapshot_stored(self) -> None:
         """Let Raft continue, except for applying, now that a received snapshot is durable."""
         ready = self._in_flight
@@ -421,13 +433,6 @@ class RaftLoop(SnapshotEvents):
             self._die(trouble)
         self._running = False
         self.run()
-
-    def snapshot_loaded(self, adopt: Callable[[], None]) -> None:
-        """Keep fsyncs on the event loop, because no Ready may be in flight when the state is replaced."""
-        self._durable_log.stay_on_loop(adopt)
-
-    def snapshot_adopted(self) -> None:
-        self._durable_log.may_leave_loop()
 
     def snapshot_installed(self) -> None:
         """Resume applying, now that the snapshot has replaced the state."""
@@ -611,7 +616,7 @@ class RaftLoop(SnapshotEvents):
         self._snapshots.close()
 
     def idle(self) -> bool:
-        """Return whether no fsync, entry or snapshot installation is in progress."""
+        """Return whether no Ready, entry or snapshot installation is in progress."""
         return self._in_flight is None and not self._restoring and not self._applier.unfinished()
 
 

@@ -63,14 +63,6 @@ class SnapshotEvents:
         """The latest snapshot from the leader is durable, so Raft can continue."""
         raise NotImplementedError
 
-    def snapshot_loaded(self, adopt: Callable[[], None]) -> None:
-        """A snapshot is loaded. The receiver calls `adopt`, which replaces the database, when that is safe."""
-        raise NotImplementedError
-
-    def snapshot_adopted(self) -> None:
-        """The database has been replaced."""
-        raise NotImplementedError
-
     def snapshot_installed(self) -> None:
         """The state is that of the latest snapshot from the leader."""
         raise NotImplementedError
@@ -272,7 +264,8 @@ class Snapshots:
         self.events.snapshot_stored()  # last, because Raft may have the next snapshot ready
 
     def _loaded(self, path: str) -> None:
-        self.events.snapshot_loaded(partial(self._backend.adopt, path, self._adopted))
+        """Replace the database. A Ready may be in flight, but none has entries to apply until `snapshot_installed`."""
+        self._backend.adopt(path, self._adopted)
 
     def _adopted(self) -> None:
         """Switch to the loaded state, now that the backend uses the received database."""
@@ -282,7 +275,6 @@ class Snapshots:
         except Exception as error:
             self._loop.fatal(error)
             return
-        self.events.snapshot_adopted()
         self._received = self._received[1:][-1:]  # keep only the newest of those that arrived meanwhile
         if not self._received:
             self.events.snapshot_installed()

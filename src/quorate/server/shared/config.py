@@ -145,11 +145,11 @@ class ServerConfig:
     warning_apply_ns: int = flag("warning-apply-duration", "duration", 100 * MILLISECOND,
         "Warning is generated if requests take more than this duration.", old="experimental-warning-apply-duration")
     sync_inline_ns: int = 1 * MILLISECOND
-    """An fsync runs on the loop while the average duration of recent ones is below this; 0: never."""
+    """How long the loop waits for a WAL fsync, while the average of recent ones is below this; 0: it never waits."""
 
     sync_inline_entries: int = 512
     sync_inline_bytes: int = 1 << 20
-    """The largest batch whose fsync runs on the loop. For larger ones, the loop has enough work to justify a thread."""
+    """The largest batch whose fsync the loop waits for. With larger ones, it has enough work to do meanwhile."""
     # fmt: on
 
     def __post_init__(self) -> None:
