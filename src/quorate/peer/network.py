@@ -234,6 +234,10 @@ class Network(PeerOwner):
         peer = self.peers.get(member_id)
         return None if peer is None or peer.active_since_ns == 0 else peer.version
 
+    def runs_quorate(self, member_id: int) -> bool:
+        peer = self.peers.get(member_id)
+        return peer is not None and bool(peer.history_header)
+
     # -- Outgoing messages
 
     def send(self, messages: list[Message]) -> None:
@@ -336,6 +340,9 @@ class Network(PeerOwner):
     def _report_unreachable(self, peer_id: int) -> None:
         if not self._stopped:
             self.server.raft.report_unreachable(peer_id)
+
+    def refused(self, peer_id: int) -> None:
+        self.server.failover.refused(peer_id)
 
     def removed(self, peer_id: int) -> None:
         if peer_id not in self._foreign:

@@ -38,6 +38,7 @@ from quorate.wire.web import HttpReply
 
 RTT_SECONDS: Final = tuple([0.0001 * 2**step for step in range(16)])
 
+_REFUSED: Final = "connection refused"
 _CALLER: Final = "rafthttp/peer.go"
 _STREAM: Final = "rafthttp/stream.go"
 _STATUS: Final = "rafthttp/peer_status.go"
@@ -76,6 +77,9 @@ class PeerOwner(Transport):
     def reconnected(self, peer_id: int) -> None:
         """A stream from a peer was established."""
 
+    def refused(self, peer_id: int) -> None:
+        """All streams with a peer have ended, and all its URLs refuse connections. Reported once per outage."""
+
     def unreachable(self, peer_id: int) -> None:
         """Messages to a peer were probably lost."""
         raise NotImplementedError
@@ -103,6 +107,7 @@ class Peer(Owner):
         self._picked = 0
         self._stopped = False
         self._read = [False, False]  # by stream kind: whether the stream from the peer is established
+        self._refusing: set[str] | None = None  # URLs that refused since the last stream; None once reported
         self._failure = ""  # the last failure that was logged
         self._other_cluster = ""  # the peer's cluster ID, once a mismatch has been logged
         self._waiting: Callable[[], None] | None = None  # called when there is capacity for proposals again
@@ -230,6 +235,7 @@ class Peer(Owner):
         self._owner.reconnected(self.id)
         self.version = version
         self._read[kind] = True
+        self._refusing = set()
         self._established("reader", kind)
 
     def reader_down(self, kind: int, url: str, reason: str) -> None:
@@ -240,6 +246,17 @@ class Peer(Owner):
         if established:
             self._lost("reader", kind, reason)
         self._deactivate("read" if established else "dial", KINDS[kind], reason)
+        if reason.endswith(_REFUSED):
+            self._note_refusal(url)
+
+    def _note_refusal(self, url: str) -> None:
+        refusing = self._refusing
+        if refusing is None or any(self._read) or self.apps.attached or self.messages.attached:
+            return
+        refusing.add(url)
+        if refusing.issuperset(self.urls):
+            self._refusing = None
+            self._owner.refused(self.id)
 
     def writer_down(self, kind: int, reason: str) -> None:
         if self._stopped:

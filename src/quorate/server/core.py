@@ -4,6 +4,7 @@
     applier     tracks the applied index; owns the state machine and Raft's configuration
     snapshots   takes, sends and installs snapshots
     history     decides which peers have the same history
+    failover    starts an election early if the leader's process seems to have died
     proposer, reads, leasing, members, versions, transfers
                 serve the requests of the gRPC services
 
@@ -36,6 +37,7 @@ from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
 from quorate.server.cluster.versions import MONITOR_NS, Versions
 from quorate.server.consensus.durable_log import DurableLog
+from quorate.server.consensus.failover import Failover
 from quorate.server.consensus.leader_requests import LeaderRequests
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftEvents, RaftLoop
@@ -129,6 +131,7 @@ class Server(RaftEvents):
         )
         self.versions = Versions(components, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
         self.transfers = Transfers(components, self.raft)
+        self.failover = Failover(components, self.raft)
         self._auto_compaction = AutoCompaction(components, self.proposer)
         self.autopilot = Autopilot(components, self.raft, self.applier, self.proposer, self.members, quota)
         self._corruption = Corruption(components, self.proposer, self.reads)

@@ -49,6 +49,19 @@ def test_mixed_cluster_serves_keys_and_leases_with_quorate_or_upstream_leader(ki
             assert json.loads(peer_get(member, "/version")[2])["etcdcluster"] == "3.7.0"
 
 
+@pytest.mark.parametrize(("victim", "early"), [(0, True), (1, False)], ids=["upstream", "quorate"])
+def test_killed_leader_is_replaced_early_only_if_no_upstream_member_can_succeed_it(victim: int, early: bool) -> None:
+    with cluster(["upstream", "quorate", "quorate"]) as made:
+        survivor = made.members[2]
+        until(lambda: survivor.log_tail(1 << 20).count("established TCP streaming connection") >= 8)
+        made.move_leader(made.members[victim])
+        made.ctl(survivor, "put", "before", "1")
+        made.members[victim].kill()
+        made.leader()
+        made.retry(survivor, "put", "after", "1")
+        assert ("forgetting leader" in survivor.log_tail(1 << 20)) == early
+
+
 def test_quorate_member_joins_upstream_cluster_and_catches_up() -> None:
     with cluster(["upstream", "upstream"], [*FREQUENT_SNAPSHOTS, NO_RECONFIG_CHECK]) as made:
         fill(made, made.members[0], 200, "a")

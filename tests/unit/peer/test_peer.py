@@ -44,9 +44,13 @@ class Network(PeerOwner):
         super().__init__(self.fake_loop, self.lines, self.sockets, Identity(LOCAL_ID, 7, []))
         self.messages: list[Message] = []
         self.unreachable_peers: list[int] = []
+        self.refusals = 0
 
     def received(self, peer_id: int, messages: list[Message]) -> None:
         self.messages += messages
+
+    def refused(self, peer_id: int) -> None:
+        self.refusals += 1
 
     def unreachable(self, peer_id: int) -> None:
         self.unreachable_peers.append(peer_id)
@@ -131,6 +135,27 @@ def test_malformed_data_closes_the_stream_and_is_not_delivered(response: bytes) 
     assert (network.messages, peer.active_since_ns) == ([], 0)
     network.fake_loop.advance(REDIAL_NS)
     assert len(dialled) == 3
+
+
+@pytest.mark.parametrize(
+    ("reason", "writing", "expected"),
+    [("connection refused", False, [0, 1, 1, 1]), ("connection refused", True, [0] * 4), ("EOF", False, [0] * 4)],
+)
+def test_refusal_is_reported_once_all_streams_end_and_all_urls_refuse(
+    reason: str, writing: bool, expected: list[int]
+) -> None:
+    network = Network()
+    peer, dialled = started_peer(network)
+    if writing:
+        peer.attach(MESSAGE, Stream())
+    for _, stream in dialled:
+        stream.receive(STREAM_HEAD)
+        stream.lost()
+    for count in expected:
+        network.fake_loop.advance(REDIAL_NS)
+        for _, stream in dialled[-2:]:
+            stream.refused(reason)
+        assert network.refusals == count
 
 
 def test_log_names_the_stream_that_failed_to_dial_or_read() -> None:

@@ -115,9 +115,15 @@ class Leasing:
     # -- Leadership
 
     def term_begun(self) -> None:
-        """This member leads and has applied the entries of all earlier terms."""
+        """This member leads and has applied the entries of all earlier terms.
+
+        A deposed leader can renew leases for two election timeouts after it last heard from a quorum. After a fast
+        failover or a transfer, almost none of that time has passed. A leader cannot tell whether its voters, or those
+        of its predecessor, voted early, so it always extends leases by both timeouts.
+        """
         self._unverified = False
-        self._lessor.promote(self._config.election_ns, self._loop.monotonic_ns())
+        elections = 1 if self._raft.sole_voter else 2
+        self._lessor.promote(elections * self._config.election_ns, self._loop.monotonic_ns())
         self._settle()
         early = self._early
         self._early = []

@@ -64,6 +64,10 @@ class Transport:
         """Return the server version that a member last reported, or None if it does not respond."""
         return None
 
+    def runs_quorate(self, member_id: int) -> bool:
+        """Return whether a member ran Quorate when it last connected. False if it has never connected."""
+        return False
+
     def renew_lease(
         self, leader_id: int, lease_id: int, limit_ns: int, then: Callable[[int, RpcError | None], None]
     ) -> None:
