@@ -468,7 +468,7 @@ HISTORY: Final = (
     Fault(
         "deposed-leader-ends-leases",
         "A deposed leader revokes leases that were renewed on the new leader (etcd's issue 15247).",
-        Seeds(1, "--faults isolate-leader,pause"),
+        Seeds(5, "--faults isolate-leader,pause"),
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
             Edit(
@@ -482,6 +482,21 @@ HISTORY: Final = (
                 "self._add_own(kind, request, then, True)",
                 "self._add_own(kind, request, then, False)",
             ),
+        ),
+    ),
+    Fault(
+        "early-leader-ends-leases",
+        "A leader that was elected early expires a lease that the old leader has renewed since.",
+        Suite("tests/sim/test_failover.py -k old_leader_renews"),
+        (Edit("server/cluster/leasing.py", "1 if self._raft.sole_voter else 2", "1"),),
+    ),
+    Fault(
+        "reset-taken-for-death",
+        "Followers replace a healthy leader because their connections were reset.",
+        Suite("tests/sim/test_failover.py -k resets"),
+        (
+            Edit("peer/peer.py", "if reason.endswith(_REFUSED):", "if reason:"),
+            Edit("peer/peer.py", " or self.apps.attached or self.messages.attached:", ":"),
         ),
     ),
     Fault(

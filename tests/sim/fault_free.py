@@ -9,10 +9,10 @@ from quorate.sim.run import Run
 from quorate.sim.world import World
 
 
-def start_without_faults(plan: Plan) -> World:
+def start_without_faults(plan: Plan, raft_over_connections: bool = False) -> World:
     """Disable all faults of a plan, start its members, and return the cluster once it has a leader."""
     plan.faults = []
-    plan.raft_over_connections = False
+    plan.raft_over_connections = raft_over_connections
     plan.links.loss = plan.links.repeat = plan.links.reorder = plan.links.slow = 0.0
     plan.links.buffer_bytes = 0
     plan.tick_ns, plan.election_ticks = 100 * MILLISECOND, 10

@@ -15,6 +15,7 @@ from quorate.sim.clients import Client, Script, Task
 from quorate.sim.convergence import become_equal
 from quorate.sim.node import Node
 from quorate.sim.operators import Operators
+from quorate.sim.wires import refuse_connections, reset_connections
 from quorate.sim.world import World
 
 _DOWN_NS = 2 * SECOND
@@ -48,6 +49,13 @@ class Nemesis:
     def _living(self) -> list[Node]:
         return [node for node in self.world.nodes.values() if node.alive and not node.gone]
 
+    def _leaders(self) -> list[Node]:
+        return [node for node in self._living() if node.server is not None and node.server.raft.leading]
+
+    def _leader_or(self, node: Node) -> Node:
+        leaders = self._leaders()
+        return self.rng.choice(leaders) if leaders else node
+
     def _later(self, low_ns: int, high_ns: int, call: Callable[[], None]) -> None:
         self.world.clock.later(self.rng.randrange(low_ns, high_ns), call)
 
@@ -62,7 +70,8 @@ class Nemesis:
                 self._restart(node)
             case "crash-inside":
                 node.crash_soon(1 + self.rng.randrange(30))
-            case "kill":
+            case "kill" | "kill-leader":
+                node = node if kind == "kill" else self._leader_or(node)
                 node.kill()
                 self._restart(node)
             case "stop":
@@ -77,6 +86,11 @@ class Nemesis:
                 self._later(50 * MILLISECOND, 6 * SECOND, node.resume)
             case "partition" | "one-way" | "isolate-leader":
                 self._partition(kind, node)
+            case "refuse":
+                self._refuse(self._leader_or(node))
+            case "reset":
+                self.world.say(f"{node.name}'s connections are reset")
+                reset_connections(node, list(self.world.nodes))
             case "cut-client":
                 self._cut_client(node)
             case "slow-disk":
@@ -148,8 +162,7 @@ class Nemesis:
         world, rng = self.world, self.rng
         names = [one.name for one in world.nodes.values()]
         if kind == "isolate-leader":
-            leaders = [one for one in self._living() if one.server is not None and one.server.raft.leading]
-            side = [rng.choice(leaders).name] if leaders else [node.name]
+            side = [self._leader_or(node).name]
         elif rng.random() < 0.4:
             side = [node.name]
         else:
@@ -161,10 +174,18 @@ class Nemesis:
         world.say(f"cut {','.join(side)} {'in' if inward else ''}{'out' if outward else ''}")
         self._later(300 * MILLISECOND, 6 * SECOND, lambda: self._restore_links(mine))
 
+    def _refuse(self, node: Node) -> None:
+        """Make a member refuse most or all of its peers, while its clients still reach it."""
+        others = [name for name in self.world.nodes if name != node.name and self.rng.random() < 0.85]
+        self.world.say(f"{node.name} refuses {','.join(others)}")
+        mine = refuse_connections(self.world, node, others)
+        self._later(300 * MILLISECOND, 6 * SECOND, lambda: self._restore_links(mine))
+
     def _restore_links(self, links: list[tuple[str, str]]) -> None:
         if self.world.faulty:  # after the fault phase, partitions are permanent
             for link in links:
                 self.world.network.cut.pop(link, None)
+                self.world.network.refusing.discard(link)
 
     def _cut_client(self, node: Node) -> None:
         world = self.world
@@ -196,7 +217,7 @@ class Nemesis:
     # -- The cluster
 
     def _transfer(self) -> None:
-        leaders = [one for one in self._living() if one.server is not None and one.server.raft.leading]
+        leaders = self._leaders()
         others = [one for one in self._living() if one.member_id]
         if leaders:
             request = MoveLeaderRequest(targetID=self.rng.choice(others).member_id)

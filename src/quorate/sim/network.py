@@ -44,6 +44,7 @@ class Network:
         self.rng = rng
         self.faults = LinkFaults()
         self.cut: dict[Link, None] = {}  # the links that drop everything
+        self.refusing: set[Link] = set()  # while these are cut, a dial is refused instead of timing out
         self._last: dict[Link, int] = {}  # when the newest message of a link arrives: they keep their order
 
     def linked(self, one: str, other: str) -> bool:

@@ -15,10 +15,12 @@ from quorate.server.shared.config import ServerConfig
 from quorate.sim.network import LinkFaults
 from quorate.storage.backend import BackendOptions
 
-NEMESES: Final = (
+_GENERAL: Final = (
     "crash", "crash-inside", "kill", "pause", "partition", "one-way", "isolate-leader", "slow-disk", "bad-disk",
     "clock-jump", "transfer", "members", "cut-client", "power-all", "kill-all", "left-behind", "stop", "quiet",
 )  # fmt: skip
+_FAILOVER: Final = ("kill-leader", "refuse", "reset")
+NEMESES: Final = (*_GENERAL, *_FAILOVER)
 """The kinds of faults, which `faults` implements."""
 
 MAX_LEARNERS: Final = 2
@@ -39,7 +41,7 @@ class Plan:
         self.members = rng.choice((1, 2, 3, 3, 3, 3, 4, 5)) if members == 0 else members
         self.duration_ns = duration_ns or rng.randrange(10, 25) * SECOND
         share = rng.choice((0.15, 0.3, 0.5))
-        self.faults = [name for name in NEMESES if rng.random() < (0.5 if name in ("members", "quiet") else share)]
+        self.faults = [name for name in _GENERAL if rng.random() < (0.5 if name in ("members", "quiet") else share)]
         self.fault_gap_ns = rng.choice((300, 1_000, 3_000)) * MILLISECOND
         self.links = _links(rng)
         self.tick_ns, self.election_ticks = rng.choice(
@@ -77,6 +79,7 @@ class Plan:
         self.admin = [name for name in ("defrag", "hash", "snapshot", "alarm", "status") if rng.random() < 0.5]
         self.durable_sample = 0.02
         self.links.buffer_bytes = rng.choice((0, 0, 5_000, 50_000))
+        self.faults += [name for name in _FAILOVER if rng.random() < share]
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs

@@ -22,6 +22,7 @@ from quorate.raft.types import Message
 from quorate.sched.limits import Limits
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
+from quorate.sim.network import Link
 from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.wire.endpoint import Endpoint, TransportStats
@@ -173,10 +174,13 @@ class Port(Dialer):
         def refused(reason: str) -> None:
             self.loop.call(lambda: dialled.refused(reason))
 
-        if target is not None and not world.network.linked(node.name, target.name):
-            clock.later(_DIAL_NS, lambda: refused("i/o timeout"))
-            return
         trip_ns = 2 * world.network.faults.delay_ns
+        if target is not None and not world.network.linked(node.name, target.name):
+            if (node.name, target.name) in world.network.refusing:
+                clock.later(trip_ns, lambda: refused("connection refused"))
+            else:
+                clock.later(_DIAL_NS, lambda: refused("i/o timeout"))
+            return
 
         def connected() -> None:
             port = self.port_at(url)
@@ -245,6 +249,23 @@ class WireTransport(Network):
         for message in messages:
             self.world.observer.record_sent(self.node, message)
         super().send(messages)
+
+
+def reset_connections(node: Node, others: list[str]) -> None:
+    """Break a member's connections with the named members."""
+    transport = None if node.components is None else node.components.transport
+    if isinstance(transport, WireTransport):
+        for end in list(transport.port.ends):
+            if end.other.port.node.name in others:
+                end.cut()
+
+
+def refuse_connections(world: World, node: Node, others: list[str]) -> list[Link]:
+    """Make a running member look dead to `others`, as a rejecting firewall does. Return the links that were cut."""
+    links = world.network.isolate(node.name, others)
+    world.network.refusing.update(links)
+    reset_connections(node, others)
+    return links
 
 
 def answer_probe(request: HttpRequest, reply: HttpReply) -> None:
