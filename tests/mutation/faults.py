@@ -488,7 +488,7 @@ HISTORY: Final = (
         "early-leader-ends-leases",
         "A leader that was elected early expires a lease that the old leader has renewed since.",
         Suite("tests/sim/test_failover.py -k old_leader_renews"),
-        (Edit("server/cluster/leasing.py", "1 if self._raft.sole_voter else 2", "1"),),
+        (Edit("server/cluster/leasing.py", "self._is_first_leader() else 2", "self._is_first_leader() else 1"),),
     ),
     Fault(
         "reset-taken-for-death",

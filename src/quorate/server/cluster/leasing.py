@@ -30,6 +30,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.consensus.leader_requests import RETRY_NS, Counts, LeaderRequest, LeaderRequests
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.history.evidence import BOOTSTRAP_TERM
 from quorate.server.kv.authorizer import Authorizer
 from quorate.server.read.reads import Reads
 from quorate.server.shared.components import ServerComponents
@@ -71,6 +72,7 @@ class Leasing:
         self._lessor = components.lessor
         self._transport = components.transport
         self._stats = components.stats
+        self._node = components.node
         self._raft = raft
         self._applier = applier
         self._proposer = proposer
@@ -119,16 +121,22 @@ class Leasing:
 
         A deposed leader can renew leases for two election timeouts after it last heard from a quorum. After a fast
         failover or a transfer, almost none of that time has passed. A leader cannot tell whether its voters, or those
-        of its predecessor, voted early, so it always extends leases by both timeouts.
+        of its predecessor, voted early, so every successor extends leases by both timeouts.
         """
         self._unverified = False
-        elections = 1 if self._raft.sole_voter else 2
+        elections = 1 if self._raft.sole_voter or self._is_first_leader() else 2
         self._lessor.promote(elections * self._config.election_ns, self._loop.monotonic_ns())
         self._settle()
         early = self._early
         self._early = []
         for renewal in early:
             self._renew_leading(renewal)  # its grant may be among the committed entries that follow
+
+    def _is_first_leader(self) -> bool:
+        """Return whether no earlier leader has committed an entry, which it must do before it renews a lease."""
+        log = self._node.raft.log
+        _, previous_term = log.find_conflict_by_term(self._applier.applied_index, self._raft.term - 1)
+        return previous_term == BOOTSTRAP_TERM
 
     def _settle(self) -> None:
         """Set the expiry of some leases after a promotion, and schedule the rest."""
