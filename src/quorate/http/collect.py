@@ -56,7 +56,7 @@ FAMILIES = {
     "quorate_server_entries_total": ("counter", "The total number of Raft log entries written to the WAL."),
     "quorate_server_syncs_total": (
         "counter",
-        "The total number of WAL fsyncs. The 'where' label is inline (event loop) or worker (thread).",
+        "The total number of WAL fsyncs. The 'where' label is inline (ended while the loop waited) or worker.",
     ),
     "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
 }
