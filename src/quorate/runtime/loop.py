@@ -203,9 +203,10 @@ class UvLoop(Loop):
                     self._awaited = None
                     self._awaited_error = outcome[2]
                     self._awaited_ended.release()
-                    continue
-                self._outcomes.append(outcome)
-                first = len(self._outcomes) == 1
+                    first = False
+                else:
+                    self._outcomes.append(outcome)
+                    first = len(self._outcomes) == 1
             if first:
                 # One wakeup delivers all outcomes that accumulate before the loop runs.
                 try:
