@@ -279,8 +279,8 @@ HISTORY: Final = (
         (
             Edit(
                 "server/consensus/durable_log.py",
-                "        self._wal.save(state, entries)",
-                "        self._wal.save(state and HardState(state.term, 0, state.commit), entries)",
+                "        self._wal.buffer(state, entries)",
+                "        self._wal.buffer(state and HardState(state.term, 0, state.commit), entries)",
             ),
         ),
     ),

@@ -1,13 +1,13 @@
 """The write-ahead log (WAL), in etcd's format (etcd: server/storage/wal/wal.go).
 
-`Wal.create` creates a WAL, and `Wal.open` reads one and continues it. `save` frames a batch and writes it in one call,
-and `sync` makes it durable. Nothing that depends on a batch may leave the member before that. As in etcd, a hard state
-that changes only the commit index is held in memory until the next write.
+`Wal.create` creates a WAL, and `Wal.open` reads one and continues it. `buffer` frames a batch in memory, and `sync`
+writes it in one call and makes it durable. Nothing that depends on a batch may leave the member before that. As in
+etcd, a hard state that changes only the commit index is held in memory until the next write.
 
-Threads: `sync` and `save_snapshot` block on the disk and may run in another thread. No other method except `release_to`
-may be called meanwhile. When a segment is full, `sync` also cuts it: it ends the segment and starts the next one. This
-takes several times as long as a plain fsync, and `cut_due` announces it. etcd cuts in `save`; cutting in `sync` keeps
-the wait off the event loop. A segment can exceed SEGMENT_BYTES by what is saved before the next `sync`.
+Threads: every method except `buffer` blocks on the disk, so a serving member calls them in worker threads. Only
+`release_to` may run at the same time as another method. When a segment is full, `sync` also cuts it: it ends the
+segment and starts the next one. This takes several times as long as a plain fsync, and `cut_due` announces it. A
+segment can exceed SEGMENT_BYTES by what is saved before the next `sync`.
 
 Errors: after any OSError the WAL rejects further calls. It is unknown what the failed call wrote, and a second
 fdatasync may succeed although the first one lost pages. The member must stop, and recovers at the next start.
@@ -45,7 +45,7 @@ from quorate.storage.wal_record import (
     wal_name,
 )
 
-_HELD_BYTES_MAX: Final = 64 * 1024
+_JOIN_BYTES: Final = 1024  # up to this average size, joining parts is cheaper than passing each to the kernel
 _SMALL_BYTES: Final = 16 * 1024  # for larger writes, the zeros cost more than the metadata
 _ZEROS_BYTES: Final = 128 * 1024
 _COPY_BYTES: Final = 1 << 20
@@ -88,8 +88,6 @@ class Wal:
         self.fsync_seconds: Histogram = Histogram(DISK_SECONDS)
         self.write_seconds: Histogram = Histogram(DISK_SECONDS)
         self.bytes_written: int = 0
-        self.cut_due: bool = False
-        self.skips_fsync: bool = options.unsafe_no_fsync
         self._disk: Disk = disk
         self._log: Log = log
         self._options: WalOptions = options
@@ -251,24 +249,30 @@ class Wal:
 
     # -- writing
 
-    def save(self, state: HardState | None, entries: list[Entry]) -> None:
-        """Append entries, then the hard state if it is not empty. Durable after the next `sync`. Raises OSError.
+    @property
+    def cut_due(self) -> bool:
+        """Whether the next `sync` will cut the segment."""
+        return self.offset + self._framer.size >= self._options.segment_bytes
 
-        If there are no entries and only the commit index has changed, the state is buffered until the next write. After
-        saving entries, call `sync` before saving more. Otherwise readers may mistake a torn tail for corruption (see
-        `wal_tail`).
+    def buffer(self, state: HardState | None, entries: list[Entry]) -> None:
+        """Append entries, then the hard state if it is not empty, in memory. Durable after the next `sync`.
+
+        After entries, call `sync` before appending more. Otherwise readers may mistake a torn tail for corruption (see
+        `wal_tail`). Raises OSError if the WAL has failed.
         """
         self._check()
-        must_write = bool(entries)
         if entries:
             self._framer.add_entries(entries)
             self._last_index = max(self._last_index, entries[len(entries) - 1].index)
         if state is not None and not state.is_empty():
-            last = self._state
-            must_write = must_write or state.term != last.term or state.vote != last.vote
             self._state = state
             self._framer.add_state(state)
-        if must_write or self._framer.size > _HELD_BYTES_MAX:
+
+    def save(self, state: HardState | None, entries: list[Entry]) -> None:
+        """Like `buffer`, but write at once, unless only the commit index has changed. Raises OSError."""
+        last = self._state
+        self.buffer(state, entries)
+        if entries or self._state.term != last.term or self._state.vote != last.vote:
             self._flush()
 
     def sync(self) -> None:
@@ -300,17 +304,21 @@ class Wal:
         clock = self._options.clock
         start = clock()
         self._failed = True  # stays set if the write fails
+        parts = self._framer.take_parts()
         end = self.offset + size
         if end > self._zeroed and size <= _SMALL_BYTES and end < self._options.segment_bytes:
             self._zeroed = min(end + _ZEROS_BYTES, self._options.segment_bytes)
-            self._framer.parts.append(bytes(self._zeroed - end))
-        self._segments[-1].write_at(self._framer.take(), self.offset)
+            parts.append(bytes(self._zeroed - end))
+            end = self._zeroed
+        length = end - self.offset
+        if length > _JOIN_BYTES * len(parts):
+            self._segments[-1].write_parts(parts, length, self.offset)
+        else:
+            self._segments[-1].write_at(b"".join(parts), self.offset)
         self._failed = False
         self.write_seconds.observe((clock() - start) / 1e9)
         self.offset += size
         self.bytes_written += size
-        if self.offset >= self._options.segment_bytes:
-            self.cut_due = True
 
     def _sync_tail(self) -> None:
         if self._options.unsafe_no_fsync:
@@ -352,7 +360,6 @@ class Wal:
         self._disk.sync_dir(self.path)
         segment.path = path
         self._failed = False
-        self.cut_due = False
         self._log.info(_CALLER, "created a new WAL segment", path=path)
         self._prepare_spare()
 

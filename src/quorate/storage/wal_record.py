@@ -89,12 +89,16 @@ class Framer:
 
     def __init__(self, crc: int) -> None:
         self.crc: int = crc
-        self.parts: list[bytes] = []
+        self.parts: list[bytes | memoryview] = []
         self.size: int = 0
 
     def take(self) -> bytes:
         """Return and forget what was framed."""
-        framed = b"".join(self.parts)
+        return b"".join(self.take_parts())
+
+    def take_parts(self) -> list[bytes | memoryview]:
+        """Like `take`, without copying the data."""
+        framed = self.parts
         self.parts = []
         self.size = 0
         return framed
@@ -120,7 +124,7 @@ class Framer:
         self._add(_fields(CRC, self.crc, -1), b"")
 
     def _add(self, head: bytes, rest: bytes) -> None:
-        """Frame the record that consists of these two parts. `rest` is not copied before `take`."""
+        """Frame the record that consists of these two parts. `rest` is not copied."""
         length = len(head) + len(rest)
         pad = -length & 7
         parts = self.parts

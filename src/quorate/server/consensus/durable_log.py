@@ -1,7 +1,7 @@
-"""Writes Raft entries to the in-memory log and the WAL, and runs the fsyncs in the WAL thread.
+"""Writes Raft entries to the in-memory log and the WAL, whose write and fsync are one job in the WAL thread.
 
 While recent fsyncs have been fast, the loop waits for the next one, but for no longer than `sync_inline_ns`. An fsync
-that ends in that time is called inline. Nothing is written to the WAL while an fsync runs.
+that ends in that time is called inline. Nothing is added to the WAL while an fsync runs.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ class DurableLog:
             raise CorruptError("raft log", -1, text)
 
     def save(self, state: HardState | None, entries: list[Entry]) -> None:
-        """Write new state and entries. The next fsync makes them durable."""
+        """Add new state and entries in memory. The next `sync` writes them and makes them durable."""
         if entries:
             self.durable_index = min(self.durable_index, entries[0].index - 1)
             self._stats.entries_total += len(entries)
-        self._wal.save(state, entries)
+        self._wal.buffer(state, entries)
         if state is not None:
             self._storage.set_hard_state(state)
         if entries:
@@ -64,7 +64,7 @@ class DurableLog:
         """Write a snapshot's record, unless the leader has sent a newer one meanwhile. Returns as `sync` does."""
         if record.index < self._storage.snapshot().index:
             return True
-        return self._start(partial(self._timed_snapshot, record), [], done)
+        return self._start(partial(self._timed_sync, record), [], done)
 
     def restart_after_snapshot(self, snapshot: Snapshot, state: HardState | None, entries: list[Entry]) -> None:
         """Restart the in-memory log after a snapshot from the leader. All arguments are already durable in the WAL."""
@@ -95,12 +95,10 @@ class DurableLog:
     def _start(self, job: Callable[[], int], entries: list[Entry], done: Done) -> bool:
         started_ns = self.fsyncs.started_ns = self._loop.monotonic_ns()
         inline = self._is_short(entries)
-        if not inline:
-            self._loop.sync(job, done)
-        elif self._wal.skips_fsync:
-            job()
-        else:
+        if inline:
             inline = self._loop.sync_within(self._inline_ns, job, done)
+        else:
+            self._loop.sync(job, done)
         if inline:
             self.synced(entries, self._loop.monotonic_ns() - started_ns)
             self._stats.syncs_inline_total += 1
@@ -109,14 +107,12 @@ class DurableLog:
             self._stats.syncs_worker_total += 1
         return inline
 
-    def _timed_snapshot(self, record: WalSnapshot) -> int:
+    def _timed_sync(self, record: WalSnapshot | None = None) -> int:
         started_ns = self._loop.monotonic_ns()
-        self._wal.save_snapshot(record)
-        return self._loop.monotonic_ns() - started_ns
-
-    def _timed_sync(self) -> int:
-        started_ns = self._loop.monotonic_ns()
-        self._wal.sync()
+        if record is None:
+            self._wal.sync()
+        else:
+            self._wal.save_snapshot(record)
         return self._loop.monotonic_ns() - started_ns
 
     def synced(self, entries: list[Entry], took_ns: int) -> None:
