@@ -62,7 +62,7 @@ def test_follower_with_stalled_wal_forwards_renewals(record: str) -> None:
     assert server.applier.applied_index == applied
 
 
-def test_leader_with_stalled_wal_is_replaced_and_stops_renewing() -> None:
+def test_leader_with_stalled_wal_is_replaced_and_forwards_renewals() -> None:
     world, old, follower = cluster_with_lease()
     stall(old)
     put(old, WriteCounter())
@@ -72,6 +72,10 @@ def test_leader_with_stalled_wal_is_replaced_and_stops_renewing() -> None:
         wait(world, 10 * MILLISECOND)
     answers = WriteCounter()
     put(follower, answers)
-    assert not renews(world, old)
+    stale = old.server.lessor.lookup(LEASE)
+    assert stale is not None
+    expiry_ns = stale.expiry_ns
+    assert renews(world, old)
+    assert stale.expiry_ns == expiry_ns
     assert renews(world, follower)
     assert answers.done == 1

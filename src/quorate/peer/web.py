@@ -97,7 +97,7 @@ class PeerWeb(HttpHandler):
         except DecodeError:
             reply.error(400, "error unmarshalling request")
             return
-        if not self._server.raft.leading:
+        if not self._server.raft.leads_now():
             reply.error(400, NOT_PRIMARY)
             return
         # After the timeout response, a late result is discarded.

@@ -122,7 +122,7 @@ class Server(RaftEvents):
 
         self.proposer = Proposer(components, self.raft, self.applier, self.auth, self.access, quota)
         self.reads = Reads(components, self.raft, self.applier, self._headers, self.authorizer, responses)
-        self._leader_requests = LeaderRequests(components.loop, self.raft, config.request_timeout_ns)
+        self._leader_requests = LeaderRequests(components, self.raft)
         self.leasing = Leasing(
             components, self.raft, self.applier, self.proposer, self.reads, self.authorizer, self._leader_requests, ids
         )

@@ -7,7 +7,7 @@ the lessor reports the lease again.
 
 After the process has stalled, another member may be the leader. It may have renewed a lease that has expired here (etcd
 issue 15247), and it would not know of renewals made here. Leadership is therefore verified with a read index before
-anything is revoked or renewed again. The same applies if Raft has deposed this leader during a slow fsync.
+anything is revoked or renewed again. A leader that Raft has deposed during a slow fsync forwards renewals.
 
 Source: etcd server/etcdserver/server.go (revokeExpiredLeases) and v3_server.go (LeaseRenew).
 """
@@ -248,7 +248,7 @@ class Leasing:
             return
 
         renewal = _Renewal(lease_id, then, self._loop.monotonic_ns() + self._config.request_timeout_ns)
-        if self._raft.leading:
+        if self._raft.leads_now():
             self._renew_leading(renewal)
         else:
             self._renew_elsewhere(renewal)

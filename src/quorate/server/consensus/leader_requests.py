@@ -16,9 +16,9 @@ from functools import partial
 from typing import Final
 
 from quorate.errors import NO_LEADER, STOPPED, TIMEOUT, RpcError
-from quorate.interfaces import Loop
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.shared.components import ServerComponents
 
 RETRY_NS: Final = 50_000_000
 BATCH_SIZE: Final = 100
@@ -46,12 +46,14 @@ class LeaderRequest:
 
 
 class LeaderRequests:
-    """Routes requests to the leader. `limit_ns` is the timeout of each request."""
+    """Routes requests to the leader."""
 
-    def __init__(self, loop: Loop, raft: RaftLoop, limit_ns: int) -> None:
-        self._loop = loop
+    def __init__(self, components: ServerComponents, raft: RaftLoop) -> None:
+        self._loop = components.loop
+        self._member_id = components.member_id
+        self._core = components.node.raft  # unlike the Raft loop, it learns of a new leader while the WAL is stalled
         self._raft = raft
-        self._limit_ns = limit_ns
+        self._limit_ns = components.config.request_timeout_ns
         self._in_flight: dict[LeaderRequest, None] = {}  # forwarded and not yet answered
         self._waiting: list[LeaderRequest] = []  # for a leader, or for the next retry
         self._due: deque[LeaderRequest] = deque()
@@ -77,7 +79,7 @@ class LeaderRequests:
         self._loop.soon(self._follow)
 
     def _follow(self) -> None:
-        leader = self._raft.leader
+        leader = self._core.lead
         if leader == 0:
             return
         late = [request for request in self._in_flight if request.asked != leader]
@@ -101,12 +103,12 @@ class LeaderRequests:
 
     def _resume(self, request: LeaderRequest) -> None:
         """Send a request to the current leader."""
-        leader = self._raft.leader
+        leader = self._core.lead
         if self._over():
             request.fail(STOPPED)
-        elif self._raft.leading:
+        elif self._raft.leads_now():
             request.here()
-        elif leader == 0:
+        elif leader in (0, self._member_id):
             self._again(request)
         else:
             request.asked = leader
@@ -117,7 +119,7 @@ class LeaderRequests:
     def _again(self, request: LeaderRequest) -> None:
         """Retry shortly, or when there is a leader. Fail the request if its deadline is too close."""
         if self._loop.monotonic_ns() + RETRY_NS >= request.deadline_ns:
-            request.fail(NO_LEADER if self._raft.leader == 0 else TIMEOUT)
+            request.fail(NO_LEADER if self._core.lead == 0 else TIMEOUT)
             return
         self._waiting.append(request)
         self._arm()
@@ -131,7 +133,7 @@ class LeaderRequests:
         """Retry all waiting requests if there is a leader, and otherwise only those about to time out."""
         self._armed = False
         waiting = self._waiting
-        last_ns = _ALWAYS if self._raft.leader != 0 or self._over() else self._loop.monotonic_ns() + RETRY_NS
+        last_ns = _ALWAYS if self._core.lead != 0 or self._over() else self._loop.monotonic_ns() + RETRY_NS
         self._waiting = [request for request in waiting if request.deadline_ns > last_ns]
         self._enqueue([request for request in waiting if request.deadline_ns <= last_ns])
         self._arm()
