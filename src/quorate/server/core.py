@@ -307,7 +307,7 @@ class Server(RaftEvents):
             self._closing = True
             raft.close()
             self._fail_all(errors.STOPPED)
-            self.backend.commit(self._close)
+            self.history.when_stored(lambda: self.backend.commit(self._close))
 
     def _close(self) -> None:
         """Close the files after the last commit."""

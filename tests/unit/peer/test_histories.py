@@ -23,13 +23,17 @@ def settled() -> tuple[PeerCluster, str, str]:
     return cluster, leader, next(name for name in NAMES if name != leader)
 
 
-def catch_up_by_snapshot(cluster: PeerCluster, leader: str, follower: str) -> None:
+def fall_behind(cluster: PeerCluster, leader: str, follower: str) -> None:
     cluster.partitioned.add(follower)
     cluster.loop.advance(12 * SECOND)
     for _ in range(120):
         cluster.wait(cluster.put(leader, b"new-key"))
     cluster.loop.advance(SECOND)
     cluster.partitioned.clear()
+
+
+def catch_up_by_snapshot(cluster: PeerCluster, leader: str, follower: str) -> None:
+    fall_behind(cluster, leader, follower)
     cluster.loop.run_until(cluster.converged)
     assert cluster.networks[follower].snapshots_received
 
@@ -96,6 +100,22 @@ def test_old_database_is_kept_only_after_a_sign_and_if_there_is_room(case: str) 
     catch_up_by_snapshot(cluster, leader, follower)
     kept = disk.read(COPY) if disk.exists(COPY) else b""
     assert (b"old-key" in kept, b"new-key" in kept) == (case == "no id", False)
+
+
+def test_snapshot_is_not_stored_unless_the_old_id_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, leader, follower = settled()
+    for name in set(NAMES) - {follower}:
+        cluster.servers[name].history.after_snapshot("")
+    errors: list[BaseException] = []
+    monkeypatch.setattr(cluster.loop, "fatal", errors.append)  # a real storage thread also goes on with its queue
+    disk = cluster.disks[follower]
+    disk.fail("remove", path="history")
+    fall_behind(cluster, leader, follower)
+    before = set(disk.list_dir("d/member/snap"))
+    cluster.loop.run_until(lambda: bool(errors))
+    cluster.loop.advance(SECOND)
+    (added,) = set(disk.list_dir("d/member/snap")) - before
+    assert added.endswith(".snap.db")
 
 
 @pytest.mark.parametrize("third", ["no id", "has the id", "down"])

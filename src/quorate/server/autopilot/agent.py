@@ -40,6 +40,8 @@ class Agent:
         self._defragmented = 0
         self._committing = False
         self._puts = 0  # the store's counter at the previous tick
+        self._disk_free = self._free_space()  # measured again after each poll, in the storage thread
+        self._measuring = False
 
     def respond(self, poll: Poll) -> MemberReport | None:
         """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
@@ -57,7 +59,20 @@ class Agent:
         self._ticket, self._ticket_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._ticket
+        if not self._measuring:
+            self._measuring = True
+            components.loop.work(self._free_space, self._measured)
         return report
+
+    def _free_space(self) -> int:
+        try:
+            return self._components.disk.free_space(self._components.backend.path)
+        except OSError:
+            return 0
+
+    def _measured(self, free: object, _error: BaseException | None) -> None:
+        self._measuring = False
+        self._disk_free = free if isinstance(free, int) else 0
 
     def _finished(self, ticket: int, deleted: int, error: Exception | None) -> None:
         self.defragmenting = False
@@ -70,10 +85,6 @@ class Agent:
     def report(self) -> MemberReport:
         """Return this member's state, without a ticket."""
         components = self._components
-        try:
-            disk_free = components.disk.free_space(components.backend.path)
-        except OSError:
-            disk_free = 0
         # Nothing shows how full the pages are in a file from an earlier process or from the leader.
         known = components.backend.defragmented
         deleted = components.store.compactor.bytes_deleted - self._defragmented if known else components.backend.size()
@@ -85,7 +96,7 @@ class Agent:
             in_use=components.backend.size_of_data(),
             quota=self._quota.limit_bytes,
             refused_cost=self._quota.refused_cost,
-            disk_free=disk_free,
+            disk_free=self._disk_free,
             compact_revision=components.store.compact_rev,
             compacting=self.compacting(),
             deleted=deleted,

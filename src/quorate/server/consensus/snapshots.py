@@ -90,6 +90,7 @@ class Snapshots:
         self.busy = False
         self.wanted = False  # take a snapshot even if few entries have been applied
         self._purging = 0  # purges in progress
+        self._releasing = 0  # releases of WAL segments in progress
         self._closed = False
         self._waiting: list[BuiltCallback] = []  # callbacks that wait for a commit to begin
         self._serving: list[BuiltCallback] = []  # callbacks that get `_made` and a view from the current commit
@@ -148,7 +149,7 @@ class Snapshots:
 
     def recorded(self, record: WalSnapshot) -> None:
         """Release the WAL segments and Raft entries that the snapshot replaces."""
-        self._wal.release_to(record.index)
+        self._release_wal(record.index)
         self._log.info(_CALLER, "saved snapshot", **{"snapshot-index": record.index})
         if self._compact(record.index):
             self._log.info(_CALLER, "compacted Raft logs", **{"compact-index": self._storage.first_index() - 1})
@@ -249,7 +250,7 @@ class Snapshots:
 
         def store() -> None:
             self._history.before_snapshot(sender)
-            received.start(state, entries, self.times)
+            self._history.when_stored(partial(received.start, state, entries, self.times))
 
         if len(self._received) == 1:
             OldDatabase(self._components, received.path, store).check(self._history.id, sender)
@@ -261,7 +262,7 @@ class Snapshots:
         self._history.after_snapshot(sender)
         if len(self._received) == 1:
             self._received[0].load()
-        self.events.snapshot_stored()  # last, because Raft may have the next snapshot ready
+        self._history.when_stored(self.events.snapshot_stored)  # last, because Raft may have the next snapshot ready
 
     def _loaded(self, path: str) -> None:
         """Replace the database. A Ready may be in flight, but none has entries to apply until `snapshot_installed`."""
@@ -298,15 +299,24 @@ class Snapshots:
             self._cluster.adopt(stored_membership(snapshot))
         self._applier.membership.note_removal()
         self.index = max(self.index, snapshot.index)
-        self._wal.release_to(snapshot.index)
+        self._release_wal(snapshot.index)
         self._transport.reset_peers({member.id: member.peer_urls for member in self._cluster.member_list()})
         self._log.info(_CALLER, "applied snapshot", **{"snapshot-index": snapshot.index})
 
     # -- Old files
 
+    def _release_wal(self, index: int) -> None:
+        self._releasing += 1
+        self._loop.work(partial(self._wal.release_to, index), self._released)
+
+    def _released(self, _result: object, error: BaseException | None) -> None:
+        self._releasing -= 1
+        if error is not None:
+            self._loop.fatal(error)
+
     def idle(self) -> bool:
-        """Return whether no snapshot or purge is in progress."""
-        return not self.busy and self._purging == 0
+        """Return whether no snapshot, release or purge is in progress."""
+        return not self.busy and self._releasing == 0 and self._purging == 0
 
     def close(self) -> None:
         """Stop purging. A purge removes unlocked files, and the WAL is about to release its locks."""

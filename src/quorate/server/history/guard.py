@@ -3,6 +3,9 @@
 A member computes its ID if its log still begins at the bootstrap or restore. Otherwise it reads the ID from its file,
 or learns it from a leader whose log matches its own, or whose snapshot it installs.
 
+A new ID takes effect at once, and is written in the storage thread. Snapshot files are written in that thread too, so
+the ID is durable before a snapshot replaces the entry that it came from.
+
 The transport calls `heard` with the sender's ID before it delivers messages, and then `admits` for each message.
 A verdict on a peer is never stored. It ends when the peer reports another ID, for example after it was emptied.
 """
@@ -11,6 +14,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.errors import UNAVAILABLE, WAITING, RpcError
@@ -53,6 +57,7 @@ class HistoryGuard:
         self.snapshot_id = ""  # of the sender of the latest snapshot
         self.on_id: Callable[[], None] | None = None  # called when `id` has changed
         self.on_refusal: list[Callable[[], None]] = []  # called when this member stops serving
+        self._waiting: list[Callable[[], None]] | None = None  # for the latest write of the file, while it runs
         self._peer_ids: dict[int, str] = {}
         self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
         self._leading_ticks = 0  # for how long such heartbeats have kept arriving
@@ -94,7 +99,10 @@ class HistoryGuard:
             self._set_id(UNRECORDED)
 
     def before_snapshot(self, sender: str) -> None:
-        """Prepare for a snapshot to become durable. A crash must not leave one history's data with another's ID."""
+        """Prepare for a snapshot, which may be stored once `when_stored` calls back.
+
+        A crash must not leave one history's data with another's ID.
+        """
         keep = self.searching or sender == self.id  # a member that is searching ignores its file after a crash
         self.searching = False
         self._set_id(sender if keep else "")
@@ -108,16 +116,34 @@ class HistoryGuard:
             return
         self.id = history
         self._unanimous_since = (0, 0)
-        try:
-            self._file.write(history)
-        except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise
-            self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
+        self._waiting = []
+        self._components.loop.work(partial(self._file.write, history), partial(self._written, self._waiting))
         for peer_id in self._peer_ids:
             self._compare(peer_id)
-        if self.on_id is not None:
+        if self.on_id is None:
+            return
+        if history == UNRECORDED:  # no log can provide it again after a crash
+            self.when_stored(self.on_id)
+        else:
             self.on_id()
+
+    def _written(self, waiting: list[Callable[[], None]], _result: object, error: BaseException | None) -> None:
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+            self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
+        elif error is not None:
+            self._components.loop.fatal(error)
+            return
+        if waiting is self._waiting:
+            self._waiting = None
+        for then in waiting:
+            then()
+
+    def when_stored(self, then: Callable[[], None]) -> None:
+        """Call back once the current ID is durable, or a full disk has prevented that."""
+        if self._waiting is None:
+            then()
+        else:
+            self._waiting.append(then)
 
     # -- Peers
 

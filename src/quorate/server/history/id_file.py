@@ -14,7 +14,7 @@ from quorate.storage.snapfile import HISTORY_FILE
 
 
 class IdFile:
-    """One member's file. It is written about once in the life of a data directory, so the methods block."""
+    """One member's file. The methods block."""
 
     def __init__(self, disk: Disk, snap_dir: str, cluster_id: int, member_id: int) -> None:
         self.path = f"{snap_dir}/{HISTORY_FILE}"
