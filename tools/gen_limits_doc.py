@@ -317,8 +317,8 @@ def scheduling() -> list[str]:
         text(f"""An iteration of the event loop has a deadline of {duration(limits.ITERATION_NS)}. After it, all work
             except consensus shrinks to steps of {duration(limits.STEP_NS)}. `quorate_loop_step_seconds` shows how long
             single steps take."""),
-        text(f"""While writes follow each other closely, the leader tells followers of a commit with the next entries,
-            or after {duration(limits.DEFER_NS)} at most."""),
+        text(f"""A busy leader asks one quorum to confirm a linearizable read, and all members after
+            {duration(limits.DEFER_NS)} at most."""),
         table(
             ("Priority", "Work", "Time per iteration"),
             ("consensus", "Raft, apply, peer connections, lease timers", f"slices of {consensus}"),

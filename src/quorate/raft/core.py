@@ -161,9 +161,9 @@ class Raft:
         self.uncommitted_size: int = 0
         """An estimate of the data size of the leader's uncommitted entries; kept only when it is limited."""
         self.may_defer: bool = False
-        """The caller allows a leader to defer messages, and will call `send_deferred` soon. See `thrift`."""
+        """The caller allows a leader to defer heartbeats, and will call `send_deferred` soon. See `thrift`."""
         self.deferred: bool = False
-        """A message has been deferred since the last `send_deferred`."""
+        """A heartbeat has been deferred since the last `send_deferred`."""
         self.acknowledged: int = 0
         """The index in this follower's latest acknowledgement to the leader of this term."""
         self.election_elapsed: int = 0

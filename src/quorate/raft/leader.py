@@ -112,9 +112,6 @@ def _propose(raft: Raft, message: Message) -> None:
     if not append_entries(raft, entries):
         raft.pending_conf_index = pending
         raise ProposalDropped
-    proposer = raft.tracker.progress.get(message.frm)
-    if proposer is not None:
-        proposer.awaited = index
     broadcast_append(raft)
 
 
@@ -205,7 +202,6 @@ def _reply_read(raft: Raft, request: Message, index: int) -> None:
         context = request.entries[0].data
         raft.read_states.append(ReadState(index, b"" if context is None else context))
     else:
-        thrift.announce_for_read(raft, request.frm, index)
         raft.send(Message(MSG_READ_INDEX_RESP, to=request.frm, index=index, entries=request.entries))
 
 
@@ -279,11 +275,9 @@ def _accepted(raft: Raft, message: Message, progress: Progress) -> None:
         progress.inflights.free_to(index)
     if maybe_commit(raft):
         release_reads(raft)
-        for member in raft.tracker.ids:
-            if member != raft.id:
-                thrift.announce_commit(raft, member, raft.tracker.progress[member])
+        broadcast_append(raft)
     elif message.frm != raft.id and progress.can_bump_commit(log.committed):
-        thrift.announce_commit(raft, message.frm, progress)
+        send_append(raft, message.frm)
     if message.frm == raft.id:
         return
     # Inflight capacity was freed, or probing ended: send as many appends as fit.

@@ -243,7 +243,7 @@ class RawNode:
         step(self.raft, Message(MSG_READ_INDEX, entries=[Entry(ENTRY_NORMAL, 0, 0, context)]))
 
     def send_deferred(self) -> None:
-        """Send the messages that were deferred while `raft.may_defer` was set, if they are still needed."""
+        """Send the heartbeats that were deferred while `raft.may_defer` was set, if they are still needed."""
         thrift.send_deferred(self.raft)
 
     def transfer_leader(self, to: int) -> None:

@@ -1,8 +1,8 @@
 """Sends fewer messages than etcd-io/raft does. With few requests in flight, their number decides the CPU time.
 
 In a cluster of three, etcd-io/raft takes eight messages for a write, and four for a read on the leader. These rules
-make that four and two. Entries are never delayed, and the quorums are the same. The peers need not know the rules, so
-they may be upstream members.
+make that six and two. Entries and the commit index are never delayed, because a follower's watchers wait for both.
+The quorums are the same. The peers need not know the rules, so they may be upstream members.
 
 With `Config.thrifty`:
 
@@ -11,41 +11,16 @@ With `Config.thrifty`:
 - The leader sends that empty append once per heartbeat interval, and not after each heartbeat that confirms a read.
 - A voter's read needs no heartbeats if that voter and the leader are a quorum (`confirms_itself`).
 
-While the caller sets `Raft.may_defer`, and until it calls `send_deferred`:
-
-- A new commit index waits for the next append, unless the follower's own clients wait for it.
-- The heartbeats for a read go only to the quorum that confirmed the previous read.
+While the caller sets `Raft.may_defer`, the heartbeats for a read go only to the quorum that confirmed the previous
+read. `send_deferred` sends them to the other members too.
 """
 
 from __future__ import annotations
 
 from quorate.raft.core import LEADER, Raft
-from quorate.raft.replication import broadcast_heartbeat, maybe_send_append, send_heartbeats
+from quorate.raft.replication import broadcast_heartbeat, send_heartbeats
 from quorate.raft.tracker import REPLICATE, Progress
 from quorate.raft.types import Message
-
-
-def _defers(raft: Raft) -> bool:
-    # A member must learn that its removal is committed before the leader applies it and disconnects.
-    return raft.may_defer and raft.pending_conf_index < raft.log.applied
-
-
-def announce_commit(raft: Raft, to: int, progress: Progress) -> None:
-    """Tell a peer of a new commit index, now or with a later message."""
-    if _defers(raft) and progress.state == REPLICATE and progress.awaited <= progress.sent_commit:
-        raft.deferred = True
-        maybe_send_append(raft, to, progress, False)
-    else:
-        maybe_send_append(raft, to, progress, True)
-
-
-def announce_for_read(raft: Raft, to: int, index: int) -> None:
-    """Make sure that a peer can apply the entries up to the index of its read."""
-    progress = raft.tracker.progress.get(to)
-    if progress is not None and raft.deferred:
-        progress.awaited = max(progress.awaited, index)
-        if progress.can_bump_commit(index):
-            maybe_send_append(raft, to, progress, True)
 
 
 def checks_for_loss(raft: Raft, progress: Progress) -> bool:
@@ -71,7 +46,7 @@ def confirms_itself(raft: Raft, request: Message) -> bool:
 def confirm_reads(raft: Raft) -> None:
     """Send the heartbeats for the reads that have just been queued."""
     quorum = raft.read_only.quickest
-    if quorum and _defers(raft) and all(member in raft.tracker.progress for member in quorum):
+    if quorum and raft.may_defer and all(member in raft.tracker.progress for member in quorum):
         raft.deferred = True
         send_heartbeats(raft, quorum)
     else:
@@ -79,13 +54,7 @@ def confirm_reads(raft: Raft) -> None:
 
 
 def send_deferred(raft: Raft) -> None:
-    """Send the commit index to the peers that lack it, and heartbeats to all if a read is still unconfirmed."""
+    """Send heartbeats to all peers if a read is still unconfirmed."""
     raft.deferred = False
-    if raft.role != LEADER:
-        return
-    for member in raft.tracker.ids:
-        progress = raft.tracker.progress[member]
-        if member != raft.id and progress.can_bump_commit(raft.log.committed):
-            maybe_send_append(raft, member, progress, True)
-    if raft.read_only.heartbeat_context() is not None:
+    if raft.role == LEADER and raft.read_only.heartbeat_context() is not None:
         broadcast_heartbeat(raft)

@@ -92,8 +92,6 @@ class Progress:
         """In snapshot: the index of the snapshot that was sent."""
         self.sent_commit: int = 0
         """The highest commit index in a message to the peer. It may be lost on the way; heartbeats repeat it."""
-        self.awaited: int = 0
-        """The peer's clients wait for it to apply the entries up to this index."""
         self.resend_due: bool = True
         """A heartbeat interval has begun since the peer was last checked for lost appends."""
 
@@ -104,7 +102,6 @@ class Progress:
         copy.paused_flow = self.paused_flow
         copy.pending_snapshot = self.pending_snapshot
         copy.sent_commit = self.sent_commit
-        copy.awaited = self.awaited
         return copy
 
     def _enter(self, state: int) -> None:

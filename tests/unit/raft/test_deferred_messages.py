@@ -9,7 +9,7 @@ from tests.unit.raft.group import Group
 
 
 def busy(count=3, thrifty=True, learners=None):
-    """Return a group whose leader, member 1, has served a write and a read. If `thrifty`, it may defer messages."""
+    """Return a group whose leader, member 1, has served a write and a read. If `thrifty`, it may defer heartbeats."""
     group = Group(count, learners, thrifty=thrifty)
     group.elect(1)
     group[1].raft.may_defer = thrifty
@@ -41,32 +41,26 @@ def commits(group):
     return [member.raft.log.committed for member in group.members.values()]
 
 
-@pytest.mark.parametrize(("thrifty", "per_write", "per_read"), [(False, 8, 4), (True, 4, 2)])
-def test_message_saving_mode_halves_the_messages_per_write_and_read(thrifty, per_write, per_read):
+@pytest.mark.parametrize(("thrifty", "per_write", "per_read"), [(False, 8, 4), (True, 6, 2)])
+def test_message_saving_mode_reduces_the_messages_per_write_and_read(thrifty, per_write, per_read):
     group = busy(thrifty=thrifty)
     assert len(write(group, 1)) == per_write
     assert len(read(group, 1)) == per_read
     assert [state.index for state in group[1].reads] == [group[1].raft.log.last_index()]
 
 
-def test_deferred_commit_index_is_sent_with_the_next_append_or_on_request():
-    group = busy()
-    first = commits(group)[0] + 1
-    write(group, 1)
-    assert commits(group) == [first, first - 1, first - 1]
-    write(group, 1)
-    assert commits(group) == [first + 1, first, first]
-    assert group[1].raft.deferred
-    group[1].node.send_deferred()
-    assert messages(group) == [("MsgApp", 2), ("MsgApp", 3)]
-    assert commits(group) == [first + 1] * 3
+@pytest.mark.parametrize(("count", "learners"), [(3, None), (5, None), (3, [3])])
+@pytest.mark.parametrize("proposer", [1, 3])
+def test_every_member_applies_a_write_without_waiting_for_a_timer_or_another_write(count, learners, proposer):
+    group = busy(count, learners=learners)
+    write(group, proposer, b"last")
+    assert [member.applied[-1].data for member in group.members.values()] == [b"last"] * count
     assert not group[1].raft.deferred
 
 
-def test_a_follower_learns_at_once_that_its_own_proposal_is_committed():
+def test_a_write_through_a_follower_adds_only_the_forwarded_proposal():
     group = busy()
-    write(group, 3, b"forwarded")
-    assert group[3].applied[-1].data == b"forwarded"
+    assert write(group, 3) == [("MsgProp", 1), *write(group, 1)]
 
 
 @pytest.mark.parametrize(("count", "learners"), [(3, None), (5, None), (3, [3])])
@@ -122,7 +116,6 @@ def test_a_lost_acknowledgement_is_repeated_after_a_heartbeat():
         responses = group[append.to].step(append)
         if append.to == 2:
             group[1].node.step(responses[0])
-    group[1].node.send_deferred()
     group.settle()
     leader = group[1].raft
     assert leader.tracker.progress[3].match == leader.log.last_index() - 1

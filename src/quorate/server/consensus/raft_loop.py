@@ -170,7 +170,7 @@ class RaftLoop(SnapshotEvents):
         self._scheduled = False  # from `schedule` until `run`
         self._running = False  # a method of this class is driving Raft, so a nested `run` does nothing
         self._request_ns = 0  # when this member, as the leader, last handled a write or a read
-        self._deferring = False  # a timer will send Raft's deferred messages
+        self._deferring = False  # a timer will send Raft's deferred heartbeats
         self._snapshot_record: WalSnapshot | None = None
         self._in_flight: Ready | None = None  # waits for its fsync, or for its snapshot to be stored
         self._restoring = False  # the state is being replaced by a snapshot
@@ -229,7 +229,7 @@ class RaftLoop(SnapshotEvents):
         self._call_raft(self._node.send_deferred)
 
     def _note_request(self) -> None:
-        """Let Raft defer messages while requests follow each other closely, so that the next one can carry them."""
+        """Let Raft ask only one quorum to confirm a read while requests follow each other closely."""
         now_ns = self._loop.monotonic_ns()
         self._node.raft.may_defer = now_ns - self._request_ns < DEFER_NS
         self._request_ns = now_ns
