@@ -18,6 +18,16 @@ name the member that the client is connected to; `single` has one member. A `cre
   fanout          puts that 100 watchers receive; an operation is a received event, and p99 is that of a put
   keepalive       lease renewals, on one stream for each request in flight
 
+A `delay` row times an update until a watch on a follower has reached it: p50 and p99 from the update's request, and the
+lag from its response. A lag of a few microseconds means that the event arrived before the response.
+Each timed update directly follows another one.
+
+  event           until the watch event arrives; the update goes through the leader
+  own-event       the same, but the update goes through that follower
+  progress        until a progress response of an idle watch covers an update through the leader
+
+The other rows:
+
   floor           a bare mutual TLS round trip, without and with an fsync of an appended record
   memory          a new member after 100,000 puts
   start           a restart with 1,000,000 revisions of 1,000 keys, written in transactions of 128 puts

@@ -21,6 +21,8 @@ LABELS = {
     "cpu_us": "CPU µs per operation",
     "p50_ms": "p50 ms",
     "p99_ms": "p99 ms",
+    "lag_p50_ms": "lag p50 ms",
+    "lag_p99_ms": "lag p99 ms",
     "rss_mb": "resident MB",
     "anon_mb": "anonymous MB",
     "start_s": "start s",
@@ -32,6 +34,7 @@ LABELS = {
 METRICS = {
     "floor": ("rate", "p50_ms", "p99_ms"),
     "load": ("rate", "cpu_us", "p99_ms", "rss_mb"),
+    "delay": ("p50_ms", "p99_ms", "lag_p50_ms", "lag_p99_ms"),
     "memory": ("rss_mb", "anon_mb"),
     "start": ("start_s", "start_cpu_s", "rss_mb", "anon_mb"),
     "growth": ("cpu_us", "start_s", "rss_mb", "anon_mb"),

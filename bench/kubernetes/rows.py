@@ -63,9 +63,37 @@ class Load:
         in_flight = "" if self.workload in ("list", "compact") else f", {self.in_flight:,} in flight"
         return Row(self.name, "load", f"{where}, {what.get(self.workload, self.workload)}{in_flight}")
 
+    def sample(self, generator: Generator, members: list[Member], count: int) -> Sample:
+        """Measure one round. The first member is the leader."""
+        via = members[-1] if self.group == "follower" else members[0]
+        return measure(generator, members, via, self.workload, self.in_flight, count)
+
+
+@dataclass(frozen=True)
+class Delay:
+    """A latency row: the time until a watch on a follower has reached a write."""
+
+    name: str
+    workload: str
+    write_via: str
+    count: int = 500
+
+    def row(self) -> Row:
+        """Return an empty row."""
+        return Row(self.name, "delay", f"{self.workload} on follower, write via {self.write_via}")
+
+    def sample(self, generator: Generator, members: list[Member], count: int) -> Sample:
+        """Measure one round. The first member is the leader."""
+        via = members[-1] if self.write_via == "follower" else members[0]
+        endpoints = {"endpoint": members[-1].endpoint, "write_endpoint": via.endpoint}
+        generator.send({"workload": self.workload, "in_flight": 1, "count": count, **endpoints})
+        figures = generator.send("start")
+        wait_until_idle(members)
+        return figures
+
 
 # Most counts take etcd about 2 s on two cores. The mixed rows need 6,000 operations to include their compaction.
-THREE_MEMBERS = (
+THREE_MEMBERS: tuple[Load | Delay, ...] = (
     Load("leader", "update", 1, 700),
     Load("leader", "update", 8, 2_000),
     Load("leader", "update", 64, 3_000),
@@ -76,6 +104,9 @@ THREE_MEMBERS = (
     Load("follower", "update", 1, 600),
     Load("follower", "get", 1, 1_200),
     Load("follower", "mixed", 64, 6_000),
+    Delay("delay/event", "event", "leader"),
+    Delay("delay/own-event", "event", "follower"),
+    Delay("delay/progress", "progress", "leader"),
 )
 ONE_MEMBER = (
     Load("single", "update", 64, 5_000),
@@ -127,21 +158,17 @@ def floor(testbed: Testbed, options: Options) -> Iterator[Row]:
             yield row
 
 
-def throughput(size: int, loads: list[Load], testbed: Testbed, options: Options) -> Iterator[Row]:
+def pod_workloads(size: int, loads: list[Load | Delay], testbed: Testbed, options: Options) -> Iterator[Row]:
     """Fill a cluster of each server with pods, and let the two take turns at each load."""
     pods = options.keys or PODS[size]
     with ExitStack() as stack:
         clusters = {server: stack.enter_context(testbed.cluster(server, size)) for server in SERVERS}
         generators = {server: stack.enter_context(testbed.generator(pods)) for server in SERVERS}
 
-        def run(load: Load, counts: list[int]) -> Row:
+        def run(load: Load | Delay, counts: list[int]) -> Row:
             row = load.row()
             for number, server in turns(len(counts)):
-                members = clusters[server]
-                via = members[-1] if load.group == "follower" else members[0]
-                row.add(
-                    server, measure(generators[server], members, via, load.workload, load.in_flight, counts[number])
-                )
+                row.add(server, load.sample(generators[server], clusters[server], counts[number]))
             if not all(processes.is_leader(members[0]) for members in clusters.values()):
                 raise BenchmarkError(f"the leader changed during {load.name}; repeat the row on a quiet machine")
             return row
@@ -259,5 +286,5 @@ def groups(selected: Collection[str]) -> Iterator[Callable[[Testbed, Options], I
         yield floor
     for size, loads in ((3, THREE_MEMBERS), (1, ONE_MEMBER)):
         if chosen := [load for load in loads if load.name in selected]:
-            yield partial(throughput, size, chosen)
+            yield partial(pod_workloads, size, chosen)
     yield from (group for group in (memory, start, growth) if group.__name__ in selected)

@@ -78,7 +78,7 @@ def _losses(results: Results) -> Iterator[str]:
 
 
 def summary(results: Results) -> str:
-    """Return the main table of docs/performance.md, with its caption. Raises ValueError if there is no load row."""
+    """Return the load and delay tables of docs/performance.md. Raises ValueError if there is no load row."""
     rows = results.of_kind("load")
     if not rows:
         raise ValueError("the results have no throughput row")
@@ -88,6 +88,9 @@ def summary(results: Results) -> str:
     for row in rows:
         rate, p99, memory = (_medians(row, metric) for metric in ("rate", "p99_ms", "rss_mb"))
         lines.append(f"| {row.title} | {rate} | {format_spread(row.ratio('rate'), True)} | {p99} | {memory} |")
+    if delays := results.of_kind("delay"):
+        for table in _markdown_tables("delay", delays):
+            lines += ["", table]
     return "\n".join([f"Medians of {rounds} rounds{machine}.", "", *lines])
 
 

@@ -34,6 +34,8 @@ type request struct {
 	First    int    `json:"first"` // bulk and insert: the number of the first key
 	Keys     int    `json:"keys"`  // bulk, insert and verify: the number of distinct keys
 	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access
+
+	WriteEndpoint string `json:"write_endpoint"` // event and progress: the watch is on Endpoint, and the writes go here
 }
 
 // job is a prepared workload. The workers share its calls.
@@ -100,13 +102,15 @@ func (j job) run(inFlight int) figures {
 		operations = j.finish()
 	}
 	elapsed := time.Since(start)
+	return figures{"operations": operations, "seconds": elapsed.Seconds()}.withPercentiles("", latencies)
+}
+
+// withPercentiles sorts the latencies, and adds their p50 and p99 under names with the prefix.
+func (f figures) withPercentiles(prefix string, latencies []time.Duration) figures {
 	slices.Sort(latencies)
-	return figures{
-		"operations": operations,
-		"seconds":    elapsed.Seconds(),
-		"p50_ms":     milliseconds(latencies[j.calls/2]),
-		"p99_ms":     milliseconds(latencies[j.calls*99/100]),
-	}
+	f[prefix+"p50_ms"] = milliseconds(latencies[len(latencies)/2])
+	f[prefix+"p99_ms"] = milliseconds(latencies[len(latencies)*99/100])
+	return f
 }
 
 // mutualTLS returns a configuration for both the client and the server side.
@@ -156,6 +160,10 @@ func main() {
 			serveEcho(secure, r, record)
 		case "round-trip":
 			measure(roundTrips(secure, r, record), r)
+		case "event":
+			measureDelay(store.session(ctx, r), awaitEvent)
+		case "progress":
+			measureDelay(store.session(ctx, r), awaitProgress)
 		default:
 			prepare, known := workloads[r.Workload]
 			if !known {

@@ -197,8 +197,8 @@ func (s *session) nextPage(worker int, p *pager) bool {
 	return page.More
 }
 
-// watch follows a prefix like the API server's watch cache. The returned function waits for exactly `count` events.
-func (s *session) watch(worker int, prefix string, after int64, prevKV bool) func(count int) {
+// openWatch watches a prefix like the API server's watch cache.
+func (s *session) openWatch(worker int, prefix string, after int64, prevKV bool) clientv3.WatchChan {
 	options := []clientv3.OpOption{
 		clientv3.WithPrefix(), clientv3.WithRev(after + 1), clientv3.WithCreatedNotify(), clientv3.WithProgressNotify(),
 	}
@@ -209,6 +209,12 @@ func (s *session) watch(worker int, prefix string, after int64, prevKV bool) fun
 	if first := <-responses; !first.Created {
 		fail("failed to create a watch on %s: %v", prefix, first.Err())
 	}
+	return responses
+}
+
+// watch checks the events of a prefix. The returned function waits for exactly `count` events.
+func (s *session) watch(worker int, prefix string, after int64, prevKV bool) func(count int) {
+	responses := s.openWatch(worker, prefix, after, prevKV)
 	var received atomic.Int64
 	go func() {
 		for response := range responses {

@@ -94,6 +94,13 @@ def test_markdown_has_ratios_medians_and_losses(results: Results) -> None:
     assert lines[-2:] == ["|---|---|", "| 3 members, update | CPU µs per operation 0.50 |"]
 
 
+def test_delays_are_reported_as_latencies_with_ratios(results: Results) -> None:
+    results.rows["delay/event"] = make_row("delay/event", "delay", "event", p50_ms=([1], [2]), lag_p50_ms=([4], [1]))
+    for text in (tables.markdown(results), tables.summary(results)):
+        assert "| event | 2.00 | 0.25 |" in text
+        assert "| event | 1.00 / 2.00 | - / - | 4.00 / 1.00 | - / - |" in text
+
+
 def test_plot_places_ratios_on_a_logarithmic_axis(results: Results) -> None:
     picture = ElementTree.fromstring(plot.svg(results))
     parity = float(picture.find(f"{SVG}line[@class='parity']").get("x1"))
