@@ -5,7 +5,7 @@ BIN := .venv/bin
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
-KUBERNETES := $(CACHE)/kubernetes-1.37
+KUBERNETES := $(CACHE)/kubernetes-1.38
 NEWEST := 3.14
 NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
 
@@ -271,7 +271,8 @@ $(CACHE)/suites-3.7.4:
 	cp -r --no-preserve=mode "$$(go list -C tests/upstream/suites -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" $@.new
 	mv $@.new $@
 
-# This takes about 10 minutes on two cores.
+# This takes about 10 minutes on two cores. Kubernetes needs a newer Go than etcd, which the go command downloads.
+$(KUBERNETES): export GOTOOLCHAIN = go1.27.3
 $(CACHE)/kubernetes-%:
 	rm -rf $@.new
 	version=$$(go list -C tests/upstream/kubernetes-$* -m -f '{{.Version}}' k8s.io/kubernetes) && \

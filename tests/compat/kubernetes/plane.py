@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from tests.support.oracle import CACHE, free_port
 
-VERSION = "1.37"
+VERSION = "1.38"
 TOKEN = "a-token-of-the-tests"
 
 
@@ -33,7 +33,7 @@ def command(name: str) -> str:
     """Return the path of a Kubernetes binary. Skips the test if it is not installed."""
     found = Path(os.environ.get("QUORATE_KUBERNETES") or CACHE / f"kubernetes-{VERSION}", name)
     if not found.exists():
-        pytest.skip("Kubernetes is not installed (make kubernetes builds it, which needs Go 1.26)")
+        pytest.skip("Kubernetes is not installed (make kubernetes builds it, which needs Go)")
     return str(found)
 
 

@@ -148,7 +148,7 @@ def test_all_pages_of_paginated_list_come_from_same_revision(plane: ControlPlane
 
 
 def test_api_server_uses_range_stream(plane: ControlPlane, members: TlsCluster) -> None:
-    """Kubernetes 1.37 uses RangeStream of etcd 3.7 to fill its caches at startup."""
+    """Kubernetes uses RangeStream of etcd 3.7 to fill its caches at startup."""
     if "EtcdRangeStream" not in plane.text("GET", "/metrics"):
         pytest.skip("this Kubernetes does not ask for streams")
     begun = 0.0
