@@ -22,7 +22,7 @@ from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
 from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
 from quorate.server.boot.bootstrap import MAX_INFLIGHT_BYTES  # noqa: E402
-from quorate.server.consensus.snapshots import HELD_LOGS  # noqa: E402
+from quorate.server.consensus.snapshots import DATABASE_SHARES, HELD_LOGS  # noqa: E402
 from quorate.server.shared.config import ServerConfig  # noqa: E402
 from quorate.server.shared.entry import MAX_TXN_LEVELS  # noqa: E402
 from quorate.storage.bolt.page import MAX_KEY_SIZE  # noqa: E402
@@ -175,7 +175,8 @@ def sizing() -> list[str]:
             ignores the limit.""",
             """`--max-client-memory-bytes` and `--max-response-memory-bytes` take precedence, unless they have their
             default values. The member warns if the budgets then exceed the limit.""",
-            f"""For a lagging follower, the Raft log grows to {HELD_LOGS + 1} times its size. After that the follower
+            f"""For a lagging follower, the Raft log grows to {HELD_LOGS + 1} times its size, or to
+            1/{DATABASE_SHARES} of a large database if that fits in {HELD_LOGS} such fractions. After that the follower
             needs a snapshot. Under a limit, a follower that applies too slowly pauses its replication.""",
             f"""Under a limit, once clients hold twice the `requests` budget, each may hold only
             {size(limits.STRICT_RESERVE_BYTES)} of requests. While `unsent_responses` is exhausted, a long range waits

@@ -154,6 +154,10 @@ class Loop:
         """Like `work`, for a long computation. If there is a compute thread, it does not delay disk work."""
         self.work(job, done)
 
+    def read(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+        """Like `work`, for bulk reads of the database. In the reader thread, if any, they do not wait for commits."""
+        self.work(job, done)
+
     def random_bits(self, bits: int) -> int:
         """Return an integer of that many random bits."""
         raise NotImplementedError
@@ -201,6 +205,10 @@ class File:
         """Make the file's data and length durable (fdatasync). An error means that unsynced data may be gone."""
         raise NotImplementedError
 
+    def write_behind(self) -> None:
+        """Start writing the data so far to the disk, so that no later fsync takes long. It need not become durable."""
+        self.sync()
+
     def allocate(self, length: int) -> None:
         """Reserve space so that the file is at least `length` bytes long; new bytes read as zero."""
         raise NotImplementedError
@@ -221,6 +229,19 @@ class File:
         """Return a read-only view of the whole file that shows later writes within its length. Old views stay valid."""
         raise NotImplementedError
 
+    def cached(self, offset: int, length: int) -> bytes:  # noqa: ARG002
+        """Return a byte for each memory page of a part of the view: 0 if reading it would wait for the disk.
+
+        The result is shorter if that is not known. This does not block.
+        """
+        return b""
+
+    def prefetch(self, extents: list[tuple[int, int]]) -> None:
+        """Read parts (offset, length) into the page cache. Does nothing beyond the file's end, or if it is closed."""
+
+    def drop_cache(self) -> None:
+        """Remove the file's durable pages from the page cache, because they will not be read soon."""
+
     def evict_map(self) -> None:
         """Stop counting the mapped pages as resident memory until they are read again. Views stay valid."""
 
@@ -228,6 +249,8 @@ class File:
         """Close and unlock."""
         raise NotImplementedError
 
+
+WRITE_BEHIND_BYTES = 4 << 20  # between calls of `File.write_behind`: fsyncs of the WAL may queue after that much
 
 LOCK_FLOCK = 1
 LOCK_OFD = 2

@@ -249,7 +249,9 @@ def snapshot_stream(data: bytes) -> None:
     replies: list[tuple[int, str]] = []
     ends: list[bool] = []
     file = IncomingFile(loop, disk, "s", "tmp1")
-    SnapshotReceive(loop, file, request, _NullReply(), _Inbox(replies), lambda receive, ok: ends.append(ok)).start()
+    SnapshotReceive(
+        loop, NullLog(), file, request, _NullReply(), _Inbox(replies), lambda receive, ok: ends.append(ok)
+    ).start()
     assert request.on_body is not None
     assert request.on_body_end is not None
     for part in split_chunks(data[1:], step):

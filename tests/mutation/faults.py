@@ -201,8 +201,8 @@ DISK: Final = (
         (
             Edit(
                 "peer/snapreceive.py",
-                "        if file is not None:\n            file.close()\n        if self._disk.exists(self._path):",
-                "        if self._disk.exists(self._path):",
+                "        if file is not None:\n            file.close()\n        return unlink_and_keep_open(",
+                "        return unlink_and_keep_open(",
             ),
         ),
     ),

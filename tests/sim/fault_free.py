@@ -16,7 +16,7 @@ def start_without_faults(plan: Plan, raft_over_connections: bool = False) -> Wor
     plan.links.loss = plan.links.repeat = plan.links.reorder = plan.links.slow = 0.0
     plan.links.buffer_bytes = 0
     plan.tick_ns, plan.election_ticks = 100 * MILLISECOND, 10
-    plan.stall = 0.0
+    plan.stall = plan.cache_misses = 0.0
     plan.segment_bytes = 16 << 10
     plan.snapshot_count = 10_000
     world = Run(plan)

@@ -171,7 +171,8 @@ def test_hash_requested_during_snapshot_install_uses_the_new_store() -> None:
     world.clock.run_until(world.clock.now_ns + SECOND)
     assert store.current_rev == 4
     loading = Loading(components.backend, components.lessor)
-    loading.run(100)
+    while loading.step(100):
+        pass
     store.restore_from(components.backend, loading)
     components.backend.release()
     world.clock.run_until(world.clock.now_ns + SECOND)

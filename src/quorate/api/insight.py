@@ -24,7 +24,7 @@ from quorate.proto.insight_pb2 import (
     TimesOfRequest,
     TimesOfResponse,
 )
-from quorate.sched.scheduler import DONE, MORE
+from quorate.sched.scheduler import BLOCKED, DONE, MORE
 from quorate.server.core import Server
 from quorate.wire.rpc import CallJob, Router, ServerCall
 
@@ -95,6 +95,8 @@ class _SpaceJob(CallJob):
     def step(self) -> int:
         if self._call.ended:
             return DONE
+        if not self._usage.ready():
+            return BLOCKED
         if self._usage.step(STEP):
             return MORE
         levels = self._usage.levels(self._request.prefix, self._request.depth)

@@ -3,7 +3,10 @@
     {remaining_bytes, blob: 32768 bytes, version}   repeated; the last blob may be shorter
     {blob: SHA-256 of all blobs, version}           then the stream ends
 
-Contract: memory is bounded by a few pieces, however large the file and however slow the client. The storage thread
+Over gRPC, a database above LARGE_BYTES is sent in blobs of 512 KiB. grpc-go clears a buffer of 1 MiB for every message
+that exceeds 32 KiB, so with etcd's blobs the client would be the bottleneck.
+
+Contract: memory is bounded by a few pieces, however large the file and however slow the client. The reader thread
 reads the next piece only when the client has read the earlier ones and its connection is not backpressured. Only one
 piece is read at a time across all snapshots, which bounds memory and leaves that thread time for other work.
 
@@ -18,22 +21,23 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
-from quorate.base.protowire import bytes_field, message_field, varint_field
+from quorate.base.protowire import bytes_field, message_field, varint, varint_field
 from quorate.base.units import SECOND, human_bytes
 from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, RpcError
 from quorate.interfaces import Timer
 from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
+from quorate.storage.progress import Progress
 from quorate.storage.view import ReadView
 from quorate.wire.rpc import CallJob, ServerCall
 
 BLOB_BYTES: Final = 32 * 1024
+LARGE_BYTES: Final = 64 << 20
 MAX_WAIT_NS: Final = 600 * SECOND
-_BLOBS_A_PIECE: Final = 8
-_WAITING_BYTES: Final = 2 * _BLOBS_A_PIECE * BLOB_BYTES
+_PIECE_BYTES: Final = 16 * BLOB_BYTES
+_BLOB_TAG: Final = b"\x1a"
 _CALLER: Final = "v3rpc/maintenance.go"
 
 
@@ -67,7 +71,7 @@ class SnapshotCall(CallJob):
         self._pieces = pieces
         self._version = bytes_field(4, version.encode())
         self._view: ReadView | None = None
-        self._blobs: Iterator[bytes] = iter(())
+        self._chunks: Iterator[bytes] = iter(())
         self._digest = hashlib.sha256()
         self._remaining = 0
         self._total = 0
@@ -76,6 +80,7 @@ class SnapshotCall(CallJob):
         self._over = False
         self._timer: Timer | None = None  # runs while the client is not reading
         self._started_ns = server.loop.monotonic_ns()
+        self._progress = Progress(server.loop, server.log, "sending a snapshot to a client", server.backend.size())
         call.on_end = self._stop
         call.on_drain = self._drained
         server.backend.snapshot_view(call.guarded(self._begin))
@@ -86,25 +91,25 @@ class SnapshotCall(CallJob):
             return
         self._view = view
         self._total = self._remaining = view.size
-        self._blobs = view.chunks(BLOB_BYTES)
+        self._chunks = view.chunks(_PIECE_BYTES)
         fields = {"total-bytes": self._total, "size": human_bytes(self._total)}
         self._server.log.info(_CALLER, "sending database snapshot to client", **fields)
         self._resume()
 
     def _stop(self) -> None:
-        """End the call, and release the view unless the storage thread is still reading from it."""
+        """End the call, and release the view unless the reader thread is still reading from it."""
         self._over = True
         self._cancel_stall_timer()
         if not self._reading and self._view is not None:
             self._view.close()
             self._view = None
-            self._blobs = iter(())  # breaks a reference cycle through the view
+            self._chunks = iter(())  # breaks a reference cycle through the view
 
     def _resume(self) -> None:
         """Request the next piece, unless the client has too much unread data."""
-        if self._over or self._asked or self._view is None:
+        if self._over or self._asked or not self._remaining:
             return
-        if self._call.queued_bytes() > _WAITING_BYTES:
+        if self._call.queued_bytes() > _PIECE_BYTES:
             self._start_stall_timer()
             return
         self._asked = True
@@ -120,7 +125,7 @@ class SnapshotCall(CallJob):
             return False
         self._cancel_stall_timer()
         self._reading = True
-        self._server.loop.work(self._read_piece, self._call.guarded(self._have_read))
+        self._server.loop.read(self._read_piece, self._call.guarded(self._have_read))
         return True
 
     def step(self) -> int:
@@ -152,11 +157,10 @@ class SnapshotCall(CallJob):
         self._call.fail(RpcError(DEADLINE_EXCEEDED, text))
         self._stop()
 
-    def _read_piece(self) -> list[bytes]:
-        # Runs in the storage thread. Nothing else uses the iterator or the digest meanwhile.
-        piece = list(islice(self._blobs, _BLOBS_A_PIECE))
-        for blob in piece:
-            self._digest.update(blob)
+    def _read_piece(self) -> bytes:
+        # Runs in the reader thread. Nothing else uses the iterator or the digest meanwhile.
+        piece = next(self._chunks)
+        self._digest.update(piece)
         return piece
 
     def _have_read(self, piece: object, error: BaseException | None) -> None:
@@ -168,18 +172,22 @@ class SnapshotCall(CallJob):
             self._call.fail(RpcError(UNKNOWN, str(error)))
             self._stop()
         else:
-            assert isinstance(piece, list)
+            assert isinstance(piece, bytes)
             self._send(piece)
 
-    def _send(self, piece: list[bytes]) -> None:
-        for blob in piece:
+    def _send(self, piece: bytes) -> None:
+        view = memoryview(piece)
+        size = _PIECE_BYTES if self._total > LARGE_BYTES and self._call.wants_length() else BLOB_BYTES
+        for at in range(0, len(piece), size):
+            blob = view[at : at + size]
             self._remaining -= len(blob)
-            self._call.send(varint_field(2, self._remaining) + message_field(3, blob) + self._version)
-        if len(piece) == _BLOBS_A_PIECE:
+            head = varint_field(2, self._remaining) + _BLOB_TAG + varint(len(blob))
+            self._call.send(b"".join([head, blob, self._version]))
+        self._progress.report(self._total - self._remaining)
+        if self._remaining:
             self._resume()
-            return
-        assert self._remaining == 0, self._remaining
-        self._finish()
+        else:
+            self._finish()
 
     def _finish(self) -> None:
         self._call.send(message_field(3, self._digest.digest()) + self._version)

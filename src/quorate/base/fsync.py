@@ -5,7 +5,9 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-from typing import Final
+from contextlib import suppress
+
+from quorate._typing import Final
 
 UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
 """The error numbers with which a file system refuses an operation that it lacks."""
@@ -22,6 +24,13 @@ def full_sync(fd: int) -> None:
         else:
             return
     os.fsync(fd)
+
+
+def drop_cache(fd: int) -> None:
+    """Start writing a file's dirty pages, and remove its clean ones from the page cache, if the system can."""
+    if hasattr(os, "posix_fadvise"):
+        with suppress(OSError):
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def sync_dir(path: str) -> None:

@@ -10,7 +10,8 @@ separate long scan.
 
 A commit writes each changed page to a new place before the old one is free, so deletions can grow the file. A
 compaction therefore waits for a commit whenever the records that it kept between its deletions reach a share of the
-space that is left below the quota. Far from the quota, that rarely or never happens.
+space that is left below the quota. Far from the quota, that rarely or never happens. An open view, such as a
+snapshot download, keeps the old pages in use, so near the quota a compaction also waits for it to close.
 
 Progress is stored for crash recovery:
     meta/scheduledCompactRev     written when a compaction is accepted
@@ -43,11 +44,14 @@ from quorate.sched.limits import ITERATION_NS
 from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
+from quorate.storage.progress import Progress
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, META, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
 _SPACE_SHARES: Final = 6  # a commit rewrites up to two shares of the remaining space, on pages that may be half empty
 _QUOTA_SHARES: Final = 1000  # the smallest share is this part of the quota, which bounds the number of commits
+_PIN_POLL_NS: Final = 5 * MILLISECOND
 _UNLIMITED: Final = 1 << 60
 
 
@@ -83,7 +87,8 @@ class _Job:
         before: int,
         complete: bool,
         done: Callable[[], None] | None,
-        due_ns: int,
+        loop: Loop,
+        log: Log,
     ) -> None:
         self.backend = backend
         self.index = index
@@ -93,12 +98,15 @@ class _Job:
         self.done = done
         self.next = b""
         self.end = revision_key(rev + 1, 0)
+        self.ahead = ReadAhead(loop, KEY, self.end)
+        self.progress = Progress(loop, log, "compacting", backend.size_in_use())
+        self.read_bytes = 0
         self.since_pause = 0  # entries
         self.slice_bytes = 0  # of the records that the current slice has read and not deleted
-        self.waiting = False  # for a commit
+        self.waiting = False  # for a commit, or for pages to be read
         self.hasher: RevisionHasher | None = None
         self.any_key = False  # whether any key exists at `rev`
-        self.due_ns = due_ns  # when it was scheduled
+        self.due_ns = loop.monotonic_ns()  # when it was scheduled
         self.started_ns = 0
         self.index_ns = 0  # time spent deciding what to keep
 
@@ -134,7 +142,7 @@ class Compactor:
         complete = scheduled == read_meta_revision(backend, FINISHED_COMPACT_REV)
         backend.put(META, SCHEDULED_COMPACT_REV, revision_key(rev, 0))
         backend.commit()
-        self._jobs.append(_Job(backend, index, rev, before, complete, done, self._loop.monotonic_ns()))
+        self._jobs.append(_Job(backend, index, rev, before, complete, done, self._loop, self._log))
         self._arm(0)
 
     def busy(self) -> bool:
@@ -172,8 +180,8 @@ class Compactor:
         if not self._jobs or self._jobs[0].waiting:
             return
         job, now_ns = self._jobs[0], self._loop.monotonic_ns()
-        if self._pins.hold(job.rev, now_ns - job.due_ns):
-            self._arm(self._sleep_ns or MILLISECOND)
+        if self._pins.hold(job.rev, now_ns - job.due_ns) or self._waits_for_views(job.backend):
+            self._arm(max(self._sleep_ns, _PIN_POLL_NS))
         else:
             try:
                 self._slice()
@@ -183,6 +191,16 @@ class Compactor:
                     self._slice()
             except CorruptError as error:
                 self._loop.fatal(error)
+
+    def _waits_for_views(self, backend: Backend) -> bool:
+        """Return whether the quota is near, and open views keep many of the replaced pages from being reused."""
+        quota = self.quota_bytes
+        if quota < 0 or backend.open_read_txs == 1:
+            return False
+        if backend.size() >= quota - quota // 100:
+            return False  # writes are about to be refused, and only a defragmentation after the compaction helps
+        used = backend.size_in_use()
+        return used > quota - quota // 10 and used - backend.size_of_data() > quota // 100
 
     def _slice(self) -> None:
         """Do one slice of the first job."""
@@ -203,8 +221,13 @@ class Compactor:
             job.waiting = True
             job.backend.commit(partial(self._committed, job))
             return
+        if not job.ahead.ready(job.backend.tx, job.next, partial(self._resume, job)):
+            job.waiting = True
+            return
         rows: list[ScannedRevision] = []
         count = self._read(job, hasher, rows, share_bytes)
+        job.read_bytes += job.slice_bytes
+        job.progress.report(job.read_bytes)
         self.owed -= min(self.owed, count)
         index_started_ns = self._loop.monotonic_ns()
         self._delete_superseded(job, rows)
@@ -229,8 +252,11 @@ class Compactor:
         return max((quota - backend.size() + reusable) // _SPACE_SHARES, quota // _QUOTA_SHARES)
 
     def _committed(self, job: _Job) -> None:
-        job.waiting = False
         self._rewritten_bytes = 0
+        self._resume(job)
+
+    def _resume(self, job: _Job) -> None:
+        job.waiting = False
         self._arm(0)
 
     def _read(self, job: _Job, hasher: RevisionHasher, rows: list[ScannedRevision], limit_bytes: int) -> int:

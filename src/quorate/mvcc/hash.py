@@ -30,6 +30,7 @@ from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.sched.scheduler import CLIENT
 from quorate.storage.bolt.cursor import Cursor
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
@@ -115,6 +116,7 @@ class HashJob:
         self._hasher: RevisionHasher | None = None
         self._view: ReadView | None = None
         self._next = b""
+        self._ahead = ReadAhead(store.loop, KEY)
 
     def start(self, view: ReadView) -> None:
         """Start hashing a view that contains everything up to the revision."""
@@ -152,6 +154,8 @@ class HashJob:
                     return
             hasher = self._hasher = RevisionHasher(self._index, self._rev, self._compact_rev, keeps_any)
         if self._rev >= 0:
+            if not self._ahead.ready(view.tx, self._next, self._run):
+                return
             self._next = hasher.add_all(view.cursor(KEY, self._next, revision_key(self._rev + 1, 0), limit))
             if self._next:
                 self._store.loop.scheduler.submit(CLIENT, self._run)
@@ -169,7 +173,9 @@ def hash_stored(store: StoreReader) -> RevisionHash:
     keeps_any = store.compact_rev >= 0 and store.index.any_at(rev)
     hasher = RevisionHasher(store.index, rev, store.compact_rev, keeps_any)
     start, end = b"", revision_key(rev + 1, 0)
+    ahead = ReadAhead(store.loop, KEY)
     while True:
+        ahead.wait(store.backend.tx, start)
         start = hasher.add_all(store.backend.cursor(KEY, start, end, limit))
         if not start:
             return hasher.finish()

@@ -5,12 +5,14 @@ Both work in steps and pin nothing, so they never delay a compaction.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import Store
 from quorate.storage.bolt.tree import PART_BYTES
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
 STEP: Final = 200  # records
@@ -30,6 +32,11 @@ class Reclaimable:
         self._index = store.index
         self._base = store.compact_rev
         self._next = revision_key(max(0, store.compact_rev) + 1, 0)
+        self._ahead = ReadAhead(store.loop, KEY)
+
+    def ready(self, then: Callable[[], None]) -> bool:
+        """Return whether the pages of the next step are cached: see `ReadAhead.ready`."""
+        return self._ahead.ready(self._store.backend.tx, self._next, then)
 
     def stale(self) -> bool:
         """Return whether a compaction or a received snapshot has invalidated the sum."""

@@ -8,16 +8,22 @@ snapshot replaces the store and the new history does not include its revision.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import COMPACTED, FUTURE_REV
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.record import key_value_fields, without_value
+from quorate.mvcc.revision import revision_key
 from quorate.mvcc.select import Best
 from quorate.mvcc.store import Store
+from quorate.storage.bolt.residency import NotResidentError
+from quorate.storage.read_ahead import ROUNDS_MAX
+from quorate.storage.schema import KEY
 
 BYTES_A_RECORD: Final = 4096  # reading this many bytes of a large record costs as much as reading one more record
 _KEYS_A_RECORD: Final = 10  # this many index lookups cost as much as reading one record
+_PREFETCHED: Final = 1000  # records
 _CACHE_SHARES: Final = 4  # a cursor fills at most one such share of the value cache, so a long range cannot flush it
 
 
@@ -28,7 +34,8 @@ class IndexCursor:
     already pinned. `work` estimates the cost so far, in units of one record read.
 
     The constructor raises COMPACTED and FUTURE_REV, and `step` may raise COMPACTED. After `pause`, `close` must be
-    called.
+    called. If `prefetches` is set, a step whose records are not in the page cache returns none and sets `stalled`. The
+    caller then waits for `prefetch`.
     """
 
     def __init__(self, store: Store, key: bytes, end: bytes, rev: int, now: int = 0, writing: bool = False) -> None:
@@ -42,6 +49,8 @@ class IndexCursor:
         self.now = now
         self.rev = rev
         self.work = 0
+        self.prefetches = False
+        self.stalled = 0  # consecutive steps that found a page missing
         self._read_bytes = 0
         self._store = store
         self._writing = writing
@@ -68,6 +77,12 @@ class IndexCursor:
             self._store.pins.remove(self._pin)
             self._pin = None
 
+    def prefetch(self, limit: int, then: Callable[[], None]) -> None:
+        """Read the pages of up to `limit` next records (0: no limit) into the page cache, and call `then`."""
+        limit = min(limit or _PREFETCHED, _PREFETCHED)
+        found = self._index.part_at(self.at, self._end, self.rev, limit, _PREFETCHED * _KEYS_A_RECORD)[0]
+        self._store.backend.prefetch(KEY, [revision_key(main, sub) for _, main, sub in found], then)
+
     def step(self, limit: int, bare: bool = False, part: int = 0) -> list[bytes]:
         """Return up to `limit` more records, possibly none. `finished` is set at the end of the range.
 
@@ -75,6 +90,20 @@ class IndexCursor:
         """
         store = self._store
         self.check()
+        if self.prefetches and self.stalled < ROUNDS_MAX:
+            store.residency = store.backend.residency()
+        try:
+            records = self._read(limit, bare, part)
+        except NotResidentError:
+            self.stalled += 1
+            return []
+        finally:
+            store.residency = None
+        self.stalled = 0
+        return records
+
+    def _read(self, limit: int, bare: bool, part: int) -> list[bytes]:
+        store = self._store
         before = store.read_bytes
         if self._is_present():
             if bare:
@@ -95,13 +124,10 @@ class IndexCursor:
         """Offer the next keys to `best`, at the cost of reading about `limit` records. Return how many keys existed."""
         self.check()
         if not self._is_present():
-            before = self._store.read_bytes
-            records = self._past(limit, limit)
+            records = self.step(limit)
             for record in records:
                 fields = key_value_fields(record)
                 best.offer(fields[0], fields[1], fields[2], fields[3])
-            self.finished = not self.at
-            self._note_read(len(records), before)
             return len(records)
         index = self._index
         keys = index.live.page(self.at, self._end, limit * _KEYS_A_RECORD)

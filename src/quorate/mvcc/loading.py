@@ -1,4 +1,4 @@
-"""Builds the key index from a database, in steps.
+"""Builds the key index from a database, and finds its free pages, in one pass.
 
 At startup the steps run back to back. For a received snapshot they are spread over event-loop iterations.
 
@@ -16,18 +16,18 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from quorate.base.gil import let_threads_run
 from quorate.errors import CorruptError
 from quorate.mvcc.compaction import read_meta_revision
 from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap
-from quorate.mvcc.record import record_fields_in
+from quorate.mvcc.record import record_fields, record_fields_in
 from quorate.mvcc.revision import revision_in, revision_key
 from quorate.mvcc.sorted_keys import CHUNK_LOAD
 from quorate.mvcc.untracked import untracked
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
+from quorate.storage.bolt.reach import Reach
 from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_REV
 from quorate.storage.view import ReadView
 
@@ -45,6 +45,10 @@ class Loading:
         self.index = KeyIndex()
         self.current_rev = 1
         self.unattached: list[int] = []  # IDs of leases that keys refer to but that do not exist
+        self.reach = Reach(source.tx.pages, source.tx.meta)  # follows the scan, while its pages are cached
+        self.position: bytes = revision_key(1, 0)  # of the scan; b"" after it
+        self.size = 0  # bytes of the records so far
+        self._pairs = 0
         self._source = source
         self._leases = leases
         self._lease_by_key: KeyMap[int] = KeyMap()
@@ -52,8 +56,6 @@ class Loading:
         self._compacted = max(self.finished, self.scheduled, 1)
         self._main = 0
         self._sub = 0
-        self._start: bytes = revision_key(1, 0)
-        self._read = False
         self._live = _Order()
         self._dead = _Order()
 
@@ -62,13 +64,17 @@ class Loading:
 
         Raises CorruptError if a record is malformed or out of sequence.
         """
-        if not self._read:
-            cursor = self._source.cursor(KEY, self._start, _LAST_KEY, limit)
+        if self.position:
+            cursor = self._source.cursor(KEY, self.position, _LAST_KEY, limit)
+            cursor.abridges = True
             self._add(cursor)
-            self._start = cursor.rest
-            if not self._start:
-                self._read = True
+            while self.reach.pairs < self._pairs and self.reach.step(1):
+                pass
+            self.position = cursor.rest
+            if not self.position:
                 self.current_rev = max(self._main, self.finished, self.scheduled, 1)
+            return True
+        if self.reach.step(limit):
             return True
         if self._any_lease:
             self._attach_some()
@@ -83,20 +89,15 @@ class Loading:
         self.index.finish_chunks(self._live.chunks, self._dead.chunks, self.current_rev)
         return False
 
-    def run(self, limit: int) -> None:
-        while self.step(limit):
-            let_threads_run()
-
     def _add(self, cursor: Cursor) -> None:
         index, leases, compacted = self.index, self._lease_by_key, self._compacted
         main, sub = self._main, self._sub
         while cursor.next():
+            self._pairs += 1
+            self.size += cursor.end_at - cursor.key_at + cursor.skipped
             before, sub_before = main, sub
             main, sub, dead = revision_in(cursor.data, cursor.key_at, cursor.value_at)
-            try:
-                key, create, mod, version, lease = record_fields_in(cursor.data, cursor.value_at, cursor.end_at)
-            except ValueError as error:
-                raise CorruptError("db", -1, f"revision {cursor.key().hex()}: {error}") from error
+            key, create, mod, version, lease = self._fields(cursor)
             follows = index.load(key, main, sub, dead, create, version)
             if main > compacted:
                 if main == before:
@@ -117,6 +118,16 @@ class Loading:
             elif self._any_lease:
                 leases.shard(key).pop(key, None)
         self._main, self._sub = main, sub
+
+    def _fields(self, cursor: Cursor) -> tuple[bytes, int, int, int, int]:
+        try:
+            return record_fields_in(cursor.data, cursor.value_at, cursor.end_at, cursor.skipped)
+        except ValueError:
+            whole = self._source.get(KEY, cursor.key()) if cursor.skipped else None  # it may have a long key
+        try:
+            return record_fields(whole or cursor.value())
+        except ValueError as error:
+            raise CorruptError("db", -1, f"revision {cursor.key().hex()}: {error}") from error
 
     def _attach_some(self) -> None:
         leases = self._leases

@@ -29,6 +29,7 @@ from quorate.mvcc.store import Store
 from quorate.proto import LEVEL_NAME_MAX
 from quorate.sched.scheduler import CLIENT
 from quorate.storage.bolt.cursor import Cursor
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
 LEVELS_MAX: Final = 20_000
@@ -121,6 +122,7 @@ class PrefixUsage:
         self._base = 0  # the revision at which the existing data is summed
         self._next = b""  # the first revision that has not been counted
         self._asked_ns = store.loop.monotonic_ns() - QUERY_IDLE_NS
+        self._ahead = ReadAhead(store.loop, KEY)
         self._catching_up = False
         self._read_bytes = 0  # since the mapped pages were last released
 
@@ -128,6 +130,12 @@ class PrefixUsage:
         """Start a query. If the statistics lag too far, they are discarded and rebuilt."""
         if self._lag() > self._followed_max:
             self.let_go()
+
+    def ready(self) -> bool:
+        """Return whether the pages for the next step are cached. If not, they are being read."""
+        if self._pin is None or self._pin.lost:
+            self._begin()
+        return self._ahead.ready(self._store.backend.tx, self._next)
 
     def step(self, limit: int) -> bool:
         """Count up to `limit` more revisions for a query. Return whether there are more."""
@@ -253,6 +261,7 @@ class PrefixUsage:
         self._depth_max = DEPTH_MAX
         self._base = store.current_rev
         self._next = revision_key(1, 0)
+        self._ahead = ReadAhead(store.loop, KEY)
         self._pin = _Follower(self, self._base)
         store.pins.put(self._pin)
 

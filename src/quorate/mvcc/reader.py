@@ -21,6 +21,7 @@ from quorate.mvcc.record import encode_key_value, without_value
 from quorate.mvcc.revision import revision_key
 from quorate.mvcc.value_cache import ValueCache
 from quorate.storage.backend import Backend
+from quorate.storage.bolt.residency import Residency
 from quorate.storage.schema import KEY
 
 _CACHED_PAGE_MAX: Final = 1_000
@@ -35,7 +36,7 @@ class StoreOptions:
         self,
         cache_bytes: int = 16 << 20,
         compaction_batch_limit: int = 1000,
-        compaction_sleep_ns: int = 5_000_000,  # half of etcd's, because a batch here holds no lock that writes need
+        compaction_sleep_ns: int = 1_000_000,  # a tenth of etcd's, because requests are also served during a batch
         hash_batch: int = 2000,
         bulk_keys: int = 100,
         page_bytes: int = 256 << 10,
@@ -87,6 +88,7 @@ class StoreReader:
         self.hash_rev_seconds = Histogram(HASH_SECONDS)
         self.index = KeyIndex()
         self.cache = ValueCache(options.cache_bytes)
+        self.residency: Residency | None = None  # while set, reads raise NotResidentError instead of waiting
         self.paused = False  # a transaction is paused, so the index holds changes that are not visible yet
         self.leases_known = True  # the lessor knows every key's lease: no record refers to a missing lease
 
@@ -246,7 +248,7 @@ class StoreReader:
         if not missing:
             return
         missing.sort()  # adjacent revisions share pages
-        stored = self.backend.get_many(KEY, [revision for revision, _ in missing])
+        stored = self.backend.get_many(KEY, [revision for revision, _ in missing], self.residency)
         for number, (revision, place) in enumerate(missing):
             record = stored[number]
             if record is None:
@@ -262,9 +264,15 @@ class StoreReader:
                 return record
         return self.stored(main, sub)
 
+    def lookup(self, revision: bytes) -> bytes | None:
+        """Return an entry of the bucket `key`."""
+        if self.residency is None:
+            return self.backend.get(KEY, revision)
+        return self.backend.get_many(KEY, [revision], self.residency)[0]
+
     def stored(self, main: int, sub: int) -> bytes:
         """Return the record of a put that the index knows, from the backend."""
-        record = self.backend.get(KEY, revision_key(main, sub))
+        record = self.lookup(revision_key(main, sub))
         if record is None:
             raise CorruptError("db", -1, f"revision {main}_{sub} is in the index but not in the key bucket")
         return record

@@ -22,6 +22,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.protowire import BYTES, FieldScanner, message_field, signed, varint, varint_field
+from quorate.storage.bolt.cursor import TAIL_BYTES
 
 _DELETE: Final = b"\x08\x01"
 
@@ -68,9 +69,12 @@ def record_fields(data: bytes) -> tuple[bytes, int, int, int, int]:
     return record_fields_in(data, 0, len(data))
 
 
-def record_fields_in(data: bytes, start: int, end: int) -> tuple[bytes, int, int, int, int]:
-    """Like `record_fields` of data[start:end], without copying the record."""
-    key, create, mod, version, _, _, lease = _fields(data, start, end)
+def record_fields_in(data: bytes, start: int, end: int, skipped: int = 0) -> tuple[bytes, int, int, int, int]:
+    """Like `record_fields` of data[start:end], without copying the record.
+
+    `skipped` is that of an abridging `Cursor`. It raises ValueError too if those bytes were not all part of the value.
+    """
+    key, create, mod, version, _, _, lease = _fields(data, start, end, skipped)
     return key, create, mod, version, lease
 
 
@@ -92,7 +96,7 @@ def key_and_value_length_in(data: bytes, first: int, stop: int) -> tuple[bytes, 
     return key, end - start
 
 
-def _fields(data: bytes, first: int, stop: int) -> tuple[bytes, int, int, int, int, int, int]:
+def _fields(data: bytes, first: int, stop: int, skipped: int = 0) -> tuple[bytes, int, int, int, int, int, int]:
     """Return the fields of data[first:stop], with the value's start and end in it instead of the value.
 
     This reads the layout that etcd writes, and leaves any other to `_scanned_fields`, which takes 100 ns longer.
@@ -102,8 +106,10 @@ def _fields(data: bytes, first: int, stop: int) -> tuple[bytes, int, int, int, i
     mod, at = _field(data, at, stop, 0x18)
     version, at = _field(data, at, stop, 0x20)
     value_length, start = _field(data, at, stop, 0x2A)
-    end = start + value_length
+    end = start + max(0, value_length - skipped)
     lease, last = _field(data, end, stop, 0x30)
+    if skipped and not (last == stop and start < stop - TAIL_BYTES <= end):
+        raise ValueError("the record cannot be read without its middle")
     if last != stop:
         return _scanned_fields(data[first:stop])
     if start == at:

@@ -24,6 +24,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.gil import let_threads_run
 from quorate.errors import COMPACTED, FUTURE_REV
 from quorate.interfaces import Log, Loop
 from quorate.mvcc.compaction import Compactor
@@ -38,6 +39,9 @@ from quorate.mvcc.value_cache import ValueCache
 from quorate.mvcc.watch.hub import WatchHub
 from quorate.mvcc.watch.watcher import Watcher
 from quorate.storage.backend import Backend
+from quorate.storage.progress import Progress
+from quorate.storage.read_ahead import ReadAhead
+from quorate.storage.schema import KEY
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
@@ -65,8 +69,16 @@ class Store(StoreReader):
 
         The lessor must be recovered first. Raises CorruptError if the `key` bucket holds an invalid record.
         """
-        loading = Loading(self.backend, self.leases)
-        loading.run(_RESTORE_CHUNK)
+        backend = self.backend
+        loading, ahead = Loading(backend, self.leases), ReadAhead(self.loop, KEY)
+        progress = Progress(self.loop, self._log, "loading the database", backend.size())
+        more = True
+        while more:
+            ahead.wait(backend.tx, loading.position)
+            more = loading.step(_RESTORE_CHUNK)
+            progress.report(loading.size)
+            let_threads_run()
+        backend.search_free(loading.reach)
         self._take(loading)
 
     def restore_from(self, backend: Backend, loaded: Loading) -> KeyIndex:

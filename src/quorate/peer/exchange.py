@@ -64,6 +64,10 @@ class Reply:
 class Source:
     """A request body that is produced in chunks."""
 
+    def ready(self) -> bool:
+        """Return whether `next_piece` can be called. When that changes, the source must `signal` its exchange."""
+        return True
+
     def next_piece(self) -> bytes:
         """Return the next chunk, or b"" at the end."""
         raise NotImplementedError
@@ -129,7 +133,7 @@ class Exchange(Dialled):
             self._since_ns = self._clock()
         self._signalled = False
         source = self._source
-        if source is not None and not self._out:
+        if source is not None and not self._out and source.ready():
             piece = source.next_piece()
             self._since_ns = self._clock()
             if piece:
@@ -140,12 +144,12 @@ class Exchange(Dialled):
                 source.close()
         data = b"".join(self._out)
         self._out = []
-        if self._source is not None:
+        if self.has_output():
             self.signal()
         return data
 
     def has_output(self) -> bool:
-        return not self.closed and (bool(self._out) or self._source is not None)
+        return not self.closed and (bool(self._out) or (self._source is not None and self._source.ready()))
 
     def receive(self, data: bytes) -> None:
         if self.closed:

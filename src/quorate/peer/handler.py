@@ -222,7 +222,7 @@ class PeerHandler(HttpHandler):
             self._snapshot_ended(receive, member_id, ok)
 
         inbox = Inbox(self._network, self._log, history_of(request.headers))
-        SnapshotReceive(self._loop, file, request, reply, inbox, ended).start()
+        SnapshotReceive(self._loop, self._log, file, request, reply, inbox, ended).start()
 
     def _snapshot_ended(self, receive: SnapshotReceive, member_id: int, ok: bool) -> None:
         self._receiving -= 1

@@ -285,7 +285,7 @@ class Network(PeerOwner):
         sent = Message(MSG_SNAP, message.to, message.frm, message.term, snapshot=snapshot)
         fields: dict[str, object] = {"snapshot-index": snapshot.index, "remote-peer-id": hex_id(message.to)}
         self.log.info("rafthttp/snapshot_sender.go", "sending database snapshot", **fields, bytes=view.size)
-        send = SnapshotSend(self.loop, sent, view, self._snapshot_ended)
+        send = SnapshotSend(self.loop, self.log, sent, view, self._snapshot_ended)
         self._sends[send] = None
         send.start(self.dialer, peer.url(), self.identity)
 

@@ -15,18 +15,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.interfaces import Disk, File, Loop, NullLog
+from quorate.interfaces import WRITE_BEHIND_BYTES, Disk, File, Log, Loop, NullLog
 from quorate.peer.inbox import Inbox
 from quorate.raft.codec import decode_message
 from quorate.raft.types import MSG_SNAP, Message
 from quorate.storage.bolt.db import Db
+from quorate.storage.progress import Progress
+from quorate.storage.purge import Eraser, unlink_and_keep_open
 from quorate.storage.snapfile import snap_db_name
 from quorate.wire.web import HttpReply, HttpRequest
 
 MAX_HEAD_BYTES: Final = 64 << 20
 QUEUED_BYTES: Final = 8 << 20
 WRITE_BYTES: Final = 1 << 20
-SYNC_BYTES: Final = 64 << 20
 
 
 class SnapshotReceive:
@@ -35,6 +36,7 @@ class SnapshotReceive:
     def __init__(
         self,
         loop: Loop,
+        log: Log,
         file: IncomingFile,
         request: HttpRequest,
         reply: HttpReply,
@@ -53,7 +55,8 @@ class SnapshotReceive:
         self._ended = ended
         self._head: list[bytes] = []
         self._head_bytes = 0
-        self._queue: list[bytes] = []
+        self._progress = Progress(loop, log, "receiving the leader's snapshot")
+        self._queue: list[bytes | memoryview] = []
         self._queued = 0
         self._writing = False
         self._complete = False
@@ -134,12 +137,13 @@ class SnapshotReceive:
         name = ""
         if self._complete and self.message is not None and self.message.snapshot is not None:
             name = snap_db_name(self.message.snapshot.index)
-        data = b"".join(self._queue)
+        self._progress.report(self.bytes)
+        parts = self._queue
         self._queue = []
         self._queued = 0
         self._request.resume_body()
         done = self._finished if name else self._written
-        self._loop.work(lambda: self.file.save(data, name), done)
+        self._loop.work(lambda: self.file.save(parts, name), done)
 
     def _written(self, _result: object, error: BaseException | None) -> None:
         self._writing = False
@@ -178,7 +182,11 @@ class SnapshotReceive:
 
     def _discard(self) -> None:
         # If this fails, the file is removed at the next start.
-        self._loop.work(self.file.discard, lambda _result, _error: None)
+        self._loop.work(self.file.discard, self._discarded)
+
+    def _discarded(self, file: object, _error: BaseException | None) -> None:
+        if isinstance(file, File):
+            Eraser(self._loop, file).start()
 
 
 class IncomingFile:
@@ -194,28 +202,29 @@ class IncomingFile:
         self._size = 0
         self._synced = 0
 
-    def save(self, data: bytes, name: str) -> object:
+    def save(self, parts: list[bytes | memoryview], name: str) -> object:
         """Append a chunk. A non-empty `name` marks the last chunk, and is the file's final name."""
-        self.add(data)
+        self.add(parts)
         if name:
             self.finish(name)
         return None
 
-    def add(self, data: bytes) -> None:
-        """Append data, with periodic fsyncs. One fsync of a whole database would delay WAL fsyncs for too long."""
+    def add(self, parts: list[bytes | memoryview]) -> None:
+        """Append data, and write it out in steps. One fsync of a whole database would delay WAL fsyncs for too long."""
         file = self._file
         if file is None:
             file = self._file = self._disk.open(self._path, create=True)
-        file.write_at(data, self._size)
-        self._size += len(data)
-        if self._size - self._synced >= SYNC_BYTES:
-            self._sync(file)
+        size = sum(map(len, parts))
+        file.write_parts(parts, size, self._size)
+        self._size += size
+        if self._size - self._synced >= WRITE_BEHIND_BYTES:
+            self._sync(file.write_behind)
 
     def finish(self, name: str) -> None:
         """Make the file durable under its final name. Raises CorruptError for an invalid database, or OSError."""
         file = self._file
         assert file is not None
-        self._sync(file)
+        self._sync(file.sync)
         file.close()
         self._file = None
         Db.open(self._disk, self._path, NullLog(), read_only=True).close()
@@ -226,18 +235,16 @@ class IncomingFile:
             self._disk.rename(self._path, final)
         self._disk.sync_dir(self._directory)
 
-    def _sync(self, file: File) -> None:
+    def _sync(self, sync: Callable[[], None]) -> None:
         started_ns = self._loop.monotonic_ns()
-        file.sync()
+        sync()
         self.sync_ns += self._loop.monotonic_ns() - started_ns
         self._synced = self._size
 
-    def discard(self) -> object:
-        """Close and remove the file, if it exists."""
+    def discard(self) -> File | None:
+        """Unlink the file, if it exists, and return it for an `Eraser`."""
         file = self._file
         self._file = None
         if file is not None:
             file.close()
-        if self._disk.exists(self._path):
-            self._disk.remove(self._path)
-        return None
+        return unlink_and_keep_open(self._disk, self._path) if self._disk.exists(self._path) else None

@@ -2,7 +2,7 @@
 
     | u64 length | Message of type MsgSnap | the database file, up to the end of the chunked body |
 
-The database is read from a pinned view as the socket accepts data, so writes continue and memory use stays small.
+The reader thread reads a pinned view as the socket accepts data, so writes continue and memory use stays small.
 Status 204 means that the other member has stored the file and passed the message to Raft.
 
 Source: etcd server/etcdserver/api/rafthttp/snapshot_sender.go.
@@ -10,20 +10,22 @@ Source: etcd server/etcdserver/api/rafthttp/snapshot_sender.go.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import chain
 from typing import Final
 
 from quorate.base.units import SECOND
-from quorate.interfaces import Loop
+from quorate.interfaces import Log, Loop
 from quorate.peer.codec import frame
 from quorate.peer.exchange import Dialer, Exchange, Field, Source, WholeReply, request_of
 from quorate.peer.versions import Identity, says_removed
 from quorate.raft.codec import encode_message
 from quorate.raft.types import Message
+from quorate.storage.progress import Progress
 from quorate.storage.view import ReadView
 
-PIECE_BYTES: Final = 256 << 10
+PIECE_BYTES: Final = 512 << 10
+QUEUED_PIECES: Final = 3
 SILENCE_NS: Final = 30 * SECOND
 """The idle timeout. It is long because the receiver responds only after it has fsynced the file."""
 
@@ -34,7 +36,7 @@ class SnapshotSend(Source):
     """One outgoing snapshot, which is the body of its own request. `then(self, error, seconds)` is called once."""
 
     def __init__(
-        self, loop: Loop, message: Message, view: ReadView, then: Callable[[SnapshotSend, str, float], None]
+        self, loop: Loop, log: Log, message: Message, view: ReadView, then: Callable[[SnapshotSend, str, float], None]
     ) -> None:
         self.to = message.to
         self.url = ""
@@ -42,7 +44,11 @@ class SnapshotSend(Source):
         self._loop = loop
         self._then = then
         self._view = view
-        self._pieces: Iterator[bytes] = chain((frame(encode_message(message)),), view.chunks(PIECE_BYTES))
+        self._pieces: Iterator[bytes] = view.chunks(PIECE_BYTES)
+        self._queue: deque[bytes] = deque([frame(encode_message(message))])  # b"" marks the end
+        self._reading = False
+        self._closed = False
+        self._progress = Progress(loop, log, f"sending a snapshot to member {message.to:x}", view.size)
         self._started_ns = loop.monotonic_ns()
         self._exchange: Exchange | None = None
 
@@ -54,13 +60,40 @@ class SnapshotSend(Source):
         self._exchange = Exchange(self._loop.monotonic_ns, request, reply, SILENCE_NS, self)
         dialer.dial(url, self._exchange)
 
+    def ready(self) -> bool:
+        return bool(self._queue)
+
     def next_piece(self) -> bytes:
-        piece = next(self._pieces, b"")
+        piece = self._queue.popleft()
         self.sent_bytes += len(piece)
+        self._progress.report(self.sent_bytes)
+        if piece:
+            self._read()
         return piece
 
+    def _read(self) -> None:
+        if not self._reading and len(self._queue) < QUEUED_PIECES and b"" not in self._queue:
+            self._reading = True
+            self._loop.read(lambda: next(self._pieces, b""), self._have_read)
+
+    def _have_read(self, piece: object, error: BaseException | None) -> None:
+        self._reading = False
+        assert self._exchange is not None
+        if self._closed:
+            self._view.close()
+        elif isinstance(piece, bytes):
+            self._queue.append(piece)
+            self._read()
+            self._exchange.signal()
+        else:
+            self._exchange.refused(str(error))
+
     def close(self) -> None:
-        self._view.close()
+        """Release the view, as soon as the reader thread does not use it."""
+        self._closed = True
+        self._queue.clear()
+        if not self._reading:
+            self._view.close()
 
     def cancel(self) -> None:
         """Abort the transfer if it is still running."""

@@ -97,6 +97,16 @@ class MemoryStorage:
         assert high <= self.last_index() + 1, f"entries' hi({high}) is out of bound lastindex({self.last_index()})"
         return limited(self._entries, low - self._offset - 1, high - self._offset - 1, max_size)
 
+    def last_beyond(self, index: int, size: int) -> int:
+        """Return the last entry to drop so that the data of the remaining ones up to `index` fits in `size` bytes."""
+        excess, dropped = self.held_bytes - size, 0
+        for entry in self._entries[index - self._offset :]:
+            excess -= len(entry.data or b"")
+        while excess > 0:
+            excess -= len(self._entries[dropped].data or b"")
+            dropped += 1
+        return self._offset + dropped
+
     def set_hard_state(self, state: HardState) -> None:
         """Store a hard state."""
         self._hard_state = state

@@ -7,12 +7,13 @@
   WAL segments. Without OFD locks, flock is used for both (etcd's client/pkg/fileutil/lock_linux.go).
 - Directories are created with mode 0700, and files with the requested mode. The umask applies.
 
-The methods block. They are called from the loop's thread and from worker threads. Only locking, `map` and `close`
-change the state of an `OsFile`.
+The methods block. They are called from the loop's thread and from worker threads. Only locking, `map`,
+`write_behind` and `close` change the state of an `OsFile`.
 """
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import fcntl
 import os
@@ -20,10 +21,11 @@ import struct
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import wraps
 from typing import Final, ParamSpec, TypeVar
 
-from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
+from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
 from quorate.errors import storage_error
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 from quorate.runtime.mapping import Mapping
@@ -38,6 +40,10 @@ _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers o
 # IOV_MAX. A part may be a view of the file that is written, which only Linux is known to support: elsewhere, parts are
 # joined first.
 _MAX_PARTS: Final = 1024 if sys.platform == "linux" else -1
+_SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+_WAIT_BEFORE_AND_WRITE: Final = 3
+_WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
+_SHORT_EXTENT: Final = 256 << 10
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -65,6 +71,7 @@ class OsFile(File):
         self._fd = fd
         self._lock_timeout_s = lock_timeout_s
         self._locked = 0
+        self._writebacks = 0
         self._mapping: Mapping | None = None
 
     @_storage
@@ -149,6 +156,17 @@ class OsFile(File):
             raise
 
     @_storage
+    def write_behind(self) -> None:
+        """Wait for the previous writeback, and start the next."""
+        self._writebacks += 1
+        if _SYNC_FILE_RANGE is None or self._writebacks % _WRITEBACKS_PER_SYNC == 0:
+            self.sync()
+        elif _SYNC_FILE_RANGE(self._fd, ctypes.c_int64(0), ctypes.c_int64(0), _WAIT_BEFORE_AND_WRITE):
+            number = ctypes.get_errno()
+            if number not in (*UNSUPPORTED, errno.EPERM):  # a later fsync would not report this error again
+                raise OSError(number, os.strerror(number), self.path)
+
+    @_storage
     def allocate(self, length: int) -> None:
         """Reserve space up to `length`. If the file system cannot reserve space, only extend the file."""
         if hasattr(os, "posix_fallocate"):
@@ -222,6 +240,37 @@ class OsFile(File):
             writable = fcntl.fcntl(self._fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
             self._mapping = Mapping(self._fd, size, may_grow=writable)
         return self._mapping.view(size)
+
+    def cached(self, offset: int, length: int) -> bytes:
+        mapping = self._mapping
+        return b"" if mapping is None else mapping.cached(offset, length)
+
+    @_storage
+    def prefetch(self, extents: list[tuple[int, int]]) -> None:
+        """Request all short extents first, so that the disk reads them in parallel. Then read what has not arrived."""
+        try:
+            for offset, length in extents:
+                if length < _SHORT_EXTENT and hasattr(os, "posix_fadvise"):
+                    os.posix_fadvise(self._fd, offset, length, os.POSIX_FADV_WILLNEED)
+            for offset, length in extents:
+                if 0 in self.cached(offset, length):
+                    self._read_and_discard(offset, length)
+        except OSError as error:
+            if self._fd >= 0:
+                error.filename = self.path
+                raise
+
+    def _read_and_discard(self, offset: int, length: int) -> None:
+        if length >= _SHORT_EXTENT:
+            # Linux does this without a copy. If it fails, the reads below report any real error.
+            with suppress(OSError), open(os.devnull, "wb", buffering=0) as null:
+                os.sendfile(null.fileno(), self._fd, offset, length)
+                return
+        for at in range(offset, offset + length, _SHORT_EXTENT):
+            os.pread(self._fd, min(_SHORT_EXTENT, offset + length - at), at)
+
+    def drop_cache(self) -> None:
+        drop_cache(self._fd)
 
     def evict_map(self) -> None:
         mapping = self._mapping

@@ -176,6 +176,10 @@ class UvLoop(Loop):
         """Run a long computation in the compute thread. The job must release the GIL."""
         self._submit("compute", job, done)
 
+    def read(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+        """Run a job in the reader thread."""
+        self._submit("reader", job, done)
+
     def _submit(
         self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
     ) -> None:

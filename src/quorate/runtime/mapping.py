@@ -14,7 +14,7 @@ import resource
 import weakref
 from typing import Final
 
-RESERVED_BYTES: Final = 16 << 30  # of address space: twice the largest recommended quota (etcd reserves 10 GiB)
+RESERVED_BYTES: Final = 16 << 30  # of address space: etcd reserves 10 GiB. A larger file gets twice its size
 STEP_BYTES: Final = 32 << 20  # released per call, because other threads cannot change their mappings meanwhile
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -22,6 +22,8 @@ _LIBC.mmap.restype = ctypes.c_void_p
 _LIBC.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
 _LIBC.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 _LIBC.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
+_MINCORE: Final = ctypes.PyDLL(None).mincore  # keeps the GIL, because it does not block
+_MINCORE.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p)
 _FAILED: Final = ctypes.c_void_p(-1).value
 
 
@@ -74,6 +76,15 @@ class Mapping:
         """Return the first `size` bytes, which must be within the file and within `length`."""
         self._region.used = max(self._region.used, size)
         return self._view[:size]
+
+    def cached(self, offset: int, length: int) -> bytes:
+        """Return the result of mincore(2) for a part of the largest view; empty if it fails."""
+        start = offset - offset % mmap.PAGESIZE
+        length = min(offset + length, self._region.used) - start
+        if length <= 0:
+            return b""
+        pages = ctypes.create_string_buffer(-(-length // mmap.PAGESIZE))
+        return b"" if _MINCORE(self._region.address + start, length, pages) else pages.raw
 
     def evict(self) -> None:
         """Remove the pages from the resident memory of the process. They stay readable, and in the page cache."""

@@ -60,7 +60,7 @@ COMPRESSED_PART_BYTES: Final = 64 * KIB  # of a long response are compressed in 
 COMPRESSED_RESPONSE_BYTES: Final = 32 * MIB  # a longer response is not compressed, because it would have to be buffered
 
 # Writes.
-DEFER_NS: Final = 4 * MILLISECOND  # a busy leader's commit index reaches followers at most this much later
+DEFER_NS: Final = 4 * MILLISECOND  # a busy leader waits this long for one quorum to confirm a read
 PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
 APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
 PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate

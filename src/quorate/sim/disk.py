@@ -195,6 +195,11 @@ class OpenFile(File):
         self._inode.reserve(self._inode.size)
         return memoryview(self._inode.images[-1])[: self._inode.size].toreadonly()
 
+    def cached(self, offset: int, length: int) -> bytes:  # noqa: ARG002
+        """Report random misses, as if the kernel were evicting pages."""
+        disk = self._disk
+        return bytes(length // SECTOR) if disk.cache_misses and disk.rng.random() < disk.cache_misses else b""
+
     def close(self) -> None:
         self._open = False
         self._inode.locks.pop(id(self), None)
@@ -221,6 +226,7 @@ class SimDisk(Disk):
         self.operations = 0
         self.capacity: int | None = None
         self.lose_writes = 0
+        self.cache_misses = 0.0  # the probability that a page is not in the page cache
         self.history: deque[tuple[str, str]] = deque(maxlen=1000)  # the latest modifying operations, for debugging
         self._root = _Dir()
         self._stop_at: int | None = None

@@ -80,6 +80,7 @@ class Plan:
         self.durable_sample = 0.02
         self.links.buffer_bytes = rng.choice((0, 0, 5_000, 50_000))
         self.faults += [name for name in _FAILOVER if rng.random() < share]
+        self.cache_misses = rng.choice((0.0, 0.0, 0.5))
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs

@@ -31,6 +31,7 @@ class World(Environment):
         """Return a new node that is not started. Pass `url` to reuse the URL of an earlier member."""
         name = f"n{len(self.nodes) + 1}"
         node = Node(self, name, url, lambda: self._boot(self, node), lambda: self.observer.look(node))
+        node.disk.cache_misses = self.plan.cache_misses
         node.disk.sync_ns = self.plan.sync_ns
         node.disk.stall, node.disk.stall_ns = self.plan.stall, self.plan.stall_ns
         node.disk.make_dirs("d/member/snap")

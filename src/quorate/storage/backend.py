@@ -10,6 +10,7 @@ Uncommitted changes are dropped when the backend is closed. They are replayed fr
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -21,13 +22,19 @@ from quorate.sched.scheduler import CLIENT
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BackendOptions, BatchedDb, open_db
 from quorate.storage.bolt.db import Db
+from quorate.storage.bolt.reach import Reach
+from quorate.storage.bolt.residency import Misses, Residency
+from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.defrag import CLOSED, REPLACED, Defragmentation
+from quorate.storage.read_ahead import ReadAhead
+from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView, ViewHash
 
 __all__ = ["Backend", "BackendOptions"]
 
 _HASH_PAGES: Final = 64  # leaf pages hashed at a time
-_SEARCHED: Final = 256  # pages visited per step when searching for free pages
+_RESIDENCY_NS: Final = 1_000_000_000
+_PREFETCHED_BYTES: Final = 16 << 20
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -38,14 +45,42 @@ class Backend(BatchedDb):
     open), `defrag_seconds` and `defragmenting`.
     """
 
-    def __init__(self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions | None = None) -> None:
-        """Open or create the file, waiting while another process has it locked. Raises CorruptError, OSError."""
-        super().__init__(loop, disk, path, log, BackendOptions() if options is None else options)
+    def __init__(
+        self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions | None = None, search: bool = True
+    ) -> None:
+        """Open or create the file, waiting while another process has it locked. Raises CorruptError, OSError.
+
+        If `search` is False, `search_free` must be called before the first commit.
+        """
+        super().__init__(loop, disk, path, log, BackendOptions() if options is None else options, search)
         self.defrag_seconds: Histogram = Histogram(DEFRAG_SECONDS)
         self.hash_seconds: Histogram = Histogram(HASH_SECONDS)
         self.snapshot_seconds: Histogram = Histogram(SNAPSHOT_SECONDS)
         self.defragmented = False  # whether the file is the result of a defragmentation by this process
         self._defrag: Defragmentation | None = None
+        self._residency = Residency(self.tx.file, reused=True)
+        self._residency_ns = 0  # when it was created
+
+    def search_free(self, reach: Reach) -> None:
+        """Take the free pages from a traversal of the file, unless they are known. Raises CorruptError."""
+        if self._db.freelist is None:
+            self._db.search_free(reach, self._log)
+
+    def residency(self) -> Residency:
+        """Return what was recently found out about the file's cached pages."""
+        now_ns = self._loop.monotonic_ns()
+        if self._residency.file is not self.tx.file or now_ns - self._residency_ns > _RESIDENCY_NS:
+            self._residency, self._residency_ns = Residency(self.tx.file, reused=True), now_ns
+        return self._residency
+
+    def prefetch(self, bucket: bytes, keys: list[bytes], then: Callable[[], None]) -> None:
+        """Read pages of the first keys into the page cache, and call `then`. It may take several rounds."""
+        misses, tree = Misses(self.tx.pages, self.residency()), self.tx.bucket(bucket)
+        for key in keys:
+            if tree is None or misses.size >= _PREFETCHED_BYTES:
+                break
+            tree.visit(misses, key, key, _PREFETCHED_BYTES)
+        self._loop.read(misses.load, lambda _result, error: then() if error is None else self.fail(error))
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
         """Like `read_view`, for sending the whole database. Measures how long the view stays open."""
@@ -57,7 +92,7 @@ class Backend(BatchedDb):
 
     def evict_map(self) -> None:
         """After a long scan, release the resident memory of its mapping, in the background."""
-        self._loop.work(self._db.evict_map, _ignore)
+        self._loop.read(self._db.evict_map, _ignore)
 
     # -- defragmentation
 
@@ -84,8 +119,8 @@ class Backend(BatchedDb):
 
     # -- adopting a received database
 
-    def adopt(self, path: str, done: Callable[[], None]) -> None:
-        """Replace the database with the file at `path`, and call `done`.
+    def adopt(self, path: str, done: Callable[[], None], reach: Reach | None = None) -> None:
+        """Replace the database with the file at `path`, and call `done`. `reach` is a complete traversal of that file.
 
         Uncommitted changes are dropped, and open views keep showing the old file. A running defragmentation is
         canceled; one that is requested meanwhile applies to the new file. Until `done` is called, no commit begins and
@@ -96,14 +131,27 @@ class Backend(BatchedDb):
         self.build_rest()
         if self._defrag is not None:
             self._defrag.cancel(REPLACED)
-        adoption = _Adoption(self._disk, self._log, self.path, path, self.options)
-        self._loop.work(adoption.step, _Adopted(self._loop, self, adoption, done).then)
+        self._loop.work(partial(self._move_into_place, path, reach), partial(self._moved, done))
 
     def adopt_blocking(self, path: str) -> None:
         """A blocking `adopt`, for member startup. Raises CorruptError, OSError."""
-        self.adopted(_Adoption(self._disk, self._log, self.path, path, self.options).run(), _nothing)
+        self._adopted(self._move_into_place(path, None), _nothing)
 
-    def adopted(self, db: Db, done: Callable[[], None]) -> None:
+    def _move_into_place(self, path: str, reach: Reach | None) -> Db:
+        # Runs in the storage thread.
+        db = open_db(self._disk, path, self._log, self.options.unsafe_no_fsync, search=reach is None)
+        if reach is not None:
+            db.search_free(reach, self._log)
+        db.move(self._disk, self.path)
+        return db
+
+    def _moved(self, done: Callable[[], None], db: object, error: BaseException | None) -> None:
+        if error is not None:
+            self.fail(error)
+        elif isinstance(db, Db):
+            self._adopted(db, done)
+
+    def _adopted(self, db: Db, done: Callable[[], None]) -> None:
         """Finish `adopt`. The new file is in place, and all earlier disk work has completed."""
         if self._closing:
             db.close()
@@ -139,57 +187,6 @@ class Backend(BatchedDb):
             self._defrag.cancel(CLOSED)
         if self._commit is None:
             self._close_files()
-
-
-class _Adoption:
-    """Opens a received database and moves it into place, in the storage thread.
-
-    It works in steps because the search for free pages is CPU-bound, and blocks the event loop even from another
-    thread.
-    """
-
-    def __init__(self, disk: Disk, log: Log, path: str, new_path: str, options: BackendOptions) -> None:
-        self._disk: Disk = disk
-        self._log: Log = log
-        self._path: str = path
-        self._new_path: str = new_path
-        self._unsafe_no_fsync: bool = options.unsafe_no_fsync
-        self._db: Db | None = None
-
-    def step(self) -> Db | None:
-        """Do one step. Return the database once it is in place. Raises CorruptError, OSError."""
-        if self._db is None:
-            self._db = open_db(self._disk, self._new_path, self._log, self._unsafe_no_fsync, search=False)
-            return None
-        if self._db.search_free(_SEARCHED, self._log):
-            return None
-        self._db.move(self._disk, self._path)
-        return self._db
-
-    def run(self) -> Db:
-        while True:
-            db = self.step()
-            if db is not None:
-                return db
-
-
-class _Adopted:
-    """Runs the steps of an adoption, and hands the database to the backend."""
-
-    def __init__(self, loop: Loop, backend: Backend, adoption: _Adoption, done: Callable[[], None]) -> None:
-        self._loop: Loop = loop
-        self._backend: Backend = backend
-        self._adoption: _Adoption = adoption
-        self._done: Callable[[], None] = done
-
-    def then(self, result: object, error: BaseException | None) -> None:
-        """Handle the result of a step in the storage thread."""
-        if isinstance(result, Db):
-            self._backend.adopted(result, self._done)
-        elif error is not None:
-            self._backend.fail(error)
-        else:
-            self._loop.work(self._adoption.step, self.then)
 
 
 def _nothing() -> None:
@@ -228,6 +225,7 @@ class _HashRun:
         self._done: Callable[[int], None] = done
         self._view: ReadView | None = None
         self._hash: ViewHash | None = None
+        self._ahead = ReadAhead(loop, KEY)
 
     def start(self, view: ReadView) -> None:
         self._view = view
@@ -238,8 +236,13 @@ class _HashRun:
         view, job = self._view, self._hash
         assert view is not None
         assert job is not None
+        stop = job.size + PART_BYTES
         try:
+            if not self._ahead.ready(view.tx, job.position(), self._run):
+                return
             for _ in range(_HASH_PAGES):
+                if job.size >= stop:
+                    break
                 if job.step():
                     view.close()
                     self._seconds.observe((self._loop.monotonic_ns() - self._started_ns) / 1e9)

@@ -38,11 +38,9 @@ class Batch:
             return []
         keys = self._sorted.get(bucket, [])
         if len(keys) != len(changes):
-            new = sorted(islice(changes, len(keys), None))
-            if keys and new[0] < keys[-1]:
-                new = sorted(keys + new)
-                keys = []
-            keys += new
+            new = list(islice(reversed(changes), len(changes) - len(keys)))
+            place = bisect_left(keys, min(new))
+            keys[place:] = sorted(keys[place:] + new)
             self._sorted[bucket] = keys
         return keys
 

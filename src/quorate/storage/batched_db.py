@@ -41,6 +41,7 @@ from quorate.sched.scheduler import BACKGROUND
 from quorate.storage.batch import Batch, first_beyond, merge, overlay
 from quorate.storage.bolt.cursor import Cursor, ListCursor, TreeCursor
 from quorate.storage.bolt.db import Db
+from quorate.storage.bolt.residency import Residency
 from quorate.storage.bolt.tx import Commit, ReadTx
 from quorate.storage.commit_builder import CommitBuilder
 from quorate.storage.nosync import NoSyncDisk
@@ -86,12 +87,12 @@ class BatchedDb:
     `commits` and `open_read_txs`.
     """
 
-    def __init__(self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions) -> None:
+    def __init__(self, loop: Loop, disk: Disk, path: str, log: Log, options: BackendOptions, search: bool) -> None:
         """Open or create the file, waiting while another process has it locked. Raises CorruptError, OSError."""
         self.before_commit: Callable[[], None] | None = None
         self.on_freeze: Callable[[Batch], None] | None = None  # called with the batch of each commit
         self.path: str = path
-        self.adopting: bool = False  # a received database is replacing this one: `Backend.adopt` to `adopted`
+        self.adopting: bool = False  # a received database is replacing this one: `Backend.adopt` to `_adopted`
         self.commits: int = 0
         self.commit_seconds: Histogram = Histogram(DISK_SECONDS)
         self.rebalance_seconds: Histogram = Histogram(DISK_SECONDS)
@@ -101,8 +102,8 @@ class BatchedDb:
         self._loop: Loop = loop
         self._disk: Disk = disk
         self._log: Log = log
-        self._db: Db = open_db(disk, path, log, self.options.unsafe_no_fsync)
-        self._read: ReadTx = self._db.begin_read()
+        self._db: Db = open_db(disk, path, log, self.options.unsafe_no_fsync, search)
+        self.tx: ReadTx = self._db.begin_read()  # the committed state; valid until the next commit finishes
         self._retired: list[Db] = []  # replaced files that still have readers
         self._batch: Batch = Batch()
         self._revisions: dict[bytes, bytes | None] = self._batch.revisions
@@ -153,7 +154,7 @@ class BatchedDb:
 
     def create_bucket(self, bucket: bytes) -> None:
         """Make a bucket, if it is absent."""
-        if self._read.bucket(bucket) is None and bucket not in self._batch.created:
+        if self.tx.bucket(bucket) is None and bucket not in self._batch.created:
             self._batch.created.append(bucket)
             self._changed()
 
@@ -182,13 +183,13 @@ class BatchedDb:
             changes = batch.buckets.get(bucket)
             if changes and key in changes:
                 return changes[key]
-        tree = self._read.bucket(bucket)
+        tree = self.tx.bucket(bucket)
         return None if tree is None else tree.get(key)
 
-    def get_many(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of ascending keys, None for those that are absent."""
-        tree = self._read.bucket(bucket)
-        values: list[bytes | None] = [None] * len(keys) if tree is None else tree.get_many(keys)
+    def get_many(self, bucket: bytes, keys: list[bytes], residency: Residency | None = None) -> list[bytes | None]:
+        """Return the values of ascending keys, None for those that are absent. See `Tree.get_many`."""
+        tree = self.tx.bucket(bucket)
+        values: list[bytes | None] = [None] * len(keys) if tree is None else tree.get_many(keys, residency)
         for batch in (self._in_flight, self._batch):
             changes = batch.buckets.get(bucket) if batch is not None else None
             if changes and not changes.keys().isdisjoint(keys):
@@ -200,7 +201,7 @@ class BatchedDb:
     def range(self, bucket: bytes, start: bytes, end: bytes, limit: int = 0) -> list[tuple[bytes, bytes]]:
         """Return the pairs with start <= key < end (b"": no end), ascending, at most `limit` of them (0: all)."""
         changes = overlay(self.uncommitted(), bucket, start, end)
-        tree = self._read.bucket(bucket)
+        tree = self.tx.bucket(bucket)
         if not changes:
             return [] if tree is None else tree.range(start, end or None, limit)
         rows: list[tuple[bytes, bytes]] = []
@@ -218,7 +219,7 @@ class BatchedDb:
         """
         rows: list[tuple[bytes, bytes]] = []
         rest = b""
-        tree = self._read.bucket(bucket)
+        tree = self.tx.bucket(bucket)
         if tree is not None:
             rows, rest = tree.part(start, end or None, limit)
         stop = first_beyond(self.uncommitted(), bucket, start, rest or end, limit)
@@ -238,7 +239,7 @@ class BatchedDb:
 
         The file is read in place up to the first uncommitted change. The next cursor, which begins there, uses `part`.
         """
-        tree = self._read.bucket(bucket)
+        tree = self.tx.bucket(bucket)
         stop = first_beyond(self.uncommitted(), bucket, start, end, 0)
         if tree is None or (stop and stop <= start):
             rows, rest = self.part(bucket, start, end, limit)
@@ -428,8 +429,8 @@ class BatchedDb:
             self._request()
 
     def _renew_read(self) -> None:
-        self._read.close()
-        self._read = self._db.begin_read()
+        self.tx.close()
+        self.tx = self._db.begin_read()
 
     def fail(self, error: BaseException) -> None:
         """Stop permanently, because the disk cannot be trusted."""
@@ -454,10 +455,10 @@ class BatchedDb:
         """Switch to another file while commits are held. Open views keep showing the old one."""
         assert self._held, "commits must be held"
         assert self._in_flight is None, "a commit is in flight"
-        self._read.close()
+        self.tx.close()
         self._retired.append(self._db)
         self._db = db
-        self._read = db.begin_read()
+        self.tx = db.begin_read()
         self._reap()
 
     def _reap(self) -> None:
@@ -470,7 +471,7 @@ class BatchedDb:
         self._retired = kept
 
     def _close_files(self) -> None:
-        self._read.close()
+        self.tx.close()
         self._db.close()
         for old in self._retired:
             old.close()

@@ -9,7 +9,7 @@ member keeps serving:
     last pass  the same, with commits held; follows the first short pass. Writes continue, into the open batch
 
 The copy is then fsynced and renamed to `db`, the directory is fsynced, and the backend switches files and resumes
-commits. No call waits for the disk. The steps of pass 1 are sized to take about STEP_NS, with pauses in between.
+commits. No call waits for the disk.
 
 Crashes: before the rename nothing refers to the copy, and the next start removes it. After a crash during the rename,
 `db` may be either file. Both hold all committed data, because nothing is committed between the last pass and the
@@ -31,8 +31,7 @@ from typing import Final
 
 from quorate.base.units import db_sizes, human_bytes
 from quorate.errors import CorruptError
-from quorate.interfaces import LOCK_FLOCK, Disk, File, Log, Loop
-from quorate.sched.limits import STEP_NS
+from quorate.interfaces import LOCK_FLOCK, WRITE_BEHIND_BYTES, Disk, File, Log, Loop
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BatchedDb
@@ -43,14 +42,14 @@ from quorate.storage.bolt.page import META_SIZE, PAGE_HEADER_SIZE, Meta, parse_m
 from quorate.storage.bolt.tree import Scan
 from quorate.storage.bolt.tx import Commit
 from quorate.storage.nosync import NoSyncDisk
+from quorate.storage.progress import Progress
 from quorate.storage.purge import Eraser, unlink_and_keep_open
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
-SLICE_PAIRS_MIN: Final = 16
 SLICE_BYTES: Final = 512 * 1024
-SYNC_BYTES: Final = 4 << 20  # fsync the copy after this many bytes, because the member's own fsyncs queue after it
-PAUSE_NS: Final = 500_000  # between steps, to leave time for other work
+PAUSE_NS: Final = 500_000  # between the steps of later passes, to leave time for other work
 PASSES_MAX: Final = 10
 RESERVED_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
@@ -71,7 +70,7 @@ class Defragmentation:
         self._backend: BatchedDb = backend
         self._loop: Loop = loop
         self._disk: Disk = disk
-        self._copy_disk: NoSyncDisk = NoSyncDisk(disk, 0 if backend.options.unsafe_no_fsync else SYNC_BYTES)
+        self._copy_disk: NoSyncDisk = NoSyncDisk(disk, 0 if backend.options.unsafe_no_fsync else WRITE_BEHIND_BYTES)
         self._log: Log = log
         self._path: str = f"{backend.path}.tmp.{loop.random_bits(32)}"
         self._started_ns: int = loop.monotonic_ns()
@@ -79,9 +78,9 @@ class Defragmentation:
         self._size_in_use: int = 0
         self._reserved: int = 0  # bytes that must stay free on the disk
         self._dense_copy: DenseCopy | None = None
-        self._slice_pairs: int = SLICE_PAIRS_MIN
         self._slice_pairs_max: int = backend.options.defrag_slice_pairs
-        self._slice_ns: int = 0  # when the current step began
+        self._ahead = ReadAhead(loop, KEY)
+        self._progress = Progress(loop, log, "defragmenting", backend.size_in_use())
         self._copy: Db | None = None
         self._busy: bool = False  # a job is running in the storage thread
         self._commit: Commit | None = None
@@ -151,7 +150,7 @@ class Defragmentation:
             view.close()
             return
         self._begin_view(view)
-        self._work(self._begin_copy, self._copy_begun)
+        self._work(self._begin_copy, self._continue_copy)
 
     def _begin_view(self, view: ReadView) -> None:
         self._view = view
@@ -166,33 +165,23 @@ class Defragmentation:
         self._reserved = min(RESERVED_BYTES, self._disk.free_space(self._backend.path) // 2)
         self._dense_copy = view.dense_copy(self._copy_disk, self._path)
 
-    def _copy_begun(self, _result: object) -> None:
-        self._slice_ns = self._loop.monotonic_ns()
-        self._work(self._compact, self._compacted)
+    def _continue_copy(self, _result: object = None) -> None:
+        copy, view = self._dense_copy, self._view
+        if view is None:
+            return  # canceled
+        if copy is None:
+            self._work(self._open_copy, self._opened)
+        elif self._ahead.ready(view.tx, copy.position(KEY), self._continue_copy):
+            self._progress.report(copy.size())
+            self._work(self._compact, self._continue_copy)
 
-    def _compact(self) -> bool:
+    def _compact(self) -> None:
         copy = self._dense_copy
         assert copy is not None
         self._require_free_space()
-        if copy.step(self._slice_pairs):
-            return True
-        copy.finish()
-        return False
-
-    def _compacted(self, more: object) -> None:
-        if not more:
+        if not copy.step(self._slice_pairs_max):
+            copy.finish()
             self._dense_copy = None
-            self._work(self._open_copy, self._opened)
-            return
-        if self._loop.monotonic_ns() - self._slice_ns > STEP_NS:
-            self._slice_pairs = max(SLICE_PAIRS_MIN, self._slice_pairs // 2)
-        else:
-            self._slice_pairs = min(self._slice_pairs_max, self._slice_pairs * 2)
-        self._loop.later(PAUSE_NS, self._next_compaction)
-
-    def _next_compaction(self) -> None:
-        if not self._cancelled:
-            self._copy_begun(None)
 
     def _open_copy(self) -> None:
         # Db.open would visit every page to find the free ones, but the copy has none.
@@ -370,14 +359,14 @@ class Defragmentation:
     def _drop(self, error: BaseException) -> None:
         """Remove the copy and keep using the original file."""
         self._close_view()
-        if self._dense_copy is not None:
-            self._dense_copy.abort()
-        if self._copy is not None:
-            self._copy.detach().close()
         self._loop.work(self._remove_copy, self._removed)
         self._end(error if isinstance(error, Exception) else OSError(str(error)))
 
     def _remove_copy(self) -> File | None:
+        if self._dense_copy is not None:
+            self._dense_copy.abort()
+        if self._copy is not None:
+            self._copy.detach().close()
         return unlink_and_keep_open(self._disk, self._path) if self._disk.exists(self._path) else None
 
     def _removed(self, result: object, error: BaseException | None) -> None:

@@ -1,7 +1,7 @@
 """A disk whose files skip fsync, for --unsafe-no-fsync and for the copy made by defragmentation.
 
 The files forward every call except `sync` while `no_sync` is set. The next real fdatasync makes all earlier writes
-durable. A large copy is still fsynced in parts, because one long fsync would delay other writes to the disk.
+durable. A large copy is still written out in parts, because one long fsync would delay other writes to the disk.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from quorate.interfaces import Disk, File
 
 
 class NoSyncFile(File):
-    """A file whose `sync` can be disabled. It is then fsynced after every `part` bytes written instead (0: never)."""
+    """A file whose `sync` can be disabled. It is then written out after every `part` bytes instead (0: never)."""
 
     def __init__(self, file: File, part: int) -> None:
         self.path = file.path
@@ -46,15 +46,12 @@ class NoSyncFile(File):
     def _count(self, written: int) -> None:
         self._unsynced += written
         if self.no_sync and 0 < self._part <= self._unsynced:
-            self._sync()
+            self._file.write_behind()
+            self._unsynced = 0
 
     def sync(self) -> None:
         if not self.no_sync:
-            self._sync()
-
-    def _sync(self) -> None:
-        self._file.sync()
-        self._unsynced = 0
+            self._file.sync()
 
     def allocate(self, length: int) -> None:
         self._file.allocate(length)
@@ -70,6 +67,12 @@ class NoSyncFile(File):
 
     def map(self) -> memoryview:
         return self._file.map()
+
+    def cached(self, offset: int, length: int) -> bytes:
+        return self._file.cached(offset, length)
+
+    def prefetch(self, extents: list[tuple[int, int]]) -> None:
+        self._file.prefetch(extents)
 
     def evict_map(self) -> None:
         self._file.evict_map()

@@ -1,6 +1,6 @@
 """Removes old WAL and snapshot files without delaying other disk work (etcd: client/pkg/fileutil/purge.go).
 
-As in etcd, this runs every 30 seconds. File names of one kind sort by age. A locked file is in use, and so are all
+This runs at least every 30 seconds. File names of one kind sort by age. A locked file is in use, and so are all
 newer files.
 
 Freeing a large file can take a millisecond per megabyte (ext4 with discard), which would delay fsyncs in the storage

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.interfaces import Disk, Log
+from quorate.interfaces import Disk, Log, Loop
 from quorate.storage.bolt.db import Db
 from quorate.storage.view import ReadView
 
@@ -29,13 +29,13 @@ class ReceivedDb:
             self._view = ReadView(self._db.begin_read(), _nothing)
         return self._view
 
-    def close(self) -> None:
-        """Close the view and the file. Idempotent."""
+    def close(self, loop: Loop) -> None:
+        """Close the view now, and the file in the storage thread. Idempotent."""
         if self._view is not None:
             self._view.close()
             self._view = None
         if self._db is not None:
-            self._db.close()
+            loop.work(self._db.close, lambda _result, _error: None)
             self._db = None
 
 

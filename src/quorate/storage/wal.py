@@ -338,6 +338,7 @@ class Wal:
     def _cut(self) -> None:
         self._segments[-1].truncate(self.offset)
         self._sync_tail()
+        self._segments[-1].drop_cache()  # leaves the page cache to the database
         self._failed = True
         segment = self._spare
         if segment is None:

@@ -35,16 +35,16 @@ class ChunkReader:
 
         If nothing is consumed, more input is needed.
         """
-        parts: list[bytearray] = []
+        spans: list[tuple[int, int]] = []
         size = len(buffer)
         at = 0
         for _ in range(LINES_PER_STEP):
             if self._left > 2:
-                part = buffer[at : at + self._left - 2]
-                parts.append(part)
-                at += len(part)
-                self._left -= len(part)
-                self._bytes += len(part)
+                length = min(size - at, self._left - 2)
+                spans.append((at, at + length))
+                at += length
+                self._left -= length
+                self._bytes += length
             if self._left > 2 or self.ended:
                 break
             end = buffer.find(b"\r\n", at, at + LINE_BYTES)
@@ -54,8 +54,9 @@ class ChunkReader:
                 break
             self._line(bytes(buffer[at:end]))
             at = end + 2
+        data = b"".join([memoryview(buffer)[start:stop] for start, stop in spans])
         del buffer[:at]
-        return b"".join(parts)
+        return data
 
     def _line(self, line: bytes) -> None:
         if self._left:

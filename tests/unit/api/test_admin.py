@@ -5,7 +5,7 @@ import hashlib
 import pytest
 
 from quorate import errors
-from quorate.api.snapshot import BLOB_BYTES, MAX_WAIT_NS
+from quorate.api.snapshot import BLOB_BYTES, LARGE_BYTES, MAX_WAIT_NS
 from quorate.membership.version import Downgrade
 from quorate.proto import health_pb2
 from quorate.proto import rpc_pb2 as pb
@@ -188,6 +188,16 @@ def test_snapshot_streams_database_in_chunks_followed_by_sha256(snapshots, size)
     assert (last.blob, last.remaining_bytes) == (hashlib.sha256(backend.file).digest(), 0)
     assert not last.HasField("header")
     assert backend.views[0].closed
+
+
+def test_large_snapshot_has_larger_blobs(snapshots):
+    content = snapshots.server.backend.file = bytes(LARGE_BYTES) + b"end"
+    call = snapshots.stream(MAINTENANCE + "Snapshot", pb.SnapshotRequest())
+    snapshots.turns(1000)
+    *blobs, last = call.take(pb.SnapshotResponse)
+    assert [len(each.blob) for each in blobs] == [512 << 10] * 128 + [3]
+    assert [each.remaining_bytes for each in blobs[-2:]] == [3, 0]
+    assert last.blob == hashlib.sha256(content).digest()
 
 
 def test_snapshot_waits_for_a_slow_client(snapshots):

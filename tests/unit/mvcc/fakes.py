@@ -15,16 +15,21 @@ from quorate.mvcc.watch.watcher import WatchSink
 from quorate.sched.budget import Budgets
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor, ListCursor
+from quorate.storage.bolt.db import Db
+from quorate.storage.bolt.residency import Residency
 from quorate.storage.view import ReadView
 from quorate.wire.pieces import Piece
+from tests.support.fakes.disk import SimDisk
 
 Rows = list[tuple[bytes, bytes]]
+EMPTY_FILE = Db.open(SimDisk(), "empty", NullLog()).begin_read()  # has no pages to read ahead
 
 
 class Buckets:
     """In-memory buckets with sorted keys. They stand in for the database file plus the uncommitted batch."""
 
     def __init__(self) -> None:
+        self.tx = EMPTY_FILE
         self.values: dict[bytes, dict[bytes, bytes]] = {}
         self.order: dict[bytes, list[bytes]] = {}
         self.rows_read = 0  # number of rows read from the `key` bucket
@@ -96,10 +101,22 @@ class FakeBackend(Buckets, Backend):
     def resume(self) -> None:
         self.suspended = False
 
+    def size(self) -> int:
+        return 0
+
+    def size_in_use(self) -> int:
+        return 0
+
+    def residency(self) -> Residency:
+        return Residency(self.tx.file, reused=True)
+
+    def search_free(self, reach: object) -> None:
+        pass
+
     def evict_map(self) -> None:
         pass
 
-    def get_many(self, bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
+    def get_many(self, bucket: bytes, keys: list[bytes], residency: object = None) -> list[bytes | None]:
         assert keys == sorted(keys)
         return [self.get(bucket, key) for key in keys]
 
@@ -228,7 +245,8 @@ class Member:
         """Replace the store's data with another member's, as installing a snapshot does."""
         backend = FakeBackend(self.loop, content)
         loading = Loading(backend, self.leases)
-        loading.run(100)
+        while loading.step(100):
+            pass
         self.store.restore_from(backend, loading)
 
     def restart(self) -> Member:

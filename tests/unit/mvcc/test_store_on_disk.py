@@ -146,7 +146,7 @@ def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: 
     assert hash_now(machine) == before
 
 
-def compact_with_quota(value_bytes: int, percent: int) -> tuple[float, int, tuple[int, int]]:
+def compact_with_quota(value_bytes: int, percent: int, with_view: bool = False) -> tuple[float, int, tuple[int, int]]:
     """Compact a fifth of a file that fills `percent` of its quota (negative: no quota).
 
     Return the growth factor of the file, the number of commits, and the hash with the number of deleted revisions.
@@ -164,6 +164,8 @@ def compact_with_quota(value_bytes: int, percent: int) -> tuple[float, int, tupl
     loop.run()
     size, commits = backend.size(), backend.commits
     store.compactor.quota_bytes = size * 100 // percent
+    if with_view:
+        backend.read_view(lambda view: loop.later(10**9, view.close))
     done: list[bool] = []
     store.compact(store.current_rev, lambda: done.append(True))
     loop.run_until(lambda: done)
@@ -176,6 +178,12 @@ def test_compaction_keeps_the_file_below_the_quota(value_bytes: int) -> None:
     growth, _, result = compact_with_quota(value_bytes, 95)
     assert growth < 100 / 95 < unlimited_growth
     assert result == expected
+
+
+def test_compaction_near_the_quota_waits_for_an_open_view() -> None:
+    growth, _, result = compact_with_quota(2500, 90, with_view=True)
+    assert growth < 100 / 90
+    assert result == compact_with_quota(2500, -1)[2]
 
 
 @pytest.mark.parametrize("percent", [10, 101])

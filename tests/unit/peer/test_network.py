@@ -417,7 +417,7 @@ def test_member_counts_toward_quorum_when_more_snapshots_arrive_during_an_instal
     leader = cluster.leader()
     isolated, other = [name for name in NAMES if name != leader]
     lagging = cluster.servers[isolated]
-    held = delay_first_job(cluster, monkeypatch, "_Adoption")  # delay the switch to the first snapshot's database
+    held = delay_first_job(cluster, monkeypatch, "_move_into_place")  # for the first snapshot's database
     for installs in (1, 2, 3):
         cluster.partitioned = {isolated}
         for conn in cluster.connections:
@@ -619,12 +619,17 @@ def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cl
     assert reported == [True]
 
 
-@pytest.mark.parametrize(("limit", "kept"), [(1 << 20, True), (10_000, False)])
+@pytest.mark.parametrize(
+    ("limit", "database", "kept"), [(1 << 20, 0, True), (10_000, 0, False), (10_000, 1 << 20, True)]
+)
 def test_leader_retains_raft_log_for_lagging_follower_up_to_a_size_limit(
-    cluster: PeerCluster, limit: int, kept: bool
+    cluster: PeerCluster, limit: int, database: int, kept: bool
 ) -> None:
     leader = cluster.servers[cluster.leader()]
     slow = next(name for name in NAMES if name != leader.config.name)
+    cluster.wait(cluster.put(leader.config.name, b"large", bytes(database)))
+    cluster.loop.run_until(cluster.converged)
+    cluster.loop.advance(200 * MS)
     leader.config.snapshot_log_bytes = limit
     cluster.stalled = {slow}
     for number in range(300):

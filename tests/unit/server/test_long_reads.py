@@ -305,7 +305,7 @@ def test_range_sorted_by_create_revision_with_limit_1_reads_only_one_record(
     read: list[bytes] = []
     get_many = member.backend.get_many
 
-    def reading(bucket: bytes, keys: list[bytes]) -> list[bytes | None]:
+    def reading(bucket: bytes, keys: list[bytes], residency: object) -> list[bytes | None]:
         read.extend(keys)
         return get_many(bucket, keys)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import random
 from collections.abc import Callable
 from functools import partial
 
@@ -37,6 +38,7 @@ from quorate.raft.types import NO_LIMIT, HardState, Snapshot
 from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.boot.bootstrap import Bootstrap
 from quorate.server.consensus.read_index import Read
+from quorate.server.consensus.snapshots import PURGE_BYTES
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, CLUSTER_VERSION_SET, COMPACTION, LEASE_CHECKPOINT, PUT
 from quorate.server.shared.lease_lists import LeaseView
@@ -488,6 +490,31 @@ def test_old_snap_files_are_purged() -> None:
     node.loop.advance(31 * SECOND)
     names = [name for name in node.disk.list_dir("d/member/snap") if name.endswith(".snap")]
     assert len(names) == 2
+
+
+def test_heavy_writes_purge_old_files_before_the_interval() -> None:
+    node = Node(config=ServerConfig(snapshot_count=10, max_snapshots=2)).start()
+    counts = []
+    for puts in (100, 12):
+        for _ in range(puts):
+            node.put(b"k", b"v")
+            node.loop.advance(10 * MS)
+        counts.append(sum(name.endswith(".snap") for name in node.disk.list_dir("d/member/snap")))
+        node.components.wal.bytes_written += PURGE_BYTES
+    assert counts[0] > 5
+    assert counts[1] <= 3
+
+
+def test_restart_indexes_long_values_with_any_key_length_and_lease() -> None:
+    node, rng = Node().start(), random.Random(1)
+    leases = [1, 1 << 62, -5]
+    for lease in leases:
+        node.grant(lease, 1000)
+    for length in [1, *range(370, 420), 9000] * 3:  # a start reads only about 400 bytes of a long record, and its end
+        node.put(b"k" * length, rng.randbytes(rng.choice((0, 10, 9000, 20_000))), lease=rng.choice([0, *leases]))
+    expected = node.range(b"k", b"l", keys_only=True).kvs
+    node.stop()
+    assert Node(disk=node.disk).start().range(b"k", b"l", keys_only=True).kvs == expected
 
 
 def test_a_second_process_waits_for_the_lock_before_it_touches_anything() -> None:

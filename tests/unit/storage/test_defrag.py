@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.interfaces import File, Log
+from quorate.interfaces import WRITE_BEHIND_BYTES, File, Log
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
-from quorate.storage.defrag import RESERVED_BYTES, SYNC_BYTES
+from quorate.storage.bolt.reach import Reach
+from quorate.storage.defrag import RESERVED_BYTES
 from quorate.storage.purge import STEP_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.support.fakes.disk import PowerCut, SimDisk
@@ -134,7 +135,7 @@ def test_defrag_releases_disk_space_of_deleted_files(end: str, tmp_path: Path) -
 
 def test_defrag_requested_during_snapshot_install_keeps_later_writes() -> None:
     disk, loop = SimDisk(), FakeLoop()
-    backend = fragmented(disk, loop)
+    backend = fragmented(disk, loop, options=BackendOptions(defrag_slice_pairs=16))
     disk.make_dirs("received")
     received = Backend(loop, disk, "received/db", LOG)
     for name in BUCKETS:
@@ -152,16 +153,18 @@ def test_defrag_requested_during_snapshot_install_keeps_later_writes() -> None:
         index += 1
         backend.put(META, CONSISTENT_INDEX, index.to_bytes(8, "big"))
         backend.delete(KEY, rev(1 + index))
-        committed(backend, loop)
-        loop.wait()
+        durable: list[bool] = []
+        backend.commit(lambda durable=durable: durable.append(True))
+        while not durable:
+            loop.step()
     assert outcome == ["adopted", None]
     assert index > 1
     assert backend.get(META, CONSISTENT_INDEX) == index.to_bytes(8, "big")
     assert backend.range(KEY, b"", b"", 1) == [(rev(2 + index), b"received")]
 
 
-def test_large_snapshot_is_installed_in_many_short_jobs() -> None:
-    # The storage thread blocks the event loop while it scans pages, so each job must be short.
+def test_installing_a_traversed_snapshot_does_not_scan_it_again() -> None:
+    # The storage thread blocks the event loop while it scans pages.
     disk, loop = SimDisk(), FakeLoop()
     backend = start(disk, loop)
     disk.make_dirs("received")
@@ -170,16 +173,18 @@ def test_large_snapshot_is_installed_in_many_short_jobs() -> None:
     for main in range(2, 2000):
         received.append_revision(rev(main), b"v" * 3000)
     committed(received, loop)
+    reach = Reach(received.tx.pages, received.tx.meta)
+    assert not reach.step(1 << 30)
+    in_use, root = received.size_of_data(), received.tx.bucket(KEY).root * 4096
     received.close()
+    file = disk.open("received/db")
+    page = file.read_at(4096, root)
+    file.write_at(bytes(4096), root)  # a scan would fail here
     outcome: list[str] = []
-    backend.adopt("received/db", lambda: outcome.append("adopted"))
-    jobs = 0
-    while not outcome:
-        loop.turn()
-        jobs += loop.job()
-    pages = backend.size() // 4096
-    assert pages > 1000
-    assert jobs > pages / 300
+    backend.adopt("received/db", lambda: outcome.append("adopted"), reach)
+    loop.run_until(lambda: outcome)
+    file.write_at(page, root)
+    assert backend.size_in_use() == in_use
     assert len(backend.range(KEY, b"", b"")) == 1998
 
 
@@ -214,7 +219,7 @@ def test_defrag_limits_bytes_per_fsync() -> None:
     loop.run_until(lambda: outcome)
     assert outcome == [None]
     assert sum(disk.synced) > 19_000_000
-    assert max(disk.synced) < 2 * SYNC_BYTES
+    assert max(disk.synced) < 2 * WRITE_BEHIND_BYTES
 
 
 class CountingKey(bytes):
@@ -393,7 +398,7 @@ def test_io_error_while_replacing_the_database_file_is_fatal(kind: str) -> None:
 @pytest.mark.parametrize("steps", range(22))
 def test_closing_during_defrag_keeps_the_old_file(steps: int) -> None:
     disk, loop = SimDisk(), FakeLoop(steps)
-    backend = fragmented(disk, loop)
+    backend = fragmented(disk, loop, options=BackendOptions(defrag_slice_pairs=16))
     before = content(backend)
     outcome: list[Exception | None] = []
     backend.defragment(outcome.append)

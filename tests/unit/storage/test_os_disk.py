@@ -5,6 +5,7 @@ import os
 import random
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -319,3 +320,20 @@ def test_simulated_power_failure_can_interrupt_a_write() -> None:
             file.write_at(b"c" * 2048, 0)
         disk.crash(random.Random(seed))
         assert set(disk.content("f")) <= set(b"abc")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can drop a file from the page cache")
+def test_prefetch_reads_short_and_long_extents_into_the_page_cache() -> None:
+    with tempfile.NamedTemporaryFile(dir="/var/tmp") as temporary:  # /tmp may be in memory
+        file = OsDisk().open(temporary.name)
+        file.write_at(bytes(8 << 20), 0)
+        file.write_behind()
+        file.sync()
+        file.map()
+        file.drop_cache()
+        extents = [(4096, 20_000), (3 << 20, 1_000_000), (7 << 20, 5 << 20)]
+        assert all(0 in file.cached(*extent) for extent in extents)
+        file.prefetch(extents)
+        assert all(0 not in file.cached(*extent) for extent in extents)
+        file.close()
+        file.prefetch(extents)  # the reader thread may still have a job for a replaced file

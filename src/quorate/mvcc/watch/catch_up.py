@@ -23,6 +23,8 @@ from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, EventJoiner, Watcher, encode_event
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
+from quorate.storage.bolt.residency import NotResidentError
+from quorate.storage.read_ahead import ROUNDS_MAX, ReadAhead
 from quorate.storage.schema import KEY
 
 # The cost of work, in the units of limits.WATCH_STEP_COST.
@@ -30,6 +32,7 @@ _SKIP_COST: Final = 2  # of skipping a record
 _KEY_COST: Final = 2  # of a lookup in the index
 _RECORD_COST: Final = 10  # of reading a record and encoding its event
 _BYTES_PER_COST: Final = 256
+_PREFETCHED: Final = 250  # records
 _ROWS: Final = 50  # are fetched at once, or fewer if steps are small
 _EVICT_BYTES: Final = 16 << 20  # of a large batch; its mapped pages would otherwise double its resident memory
 _ENTRY_BYTES: Final = 1024  # what a cached batch takes besides its events
@@ -62,6 +65,11 @@ class _Changes:
         self.cut = self._skips_left > 0 and lag > step_cost
         if self.cut:
             self.last = (first // step_cost + 1) * step_cost - 1
+        self._ahead = ReadAhead(history.loop, KEY, revision_key(self.last + 1, 0))
+
+    def ready(self) -> bool:
+        """Return False while the pages that a scan needs next are being read from the disk."""
+        return self._skips_left <= 0 or self._ahead.ready(self._history.backend.tx, self._position)
 
     def read(self) -> list[tuple[bytes, bytes, bytes]] | None:
         """Return the next rows (revision, key, record), perhaps none; None at the end."""
@@ -78,16 +86,29 @@ class _Changes:
             return []
         if not self._heap:
             return None
-        revision, key = heappop(self._heap)
+        revision, key = self._heap[0]
+        record = self._history.lookup(revision)  # first, because it may raise NotResidentError
+        heappop(self._heap)
         self._push(key, main_of(revision), sub_of(revision) + 1)
         if revision < self._position:
             return []  # the last row of the scan: the position is just after it, at the same (main, sub)
-        record = self._history.backend.get(KEY, revision)
         if record is not None:
             return [(revision, key, record)]
         if main_of(revision) > self._history.pins.deleted_rev:
             raise CorruptError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
         return []  # a compaction at this very revision keeps only the last change of each key
+
+    def upcoming(self) -> list[tuple[bytes, bytes]]:
+        """Return the revisions and keys that `read` will look up next."""
+        heap = sorted(self._heap[:_PREFETCHED])
+        found: list[tuple[bytes, bytes]] = []
+        while heap and len(found) < _PREFETCHED:
+            revision, key = heappop(heap)
+            found.append((revision, key))
+            following = self._history.index.first_from(key, main_of(revision), sub_of(revision) + 1)
+            if following:
+                heappush(heap, (following, key))
+        return found
 
     def _push(self, key: bytes, main: int, sub: int) -> None:
         self.cost += _KEY_COST
@@ -122,6 +143,8 @@ class Batch:
         self._history = history
         self._step_cost = step_cost
         self._part_bytes = part_bytes
+        self._stalls = 0  # consecutive reads that found a page missing
+        self._prefetching = False
         self._restart()
 
     def _restart(self) -> None:
@@ -134,23 +157,59 @@ class Batch:
         self._rev = 0  # the last of them,
         self._before = 0  # and the number of events before it
 
+    def waits_for_disk(self) -> bool:
+        return not self.next and (self._prefetching or not self._changes.ready())
+
     def read(self) -> int:
         """Do one step and return its cost. A batch that turns out to be large starts again, empty."""
-        changes = self._changes
-        start, was_large, size = changes.cost, self.large, self.parts.size
+        history, changes, size = self._history, self._changes, self.parts.size
+        start = changes.cost
+        if self._prefetching:
+            return 0
+        history.residency = history.backend.residency() if self._stalls < ROUNDS_MAX else None
+        try:
+            self._read_rows(changes)
+            self._stalls = 0
+        except NotResidentError:
+            self._prefetch()
+        finally:
+            history.residency = None
+        if self.parts.size // _EVICT_BYTES > size // _EVICT_BYTES:
+            history.backend.evict_map()
+        return changes.cost - start
+
+    def _read_rows(self, changes: _Changes) -> None:
+        start, was_large = changes.cost, self.large
         while not self.next and changes.cost - start < self._step_cost and self.large == was_large:
             if self._rows:
-                revision, key, record = self._rows.pop()
+                left = self._rows
+                revision, key, record = left[-1]
                 self._add(main_of(revision), key, None if is_tombstone(revision) else record)
+                left.pop()  # only now, because `_add` is repeated after NotResidentError
+                self._stalls = 0
                 continue
+            if not changes.ready():
+                break
             rows = changes.read()
             if rows is None:
                 self._finish(changes.last + 1, changes.cut)
             else:
                 self._rows = rows[::-1]
-        if self.parts.size // _EVICT_BYTES > size // _EVICT_BYTES:
-            self._history.backend.evict_map()
-        return changes.cost - start
+
+    def _prefetch(self) -> None:
+        """Read the pages of the next records, and of their previous values, into the page cache."""
+        revisions: list[bytes] = []
+        for revision, key in [(row[0], row[1]) for row in reversed(self._rows)] + self._changes.upcoming():
+            revisions.append(revision)
+            main, sub = self._history.index.at(key, main_of(revision) - 1)
+            if self._prev_kv and main:
+                revisions.append(revision_key(main, sub))
+        self._stalls += 1
+        self._prefetching = True
+        self._history.backend.prefetch(KEY, revisions, self._prefetched)
+
+    def _prefetched(self) -> None:
+        self._prefetching = False
 
     def _add(self, main: int, key: bytes, record: bytes | None) -> None:
         self._changes.cost += _RECORD_COST + len(record or key) // _BYTES_PER_COST

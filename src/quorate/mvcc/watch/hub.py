@@ -384,6 +384,8 @@ class WatchStream(Job):
             if self._batch is None and not self.sink.ready():
                 return DONE if self.sink.waiting_bytes() else BLOCKED
             self.pin.renew()
+            if self._batch is not None and self._batch.waits_for_disk():
+                return BLOCKED
             cost += _WATCHER_COST + self._advance(self.unsynced[next(iter(self.unsynced))])
         return DONE
 

@@ -190,6 +190,9 @@ class Space:
         self._scanning = False
         if scan is None or scan.stale() or scan.done(self._wanted, self._last_rev):
             return
+        if not scan.ready(self._scan_step):
+            self._scanning = True
+            return
         scan.step(self._wanted, self._last_rev)
         if not scan.done(self._wanted, self._last_rev):
             self._scanning = True

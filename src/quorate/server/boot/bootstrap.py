@@ -404,7 +404,8 @@ class Bootstrap:
     def _open_backend(self) -> int:
         """Open or create the database and return its consistent index. Waits while another process has it locked."""
         start = self.loop.monotonic_ns()
-        self.backend = Backend(self.loop, self.disk, self.db_path, self.log, self.options.backend)
+        # `Store.restore` finds the free pages, in the same pass as the keys.
+        self.backend = Backend(self.loop, self.disk, self.db_path, self.log, self.options.backend, search=False)
         self._opened.callback(self.backend.close)
         took = f"{(self.loop.monotonic_ns() - start) / 1e6:.6f}ms"
         self.log.info("storage/backend.go", "opened backend db", path=self.db_path, took=took)

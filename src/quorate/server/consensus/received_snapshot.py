@@ -18,7 +18,11 @@ from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
+from quorate.storage.bolt.reach import Reach
+from quorate.storage.progress import Progress
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.received import ReceivedDb
+from quorate.storage.schema import KEY
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 
@@ -56,9 +60,9 @@ class ReceivedSnapshot:
         components: ServerComponents,
         snapshot: Snapshot,
         stored: Callable[[], None],
-        loaded: Callable[[str], None],
+        loaded: Callable[[str, Reach], None],
     ) -> None:
-        """`loaded` is given the path of the database."""
+        """`loaded` is given the path of the database, and its traversal."""
         config = components.config
         self.snapshot = snapshot
         self.durable = False
@@ -73,6 +77,7 @@ class ReceivedSnapshot:
         self.path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
         self._received = ReceivedDb(components.disk, self.path, components.log)
         self._next_lease = b""
+        self._ahead = ReadAhead(components.loop, KEY)
 
     def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:
         """Make the snapshot durable, with the hard state and entries that came with it."""
@@ -106,32 +111,34 @@ class ReceivedSnapshot:
         if error is not None:
             self._loop.fatal(error)
         else:
-            self._load()
+            size = self._received.view().size
+            self._load(Progress(self._loop, self._components.log, "loading the leader's snapshot", size))
 
-    def _load(self) -> None:
+    def _load(self, progress: Progress) -> None:
         """Load a slice of the leases, then of the keys."""
         if self.dropped:
-            self._received.close()
+            self._received.close(self._loop)
             return
+        view, loading, again = self._received.view(), self.loading, partial(self._load, progress)
+        more = True
         try:
-            more = self._load_some()
+            if loading is None:
+                self._next_lease = self.leases.load(view, self._next_lease, self._slice)
+                if not self._next_lease:
+                    self.loading = Loading(view, self.leases)
+            elif self._ahead.ready(view.tx, loading.position, again):
+                more = loading.step(self._slice)
+                progress.report(loading.size)
+            else:
+                return
         except (CorruptError, ValueError) as error:
             self._loop.fatal(error)
             return
-        if more:
-            self._loop.scheduler.submit(CONSENSUS, self._load)
+        if more or loading is None:
+            self._loop.scheduler.submit(CONSENSUS, again)
         else:
-            self._received.close()
-            self._loaded(self._received.path)
-
-    def _load_some(self) -> bool:
-        if self.loading is not None:
-            return self.loading.step(self._slice)
-        view = self._received.view()
-        self._next_lease = self.leases.load(view, self._next_lease, self._slice)
-        if not self._next_lease:
-            self.loading = Loading(view, self.leases)
-        return True
+            self._received.close(self._loop)
+            self._loaded(self._received.path, loading.reach)
 
 
 def shrink(loop: Loop, index: KeyIndex, leases: LeaseTable) -> None:

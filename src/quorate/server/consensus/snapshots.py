@@ -18,7 +18,7 @@ snapshot is made while the database is ahead of that entry (`Applier.behind`), b
 and database must describe the same state.
 
 A crash between any two steps leaves an older snapshot and its log valid. The .snap file holds only the membership; the
-keys are in the backend. Old files are purged every `purge_interval_ns`.
+keys are in the backend. Old files are purged every `purge_interval_ns`, or sooner after PURGE_BYTES of WAL.
 
 Source: etcd server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog), server/storage/storage.go (SaveSnap).
 """
@@ -30,7 +30,8 @@ from functools import partial
 from typing import Final
 
 from quorate.raft.tracker import REPLICATE
-from quorate.raft.types import NO_LIMIT, Entry, HardState, Snapshot
+from quorate.raft.types import Entry, HardState, Snapshot
+from quorate.sched.memory_limit import RAFT_LOG, share
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.membership import stored_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
@@ -38,6 +39,7 @@ from quorate.server.history.guard import HistoryGuard
 from quorate.server.history.old_database import OldDatabase
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import schema, snapfile
+from quorate.storage.bolt.reach import Reach
 from quorate.storage.purge import Purge
 from quorate.storage.view import ReadView
 from quorate.storage.wal_record import WalSnapshot
@@ -47,6 +49,11 @@ _CALLER: Final = "etcdserver/server.go"
 # For lagging followers, the log may grow to this multiple of `raft_log_bytes`. Beyond that they need another
 # snapshot, so that a slow link cannot exhaust the leader's memory.
 HELD_LOGS: Final = 2
+# A large snapshot takes minutes, and is useless without the entries written meanwhile. If the memory limit allows it,
+# the log may therefore also grow to this fraction of the database.
+DATABASE_SHARES: Final = 8
+# Heavy writes would otherwise leave gigabytes of WAL between two purges, all of which a restart reads.
+PURGE_BYTES: Final = 128 << 20
 _ENTRY_BYTES: Final = 256  # the memory of an entry in addition to its data
 
 BuiltCallback = Callable[[Snapshot, ReadView], None]
@@ -90,6 +97,7 @@ class Snapshots:
         self.busy = False
         self.wanted = False  # take a snapshot even if few entries have been applied
         self._purging = 0  # purges in progress
+        self._purged_bytes = 0  # the WAL's `bytes_written` at the last purge
         self._releasing = 0  # releases of WAL segments in progress
         self._closed = False
         self._waiting: list[BuiltCallback] = []  # callbacks that wait for a commit to begin
@@ -168,7 +176,8 @@ class Snapshots:
         storage = self._storage
         size = storage.held_bytes + _ENTRY_BYTES * (storage.last_index() + 1 - storage.first_index())
         droppable = self._droppable(index)
-        if size > HELD_LOGS * self._config.raft_log_bytes:
+        wanted = max(self._config.snapshot_log_bytes, self._backend.size() // (DATABASE_SHARES * HELD_LOGS))
+        if size > HELD_LOGS * share(self._config.memory_bytes, RAFT_LOG, wanted):
             return droppable
         return min(droppable, self._replicated_index())
 
@@ -192,12 +201,7 @@ class Snapshots:
         droppable = max(index - config.snapshot_catchup_entries, storage.first_index() - 1)
         if droppable >= index or storage.held_bytes <= config.raft_log_bytes:
             return droppable
-        size = 0
-        for entry in reversed(storage.entries(droppable + 1, index + 1, NO_LIMIT)):
-            size += len(entry.data or b"")
-            if size > config.raft_log_bytes:
-                return entry.index
-        return droppable
+        return max(droppable, storage.last_beyond(index, config.raft_log_bytes))
 
     # -- To a follower
 
@@ -264,9 +268,9 @@ class Snapshots:
             self._received[0].load()
         self._history.when_stored(self.events.snapshot_stored)  # last, because Raft may have the next snapshot ready
 
-    def _loaded(self, path: str) -> None:
+    def _loaded(self, path: str, reach: Reach) -> None:
         """Replace the database. A Ready may be in flight, but none has entries to apply until `snapshot_installed`."""
-        self._backend.adopt(path, self._adopted)
+        self._backend.adopt(path, self._adopted, reach)
 
     def _adopted(self) -> None:
         """Switch to the loaded state, now that the backend uses the received database."""
@@ -313,6 +317,8 @@ class Snapshots:
         self._releasing -= 1
         if error is not None:
             self._loop.fatal(error)
+        elif self._wal.bytes_written - self._purged_bytes > PURGE_BYTES:
+            self.purge()
 
     def idle(self) -> bool:
         """Return whether no snapshot, release or purge is in progress."""
@@ -330,6 +336,7 @@ class Snapshots:
             return
         config = self._config
         self._purging = 2
+        self._purged_bytes = self._wal.bytes_written
         Purge(self._loop, self._disk, config.snap_dir, ".snap", config.max_snapshots, self._log).start(self._purged)
         Purge(self._loop, self._disk, config.wal_dir, ".wal", config.max_wals, self._log).start(self._purged)
 

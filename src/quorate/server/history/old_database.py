@@ -60,7 +60,7 @@ class OldDatabase:
         except (CorruptError, ValueError) as problem:
             self._loop.fatal(problem)
             return
-        self._received.close()
+        self._received.close(self._loop)
         self._doubt = snapshot_doubt(own, sender, self._components.store.current_rev, revision)
         if revision < self._components.store.current_rev:
             self._path = f"{self._directory}/{ROLLBACK_NAME}"
@@ -74,14 +74,10 @@ class OldDatabase:
         self._chunks = view.chunks(CHUNK_BYTES)
         self._loop.work(partial(self._create, view.size), self._next)
 
-    def _next(self, _result: object, error: BaseException | None) -> None:
-        if error is not None:
-            self._end(None, error)
+    def _next(self, complete: object, error: BaseException | None) -> None:
+        if error is None and not complete:
+            self._loop.work(self._write, self._next)
             return
-        chunk = next(self._chunks, b"")
-        self._loop.work(partial(self._write, chunk), self._next if chunk else self._end)
-
-    def _end(self, _result: object, error: BaseException | None) -> None:
         assert self._view is not None
         self._view.close()
         log, text = self._components.log, "the leader's snapshot may be from another history"
@@ -103,18 +99,20 @@ class OldDatabase:
             raise OSError(f"not enough free space in {self._directory}")
         self._file = self._disk.open(self._temporary, create=True)
 
-    def _write(self, chunk: bytes) -> None:
-        """Append a chunk. An empty chunk completes the copy."""
-        file = self._file
+    def _write(self) -> bool:
+        """Copy a chunk. Return whether the copy is complete."""
+        file, chunk = self._file, next(self._chunks, b"")
         assert file is not None
         if chunk:
             file.write_at(chunk, file.size())
-            return
+            file.write_behind()
+            return False
         file.sync()
         self._file = None
         file.close()
         self._disk.rename(self._temporary, self._path)
         self._disk.sync_dir(self._directory)
+        return True
 
     def _discard(self) -> None:
         if self._file is not None:

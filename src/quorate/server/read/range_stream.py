@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain
 from operator import itemgetter
 from typing import Final
@@ -132,6 +133,7 @@ class RangeStream(Job):
             self._fail(refused)
             return
         cursor.pause()
+        cursor.prefetches = True
         self._cursor = cursor
         self._total = cursor.count()
         call.on_drain = self._drained
@@ -162,7 +164,10 @@ class RangeStream(Job):
         call.runs(self._shared.loop.monotonic_ns())
         try:
             if not self._gather(cursor):
-                return MORE
+                if not cursor.stalled:
+                    return MORE
+                cursor.prefetch(self._left + 1, partial(self._shared.loop.scheduler.add, self))
+                return DONE
         except RpcError as error:
             self._fail(error)
             return DONE

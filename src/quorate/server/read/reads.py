@@ -227,6 +227,9 @@ class _RangeJob(Response):
         self._left: Position | None = None  # where the buffered records end, if the rest must be read again
         self.add(reads.headers.header(scan.rev))
 
+    def current_scan(self) -> RangeScan | None:
+        return self._scan
+
     def pause(self) -> None:
         self._scan.pause()
 
@@ -303,6 +306,9 @@ class _TxnJob(Response):
         self._scans: deque[RangeScan] = deque()
         self._fields: list[bytes] = []  # of the current range
 
+    def current_scan(self) -> RangeScan | None:
+        return self._scans[0] if self._scans else None
+
     def pause(self) -> None:
         if self._planning is not None:
             self._planning.pause()
@@ -334,7 +340,7 @@ class _TxnJob(Response):
                 self._fields.append(fields)
             if scan.finished:
                 self._end_range(scan)
-            if rows >= self._reads.part_rows or self.needed > self.portion:
+            if rows >= self._reads.part_rows or self.needed > self.portion or scan.stalled():
                 return not self._scans
         return True
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection
+from functools import partial
 from io import BytesIO
 from itertools import islice
 from typing import Final
@@ -21,6 +22,7 @@ from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
+from quorate.server.kv.range_scan import RangeScan
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import MESSAGE_MAX, MessageBuilder
@@ -149,7 +151,7 @@ class Response(Job):
                 self._backpressured = False
                 self.done.runs(self.shared.loop.monotonic_ns())
             if not self.gather():
-                return MORE
+                return self._continue()
             return self._answer()
         except RpcError as error:
             error.__traceback__ = None
@@ -158,6 +160,19 @@ class Response(Job):
             self.close()
             self.done.fail(error)
             return DONE
+
+    def _continue(self) -> int:
+        """Return the state after a read. If it needs pages from the disk, the job is added again when they are read."""
+        scan = self.current_scan()
+        if scan is None or not scan.stalled():
+            return MORE
+        self.pause()
+        scan.prefetch(partial(self.shared.loop.scheduler.add, self))
+        return DONE
+
+    def current_scan(self) -> RangeScan | None:
+        """Return the scan that is being read, if any."""
+        return None
 
     def on_exception(self, error: Exception) -> None:
         self.close()
@@ -305,6 +320,7 @@ class Response(Job):
                 call.end_response()
                 return DONE
             call.send_part(rest)
+            return self._continue()
         return MORE
 
     def _resume(self) -> None:

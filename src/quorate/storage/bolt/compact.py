@@ -20,7 +20,7 @@ from quorate.interfaces import LOCK_FLOCK, Disk, File
 from quorate.storage.bolt.edit import Editor, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import BUCKET, BUCKET_FLAG, NO_FREELIST, Meta, Pages
-from quorate.storage.bolt.tree import NO_PAGE, Scan, Tree, open_bucket
+from quorate.storage.bolt.tree import NO_PAGE, PART_BYTES, Scan, Tree, open_bucket
 from quorate.storage.bolt.tx import ReadTx, write_images
 
 COMPACT_FILL: Final = 0.9
@@ -28,7 +28,6 @@ COMPACT_FILL: Final = 0.9
 _LEAF_BATCH: Final = 64 << 10  # bytes to buffer before splitting them into leaf pages
 _BRANCH_BATCH: Final = 1024  # entries to buffer before splitting them into branch pages
 _KEEP: Final = 5  # entries held back for the next page, so that it is not too small
-_WRITE_BATCH: Final = 1 << 20  # bytes of pages to buffer before writing them
 
 
 class _Loader:
@@ -149,9 +148,19 @@ class DenseCopy:
         self._file.lock(LOCK_FLOCK, False)
         self._file.truncate(0)
 
+    def size(self) -> int:
+        """Return the bytes of the pages so far."""
+        return len(self._editor.freelist.state) * self._editor.page_size
+
+    def position(self, bucket: bytes) -> bytes:
+        """Return about where a bucket is being read; b"" if another one is."""
+        frame = self._frames[-1]
+        return frame.scan.keys[-1] if frame.name == bucket and frame.scan.keys else b""
+
     def step(self, entries: int) -> bool:
-        """Copy at least `entries` more entries, or all that remain. Return True if there are more."""
-        while self._frames and entries > 0:
+        """Copy about `entries` more entries, or fewer that fill PART_BYTES. Return True if there are more."""
+        stop = self.size() + PART_BYTES
+        while self._frames and entries > 0 and self.size() < stop:
             frame = self._frames[-1]
             scan = frame.scan
             if frame.at == len(scan.keys):
@@ -165,14 +174,12 @@ class DenseCopy:
             else:
                 self._copy_entry(frame)
                 entries -= 1
-            if len(self._editor.images) * self._editor.page_size >= _WRITE_BATCH:
-                self._flush()
+        self._flush()
         return bool(self._frames)
 
     def finish(self) -> None:
         """Make the copy durable and close it. `step` must have returned False."""
         assert not self._frames, "the copy is not complete"
-        self._flush()
         self._file.sync()
         size = self._editor.page_size
         high_water = len(self._editor.freelist.state)

@@ -18,6 +18,9 @@ from mypy_extensions import mypyc_attr
 from quorate.storage.bolt.page import BUCKET_FLAG, Leaf
 from quorate.storage.bolt.tree import PART_BYTES, Leaves, Tree
 
+TAIL_BYTES: Final = 16  # that are kept of an abridged value
+_HEAD_BYTES: Final = 400
+_ABRIDGED_BYTES: Final = 4096  # a shorter value is copied as fast as it is cut
 _DATA_BYTES: Final = 32 << 10  # a copy for each leaf spent a tenth of a compaction in malloc
 
 
@@ -29,6 +32,8 @@ class Cursor:
         self.key_at = 0
         self.value_at = 0
         self.end_at = 0
+        self.abridges = False  # set by a caller that needs only the beginning and the end of long values
+        self.skipped = 0  # bytes that the current value then lacks, before its last TAIL_BYTES
         self.rest = b""  # the key to resume at, once `next` has returned False
 
     def next(self) -> bool:
@@ -74,6 +79,7 @@ class _Run:
         self.index = index
         self.stop = stop
         self.offset = 0
+        self.skipped = 0  # of the value of its only element
 
 
 class TreeCursor(Cursor):
@@ -106,7 +112,8 @@ class TreeCursor(Cursor):
                 start, middle, end = run.leaf.span(index)
                 self.key_at = start + run.offset
                 self.value_at = middle + run.offset
-                self.end_at = end + run.offset
+                self.end_at = end + run.offset - run.skipped
+                self.skipped = run.skipped
                 self._pairs_left -= 1
                 self._bytes_left -= end - middle
                 return True
@@ -114,13 +121,19 @@ class TreeCursor(Cursor):
     def _fill(self) -> bool:
         """Copy the pairs of the next pages into `data`, but of no page beyond the limits. Return False at the end."""
         parts: list[bytes | memoryview] = []
-        size = pairs = 0
-        while pairs < self._pairs_left and size < min(_DATA_BYTES, self._bytes_left):
+        size = pairs = skipped = 0
+        while pairs < self._pairs_left and size < min(_DATA_BYTES, self._bytes_left - skipped):
             leaf = self._leaves.next()
             if leaf is None:
                 break
             run = self._run_of(leaf)
             if run.index >= run.stop:
+                continue
+            pairs += run.stop - run.index
+            if self.abridges and leaf.size > _ABRIDGED_BYTES * leaf.count:
+                for index in range(run.index, run.stop):
+                    size += self._add_abridged(_Run(leaf, index, index + 1), parts, size)
+                    skipped += self._runs[-1].skipped
                 continue
             low, high = leaf.size, 0
             for index in range(run.index, run.stop):
@@ -130,10 +143,19 @@ class TreeCursor(Cursor):
             run.offset = size - low
             self._runs.append(run)
             size += high - low
-            pairs += run.stop - run.index
         self._runs.reverse()
         self.data = b"".join(parts)
         return bool(parts)
+
+    def _add_abridged(self, run: _Run, parts: list[bytes | memoryview], at: int) -> int:
+        """Add a run of one pair to `parts`, which have `at` bytes so far. Return how many bytes that adds."""
+        start, middle, end = run.leaf.span(run.index)
+        cut = min(middle + _HEAD_BYTES, end)
+        run.offset, run.skipped = at - start, max(0, end - TAIL_BYTES - cut)
+        parts.append(run.leaf.share(start, cut))
+        parts.append(run.leaf.share(cut + run.skipped, end))
+        self._runs.append(run)
+        return end - start - run.skipped
 
     def _run_of(self, leaf: Leaf) -> _Run:
         """Return the elements of the next page that are in the range."""

@@ -64,7 +64,6 @@ class Db:
         self.freelist = freelist  # None: open for reading only
         self.file_size = file.size()
         self._file = file
-        self._reach: Reach | None = None  # the search for free pages, while it runs
         self._readers = Readers()
         self._writer: WriteTx | None = None
 
@@ -95,29 +94,19 @@ class Db:
             if not read_only and not fresh:
                 _make_durable(file, meta)
             db = Db(path, file, meta, None)
-            if not read_only:
-                db._reach = Reach(db.pages, meta)
-                while search and db.search_free(_SEARCH_PAGES, log):
-                    let_threads_run()
+            if search and not read_only:
+                db.search_free(Reach(db.pages, meta), log)
             opened = True
             return db
         finally:
             if not opened:
                 file.close()
 
-    def search_free(self, limit: int, log: Log) -> bool:
-        """Visit about `limit` pages to find the free ones. Return False when finished. Raises CorruptError.
-
-        Nothing may be written until then. This may run in the storage thread, but it is CPU-bound, so each call still
-        blocks the event loop.
-        """
-        reach = self._reach
-        assert reach is not None, f"the free pages of {self.path} are already known or are not needed"
-        if reach.step(limit):
-            return True
+    def search_free(self, reach: Reach, log: Log) -> None:
+        """Complete a traversal of the current state. Nothing can be written before that. Raises CorruptError."""
+        while reach.step(_SEARCH_PAGES):
+            let_threads_run()
         self.freelist = _freelist_of(reach.states, self.pages, self.meta, log)
-        self._reach = None
-        return False
 
     @property
     def size(self) -> int:
@@ -143,7 +132,7 @@ class Db:
 
     def begin_read(self) -> ReadTx:
         """Return a view of the current state, pinned until it is closed."""
-        return ReadTx(self.pages, self.meta, self._readers)
+        return ReadTx(self.pages, self.meta, self._readers, self._file)
 
     def begin_write(self) -> WriteTx:
         """Return the write transaction. None other may be open, and no commit in flight."""
@@ -161,9 +150,9 @@ class Db:
         self._writer = None
         self.meta = commit.meta
         view = self.pages.view
-        if commit.grow_to:
+        if commit.view is not None:
             self.file_size = commit.grow_to
-            view = self._file.map()
+            view = commit.view
         branches = self.pages.branches
         if branches:
             for image in commit.images:
@@ -173,7 +162,7 @@ class Db:
         self.pages.branches = branches
 
     def evict_map(self) -> None:
-        """Release the resident memory of the mapping. This blocks, and may run in the storage thread."""
+        """Release the resident memory of the mapping. This blocks, and may run in any thread."""
         self._file.evict_map()
 
     def check(self) -> Iterator[str]:

@@ -71,7 +71,7 @@ MIN_PAGE_SIZE: Final = 1024
 MAX_PAGE_SIZE: Final = 1 << 16
 
 HEAD_SIZE: Final = 272  # read first from a page: the header and 16 elements, enough for values of 256 bytes or more
-BRANCH_CACHE_BYTES: Final = 4 << 20  # the branch pages of about 100,000 leaves
+BRANCH_CACHE_BYTES: Final = 16 << 20  # the branch pages of about 400,000 leaves
 
 HEADER: Final = struct.Struct("<QHHI")
 BUCKET: Final = struct.Struct("<QQ")

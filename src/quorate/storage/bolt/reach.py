@@ -9,7 +9,17 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.storage.bolt.freelist import FREE, USED
-from quorate.storage.bolt.page import BUCKET_FLAG, NO_FREELIST, Leaf, Meta, Pages, is_branch, overflow_of, read_freelist
+from quorate.storage.bolt.page import (
+    BUCKET_FLAG,
+    NO_FREELIST,
+    Leaf,
+    Meta,
+    Pages,
+    count_of,
+    is_branch,
+    overflow_of,
+    read_freelist,
+)
 from quorate.storage.bolt.tree import NO_PAGE, bucket_at
 
 _FREE_BYTE: Final = bytes([FREE])
@@ -18,12 +28,14 @@ _FREE_BYTE: Final = bytes([FREE])
 class Reach:
     """An incremental traversal. When it has finished, `states` has one byte per page, FREE or USED, for `Freelist`.
 
-    The pages that hold a persisted freelist count as used.
+    The pages that hold a persisted freelist count as used. Leaves are visited in key order, so the traversal can follow
+    another scan, and the file is read from the disk only once.
     """
 
     def __init__(self, pages: Pages, meta: Meta) -> None:
         self.states: bytearray = bytearray(_FREE_BYTE) * meta.high_water
         self.states[0] = self.states[1] = USED
+        self.pairs = 0  # in the visited leaves
         self._pages: Pages = pages
         self._stack: list[int] = [meta.root]
         if meta.freelist != NO_FREELIST:
@@ -39,8 +51,9 @@ class Reach:
             _use(pages, self.states, pgid, overflow + 1)
             limit -= overflow + 1
             if is_branch(page):
-                stack += pages.children(page, pgid * pages.page_size)
+                stack += pages.children(page, pgid * pages.page_size)[::-1]
             else:
+                self.pairs += count_of(page)
                 _add_bucket_roots(pages.leaf(page, pgid), stack)
         return bool(stack)
 
@@ -54,7 +67,7 @@ def _use(pages: Pages, states: bytearray, pgid: int, count: int) -> None:
 
 def _add_bucket_roots(leaf: Leaf, stack: list[int]) -> None:
     """Add the root pages of the buckets in a leaf page, also of those within inline ones."""
-    for index in range(leaf.count):
+    for index in range(leaf.count - 1, -1, -1):
         if leaf.flags(index) & BUCKET_FLAG:
             tree = bucket_at(leaf, index)
             if tree.root != NO_PAGE:

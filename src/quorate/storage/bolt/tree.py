@@ -24,6 +24,7 @@ from quorate.storage.bolt.page import (
     count_of,
     is_branch,
 )
+from quorate.storage.bolt.residency import Misses, Residency
 
 NO_PAGE: Final = 0
 PART_BYTES: Final = 1 << 20
@@ -45,8 +46,11 @@ class Tree:
         index, found = leaf.search(key)
         return leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None
 
-    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the values of ascending keys, as `get` does. A key that follows the previous one needs no search."""
+    def get_many(self, keys: list[bytes], residency: Residency | None = None) -> list[bytes | None]:
+        """Return the values of ascending keys, as `get` does. A key that follows the previous one needs no search.
+
+        With `residency`, it raises NotResidentError instead of waiting for the disk.
+        """
         values: list[bytes | None] = []
         leaf: Leaf | None = None
         index = 0
@@ -56,7 +60,7 @@ class Tree:
                 leaf.prefetch()
                 found = True
             else:
-                leaf = self._leaf_of(key)
+                leaf = self._leaf_of(key, residency)
                 index, found = leaf.search(key)
             values.append(leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None)
         return values
@@ -109,11 +113,34 @@ class Tree:
         leaf = self._leaf_of(None)
         return (leaf.key(leaf.count - 1), leaf.value(leaf.count - 1)) if leaf.count else None
 
+    def visit(self, misses: Misses, start: bytes, end: bytes, size: int) -> bytes:
+        """Pass the pages of [start, end) (b"": no end) to `misses` until it has seen `size` bytes.
+
+        Return the key at which the other pages begin, or b"" if there are none.
+        """
+        return b"" if self.root == NO_PAGE else self._visit(misses, self.root, start, end, size, 0)
+
+    def _visit(self, misses: Misses, pgid: int, start: bytes, end: bytes, size: int, depth: int) -> bytes:
+        pages = self.pages
+        page, base = misses.visit(pgid), pgid * pages.page_size
+        if page is None:
+            return b""
+        if depth == MAX_DEPTH:
+            raise pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
+        first = pages.child_index(page, base, start)
+        for index in range(first, pages.child_index(page, base, end) + 1 if end else count_of(page)):
+            if index > first and misses.size >= size:
+                return pages.branch_keys(page, base)[index]
+            rest = self._visit(misses, pages.child(page, base, index), start, end, size, depth + 1)
+            if rest:
+                return rest
+        return b""
+
     def inline_leaf(self) -> Leaf:
         """Return the only page of an inline bucket."""
         return Leaf(self.pages, self.inline, self.base, len(self.inline))
 
-    def _leaf_of(self, key: bytes | None) -> Leaf:
+    def _leaf_of(self, key: bytes | None, residency: Residency | None = None) -> Leaf:
         """Return the leaf page that covers the key (the last leaf for None)."""
         pgid = self.root
         if pgid == NO_PAGE:
@@ -121,9 +148,14 @@ class Tree:
         pages = self.pages
         base = 0
         for _ in range(MAX_DEPTH):
+            if residency is not None and pgid not in pages.branches:
+                residency.require(pgid * pages.page_size, pages.page_size)
             page = pages.cached_head(pgid)
             if not is_branch(page):
-                return pages.leaf(page, pgid)
+                leaf = pages.leaf(page, pgid)
+                if residency is not None:
+                    residency.require(leaf.base, leaf.size)
+                return leaf
             base = pgid * pages.page_size
             index = max(count_of(page) - 1, 0) if key is None else pages.child_index(page, base, key)
             pgid = pages.child(page, base, index)

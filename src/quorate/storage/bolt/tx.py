@@ -64,7 +64,8 @@ class Readers:
 class ReadTx:
     """A pinned view of one committed state."""
 
-    def __init__(self, pages: Pages, meta: Meta, readers: Readers) -> None:
+    def __init__(self, pages: Pages, meta: Meta, readers: Readers, file: File) -> None:
+        self.file = file
         self.pages = pages
         self.meta = meta
         self.txid = meta.txid
@@ -96,12 +97,15 @@ class ReadTx:
         """Yield the state as the bytes of a file (bbolt: Tx.WriteTo): both meta pages, then all other pages, in chunks.
 
         Both meta pages point to this root. The second has the previous transaction ID, so the first takes precedence.
+        The pages are read from the file and not through the map, so a thread waits for them without holding the GIL.
         """
-        size = self.meta.page_size
-        yield self.meta.page(0, self.txid) + self.meta.page(1, self.txid - 1)
-        view = self.pages.view
-        for at in range(2 * size, self.size, chunk_size):
-            yield view[at : min(at + chunk_size, self.size)].tobytes()
+        metas = self.meta.page(0, self.txid) + self.meta.page(1, self.txid - 1)
+        for at in range(0, self.size, chunk_size):
+            length = min(chunk_size, self.size - at)
+            chunk = self.file.read_at(length, at)
+            if len(chunk) < length:
+                raise self.pages.fault(at + len(chunk), "the file is truncated")
+            yield chunk if at >= len(metas) else metas[at : at + length] + chunk[len(metas) - at :]
 
     def close(self) -> None:
         """Unpin the pages. Idempotent. Trees from this transaction must not be used afterwards."""
@@ -121,6 +125,7 @@ class Commit:
         self.meta = meta
         self.images = images  # by page id
         self.grow_to = grow_to  # length in bytes; 0: the file is long enough
+        self.view: memoryview | None = None  # of the grown file
         self.started = False
         self.written = False
 
@@ -137,6 +142,8 @@ class Commit:
         number = self.meta.txid % 2
         self.file.write_at(self.meta.page(number, self.meta.txid), number * self.meta.page_size)
         self.file.sync()
+        if self.grow_to:
+            self.view = self.file.map()
         self.written = True
 
 

@@ -1,0 +1,86 @@
+"""Reads the pages of a scan into the page cache before the scan touches them, so that the event loop does not wait.
+
+The scan's range is divided into windows, which follow the B+tree and not the file. A step of the scan may run once its
+window and the next one are cached. After the first miss, the reader thread works several windows ahead.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from quorate.interfaces import Loop
+from quorate.storage.bolt.residency import Misses, Residency
+from quorate.storage.bolt.tree import PART_BYTES
+from quorate.storage.bolt.tx import ReadTx
+
+WINDOW_BYTES: Final = 2 * PART_BYTES  # a step reads up to PART_BYTES, from pages that may be half empty
+# One round for each level of the tree, and some for the leaves. If pages are evicted as fast as they are read, the scan
+# then continues anyway.
+ROUNDS_MAX: Final = 8
+
+_NEEDED_WINDOWS: Final = 2
+_AHEAD_WINDOWS: Final = 16
+
+
+class ReadAhead:
+    """The read-ahead of one ascending scan of a bucket, up to the key `end` (b"": no end)."""
+
+    def __init__(self, loop: Loop, bucket: bytes, end: bytes = b"") -> None:
+        self._loop = loop
+        self._bucket = bucket
+        self._end = end
+        self._windows: deque[bytes] = deque()  # the end keys of the cached windows
+        self._wanted = _NEEDED_WINDOWS
+        self._complete = False  # the rest of the range is cached
+        self._rounds = 0  # reads for the next window
+        self._reading: Misses | None = None  # in the reader thread
+        self._then: Callable[[], None] | None = None
+
+    def ready(self, tx: ReadTx, start: bytes, then: Callable[[], None] | None = None) -> bool:
+        """Return whether the step that begins at `start` can run. If not, call `then` when it is time to ask again.
+
+        Raises CorruptError.
+        """
+        self._advance(tx, start)
+        if self._complete or len(self._windows) >= _NEEDED_WINDOWS:
+            return True
+        self._then = then
+        return False
+
+    def wait(self, tx: ReadTx, start: bytes) -> None:
+        """Block until that step can run, for a member that is starting. Raises CorruptError, OSError."""
+        while not self.ready(tx, start):
+            assert self._reading is not None
+            self._reading.load()  # the loop cannot report the thread's progress yet
+
+    def _advance(self, tx: ReadTx, start: bytes) -> None:
+        """Add the windows that are cached, and start reading the first one that is not."""
+        windows, tree = self._windows, tx.bucket(self._bucket)
+        while windows and windows[0] <= start:
+            windows.popleft()
+        if tree is None:
+            self._complete = True
+            return
+        if self._reading is not None and not self._reading.loaded:
+            return
+        wanted = min(self._wanted, len(windows) + _NEEDED_WINDOWS)  # a few at a time, to keep the step short
+        while not self._complete and len(windows) < wanted:
+            misses = Misses(tx.pages, Residency(tx.file, reused=False))
+            end = tree.visit(misses, windows[-1] if windows else start, self._end, WINDOW_BYTES)
+            if misses.extents and self._rounds < ROUNDS_MAX:
+                self._rounds += 1
+                self._reading, self._wanted = misses, _AHEAD_WINDOWS
+                self._loop.read(misses.load, self._loaded)
+                return
+            self._rounds = 0
+            self._complete = not end
+            windows.append(end)
+
+    def _loaded(self, _result: object, error: BaseException | None) -> None:
+        then, self._then = self._then, None
+        if error is not None:
+            self._loop.fatal(error)
+        elif then is not None:
+            then()

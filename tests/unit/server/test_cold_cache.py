@@ -1,0 +1,179 @@
+"""Scans of a database that is not in the page cache wait for the reader thread, and never touch an uncached page."""
+
+import mmap
+import random
+
+import pytest
+
+from quorate.mvcc.watch.hub import WatchStream
+from quorate.proto.rpc_pb2 import RangeRequest, RequestOp, TxnRequest
+from quorate.server.read.range_stream import RangeStream
+from quorate.sim.disk import OpenFile, SimDisk
+from quorate.storage.bolt.tree import Leaves
+from quorate.storage.schema import KEY
+from tests.unit.mvcc.fakes import Sink
+from tests.unit.server.harness import SECOND, Answer, Node
+from tests.unit.server.test_long_reads import Reader
+from tests.unit.server.test_range_stream import StreamReader
+from tests.unit.storage.loop import Lines
+
+PAGE, PUTS, DB = 4096, 600, "d/member/snap/db"
+ALL = RangeRequest(key=b"k", range_end=b"l")
+
+
+class ColdFile(OpenFile):
+    """An evicted page is garbage in the mapping until it is prefetched or read."""
+
+    def pages(self, offset, length):
+        return [n for n in range(offset // PAGE, (offset + length - 1) // PAGE + 1) if n in self._disk.evicted]
+
+    def cached(self, offset, length):
+        size = mmap.PAGESIZE
+        return super().cached(offset, length) or bytes(
+            not self.pages(at, size) for at in range(offset - offset % size, offset + length, size)
+        )
+
+    def prefetch(self, extents):
+        for number in {n for extent in extents for n in self.pages(*extent)}:
+            self._inode.put(self._disk.evicted.pop(number), number * PAGE)
+
+    def read_at(self, length, offset):
+        self.prefetch([(offset, length)])
+        return super().read_at(length, offset)
+
+
+class ColdDisk(SimDisk):
+    def __init__(self):
+        super().__init__()
+        self.evicted = {}
+
+    def open(self, path, create=False, read_only=False, mode=0o600):
+        file = super().open(path, create, read_only, mode)
+        if path == DB:
+            file.__class__ = ColdFile
+        return file
+
+    def evict(self, node):
+        """Evict the leaves of the bucket `key`, except the last, which every commit reads."""
+        for leaf in list(iter(Leaves(node.server.backend.tx.bucket(KEY), b"").next, None))[:-1]:
+            for at in range(leaf.base, leaf.base + leaf.size, PAGE):
+                self.evicted[at // PAGE] = self.node(DB).read(PAGE, at)
+                self.node(DB).put(b"\xee" * PAGE, at)
+
+
+@pytest.fixture(scope="module")
+def files():
+    node, rng = Node(ColdDisk()).start(), random.Random(1)
+    for _ in range(PUTS):
+        node.put(b"k%03d" % rng.randrange(400), rng.randbytes(rng.choice((100, 3_000, 12_000, 50_000))))
+    node.stop()
+    paths = [
+        f"d/member/{folder}/{name}" for folder in ("snap", "wal") for name in node.disk.list_dir(f"d/member/{folder}")
+    ]
+    return {path: node.disk.read(path)[: 16 << 20] for path in paths}
+
+
+def started(files, **more):
+    disk = ColdDisk()
+    for path, data in files.items():
+        disk.make_dirs(path.rpartition("/")[0])
+        disk.open(path, create=True).write_at(data, 0)
+    node = Node(disk, **more).start()
+    node.loop.advance(SECOND)
+    return node
+
+
+def result_of(node, start):
+    results = []
+    start(lambda *result: results.append(result))
+    node.loop.run_until(lambda: results, 3600 * SECOND)
+    return results[0]
+
+
+def streamed(node):
+    reader = Reader(needs_length=False)
+    node.server.reads.range(ALL, reader)
+    reader.read_all(node)
+    return reader.received
+
+
+def range_stream(node):
+    reader = StreamReader()
+    RangeStream(node.server.reads, ALL, reader, 1 << 20).start()
+    reader.read_all(node)
+    return reader.messages
+
+
+def watch(node, first=2):
+    sink = Sink()
+    WatchStream(node.components.watch_hub, sink, "client").watch(b"k", b"l", first, 0, [], True)
+    node.loop.run_until(lambda: sum(len(call[2]) for call in sink.calls) == PUTS + 2 - first)
+    return sink.seen(0)
+
+
+def compaction(node):
+    result_of(node, lambda done: node.server.store.compact(PUTS, done))
+    return node.server.store.compactor.hashes[-1].hash, node.range(b"k", b"l")
+
+
+def defragmentation(node):
+    return result_of(node, node.server.backend.defragment), node.range(b"k", b"l")
+
+
+def restart(node):
+    node.stop()
+    again = Node(node.disk)
+    return again.server.backend.size_in_use(), again.start().range(b"k", b"l")
+
+
+SCANS = {
+    "range": lambda node: node.range(b"k", b"l"),
+    "page of the past": lambda node: node.range(b"k1", b"l", revision=PUTS // 2, limit=50),
+    "sorted range": lambda node: node.range(b"k", b"l", sort_order=RangeRequest.DESCEND),
+    "transaction": lambda node: node.txn(TxnRequest(success=[RequestOp(request_range=ALL)] * 2)),
+    "watch that scans the history": lambda node: watch(node, PUTS - 100),
+    "hash": lambda node: result_of(node, node.server.backend.hash),
+    "hashkv": lambda node: result_of(node, lambda done: node.server.store.hash_by_rev(0, done)),
+    **{scan.__name__: scan for scan in (streamed, range_stream, watch, compaction, defragmentation, restart)},
+}
+
+
+@pytest.mark.parametrize("name", SCANS)
+def test_scan_prefetches_every_page_and_finishes_even_if_none_stays_cached(files, name):
+    warm, cold, thrashing = (started(files) for _ in range(3))
+    cold.disk.evict(cold)
+    thrashing.disk.cache_misses = 1.0
+    same = SCANS[name](warm) == SCANS[name](cold) == SCANS[name](thrashing)
+    assert same  # the results are too large to print
+
+
+def test_range_that_waits_for_the_disk_keeps_its_revision_while_writes_continue(files):
+    node, answer, held = started(files), Answer(), []
+    expected = node.range(b"k", b"l").SerializeToString()
+    node.loop.advance(2 * SECOND)
+    node.disk.evict(node)
+    node.loop.read = lambda *job: held.append(job)
+    node.server.reads.range(ALL, answer)
+    node.delete(b"k", b"l")
+    node.server.store.compact(node.server.store.current_rev, None)
+    node.loop.advance(5 * SECOND)
+    assert len(held) == 1
+    assert not answer.done
+    del node.loop.read
+    node.loop.read(*held[0])
+    node.loop.run_until(lambda: answer.done)
+    assert answer.response == expected
+
+
+@pytest.mark.parametrize(
+    ("scan", "message"), [(compaction, "still compacting"), (defragmentation, "still defragmenting")]
+)
+def test_slow_step_logs_its_progress_every_ten_seconds(files, scan, message):
+    node = started(files, log=Lines())
+    node.disk.evict(node)
+    node.loop.read = lambda *job: node.loop.later(11 * SECOND, lambda: node.loop.work(*job))
+    begun_ns = node.loop.now_ns
+    scan(node)
+    lines = [fields for text, fields in node.log.lines if text == message]
+    assert 0 < len(lines) <= (node.loop.now_ns - begun_ns) // (10 * SECOND)
+    assert list(lines[0]) == ["done", "total", "elapsed"]
