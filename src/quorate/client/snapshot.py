@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from quorate import errors
+from quorate.base.fsync import drop_cache
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from quorate.client.channel import Channel
 
 ATTEMPTS = 4
+_WRITEBACK_BYTES = 8 << 20
 
 
 class SnapshotFile:
@@ -57,6 +59,10 @@ class SnapshotFile:
             error.filename = self.part
             raise
         self.size += len(blob)
+        if self.size % _WRITEBACK_BYTES < len(blob):
+            # On a member's machine, the file would otherwise push the database out of the page cache, and its final
+            # fsync would delay the member's.
+            drop_cache(self._file.fileno())
         data = self._tail + blob
         self._hash.update(data[:-DIGEST_BYTES])
         self._tail = data[-DIGEST_BYTES:]

@@ -11,7 +11,9 @@ cannot start from an interrupted restore. Source: etcd's etcdutl/snapshot/v3_sna
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -26,7 +28,6 @@ from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
-from quorate.ops.offline.status import digest_of
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import ORIGIN, RESTORING
@@ -153,9 +154,11 @@ def _is_empty(disk: Disk, path: str) -> bool:
 
 
 def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, log: Log) -> None:
-    size = _checked_size(disk, options)
+    size, digest = _size_and_digest(disk, options)
     disk.make_dirs(paths.snap)
-    _copy(disk, options.path, paths.db, size, options.progress)
+    found = _copy(disk, options.path, paths.db, size, options.progress)
+    if not options.skip_hash_check and found != digest:
+        raise BackupError(f"expected sha256 {_go_bytes(digest)}, got {_go_bytes(found)}")
     last = _check(disk, paths.db, options.skip_hash_check, log)
     if options.bump_revision > _REVISION_MAX - last:
         raise BackupError(
@@ -183,8 +186,8 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     disk.sync_dir(paths.member)
 
 
-def _checked_size(disk: Disk, options: RestoreOptions) -> int:
-    """Verify the snapshot's checksum, and return the size of the database without it."""
+def _size_and_digest(disk: Disk, options: RestoreOptions) -> tuple[int, bytes]:
+    """Return the size of the snapshot's database, and the checksum after it, if any."""
     file = disk.open(options.path, read_only=True)
     try:
         size = file.size()
@@ -197,11 +200,8 @@ def _checked_size(disk: Disk, options: RestoreOptions) -> int:
         if not has_digest(size):
             if not options.skip_hash_check:
                 raise BackupError("snapshot missing hash but --skip-hash-check=false")
-            return size
-        size -= DIGEST_BYTES
-        if not options.skip_hash_check and (found := digest_of(file, size)) != digest:
-            raise BackupError(f"expected sha256 {_go_bytes(digest)}, got {_go_bytes(found)}")
-        return size
+            return size, b""
+        return size - DIGEST_BYTES, digest
     finally:
         file.close()
 
@@ -210,20 +210,24 @@ def _go_bytes(data: bytes) -> str:
     return "[" + " ".join(map(str, data)) + "]"
 
 
-def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[int, int], None] | None) -> None:
-    old = disk.open(source, read_only=True)
-    try:
-        new = disk.open(target, create=True, mode=0o600)
-        try:
-            for offset in range(0, size, COPY_BYTES):
-                new.write_at(old.read_at(min(COPY_BYTES, size - offset), offset), offset)
-                if progress is not None:
-                    progress(min(offset + COPY_BYTES, size), size)
-            new.sync()
-        finally:
-            new.close()
-    finally:
-        old.close()
+def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[int, int], None] | None) -> bytes:
+    """Copy the first `size` bytes, and return their SHA-256. Hashing, copying and the disk's writes overlap."""
+    digest = hashlib.sha256()
+    with (
+        closing(disk.open(source, read_only=True)) as old,
+        closing(disk.open(target, create=True, mode=0o600)) as new,
+        ThreadPoolExecutor(1) as hasher,
+    ):
+        for offset in range(0, size, COPY_BYTES):
+            data = old.read_at(min(COPY_BYTES, size - offset), offset)
+            hashed = hasher.submit(digest.update, data)
+            new.write_at(data, offset)
+            new.write_behind()
+            hashed.result()
+            if progress is not None:
+                progress(offset + len(data), size)
+        new.sync()
+    return digest.digest()
 
 
 def _check(disk: Disk, path: str, hash_skipped: bool, log: Log) -> int:
