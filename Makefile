@@ -157,6 +157,9 @@ bench: build .venv/.dev $(ETCD) ## Compare throughput, memory and start time wit
 bench-kubernetes: build .venv/.dev $(ETCD) ## Compare on Kubernetes' workload; ARGS=--help lists the rows
 	$(MODULE) bench.kubernetes $(ARGS)
 
+bench-large: build .venv/.dev $(ETCD) ## Compare operations on a database of 8 GB; ARGS=--help lists the options
+	$(MODULE) bench.large_database $(ARGS)
+
 bench-failover: build .venv/.dev $(ETCD) ## Measure how long writes stop when the leader is killed: ROUNDS=n
 	for kind in quorate upstream; do for members in 3 5; do \
 	$(MODULE) tests.e2e.cluster.failover \

@@ -76,8 +76,13 @@ class Measured:
 def agent(member: Member, archive: Path, *flags: str) -> Iterator[Measured]:
     started_us = now_us()
     measured = Measured(QUORATE, "backup", "run", archive, f"--endpoints={member.endpoint}", *flags)
+
+    def has_snapshot() -> bool:
+        assert measured.process.poll() is None, "the agent has exited"
+        return bool(head(archive).snapshot) and head(archive).time_us > started_us
+
     try:
-        until(lambda: head(archive).snapshot and head(archive).time_us > started_us, PATIENCE_S)
+        until(has_snapshot, PATIENCE_S)
         yield measured
     finally:
         measured.process.terminate()
