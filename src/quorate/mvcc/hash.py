@@ -87,6 +87,8 @@ class RevisionHasher:
         """Add all entries of a cursor, and return the key to resume at. Raises CorruptError, ValueError."""
         while cursor.next():
             self.add(cursor, cursor.key(), None)
+        self._flush()
+        self._data = b""  # many hashes may be waiting for their next step
         return cursor.rest
 
     def finish(self) -> RevisionHash:

@@ -126,6 +126,7 @@ class ViewHash:
                     parts.append(key)
                     parts.append(scan.values[index])
             data = b"".join(parts)
+            scan.values = []  # many hashes may be waiting for their next step
             self.size += len(data)
             self.value = extend(self.value, data)
             return False
