@@ -81,6 +81,8 @@ class Misses:
 
     def load(self) -> None:
         """Read the extents into the page cache, adjacent ones together. This blocks, and may run in any thread."""
+        if self.loaded:
+            return  # a starting member did not wait for the thread
         merged: list[tuple[int, int]] = []
         for offset, length in sorted(self.extents):
             if merged and offset <= merged[-1][0] + merged[-1][1]:
