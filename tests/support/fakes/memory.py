@@ -67,6 +67,9 @@ class MemoryDisk(Disk):
         self.files = {path: self.file(path, content) for path, content in (files or {}).items()}
         self.made: set[str] = set()
 
+    def free_space(self, path: str) -> int:
+        return CAPACITY
+
     def contents(self) -> dict[str, bytes]:
         return {path: file.content() for path, file in self.files.items()}
 

@@ -171,7 +171,11 @@ def test_range_that_waits_for_the_disk_keeps_its_revision_while_writes_continue(
 def test_slow_step_logs_its_progress_every_ten_seconds(files, scan, message):
     node = started(files, log=Lines())
     node.disk.evict(node)
-    node.loop.read = lambda *job: node.loop.later(11 * SECOND, lambda: node.loop.work(*job))
+
+    def read_slowly(*job):
+        node.loop.later(11 * SECOND, lambda: node.loop.work(*job))
+
+    node.loop.read = read_slowly
     begun_ns = node.loop.now_ns
     scan(node)
     lines = [fields for text, fields in node.log.lines if text == message]
