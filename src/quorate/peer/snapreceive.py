@@ -247,4 +247,4 @@ class IncomingFile:
         self._file = None
         if file is not None:
             file.close()
-        return unlink_and_keep_open(self._disk, self._path) if self._disk.exists(self._path) else None
+        return unlink_and_keep_open(self._disk, self._path)

@@ -367,7 +367,7 @@ class Defragmentation:
             self._dense_copy.abort()
         if self._copy is not None:
             self._copy.detach().close()
-        return unlink_and_keep_open(self._disk, self._path) if self._disk.exists(self._path) else None
+        return unlink_and_keep_open(self._disk, self._path)
 
     def _removed(self, result: object, error: BaseException | None) -> None:
         if isinstance(result, File):

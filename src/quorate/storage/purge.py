@@ -54,8 +54,10 @@ class Eraser:
             self._then()
 
 
-def unlink_and_keep_open(disk: Disk, path: str) -> File:
-    """Unlink a file and return it open, for an `Eraser`. Raises OSError."""
+def unlink_and_keep_open(disk: Disk, path: str) -> File | None:
+    """Unlink a file, if it exists, and return it open, for an `Eraser`. Raises OSError."""
+    if not disk.exists(path):
+        return None
     file = disk.open(path)
     try:
         disk.remove(path)

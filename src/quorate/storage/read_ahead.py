@@ -50,7 +50,7 @@ class ReadAhead:
         return False
 
     def wait(self, tx: ReadTx, start: bytes) -> None:
-        """Block until that step can run, for a member that is starting. Raises CorruptError, OSError."""
+        """A blocking `ready`, used during startup. Raises CorruptError, OSError."""
         while not self.ready(tx, start):
             assert self._reading is not None
             self._reading.load()  # the loop cannot report the thread's progress yet

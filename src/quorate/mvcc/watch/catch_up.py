@@ -201,8 +201,8 @@ class Batch:
         revisions: list[bytes] = []
         for revision, key in [(row[0], row[1]) for row in reversed(self._rows)] + self._changes.upcoming():
             revisions.append(revision)
-            main, sub = self._history.index.at(key, main_of(revision) - 1)
-            if self._prev_kv and main:
+            main, sub = self._history.index.at(key, main_of(revision) - 1) if self._prev_kv else (0, 0)
+            if main:
                 revisions.append(revision_key(main, sub))
         self._stalls += 1
         self._prefetching = True

@@ -153,7 +153,7 @@ class Tree:
             page = pages.cached_head(pgid)
             if not is_branch(page):
                 leaf = pages.leaf(page, pgid)
-                if residency is not None:
+                if residency is not None and leaf.size > pages.page_size:
                     residency.require(leaf.base, leaf.size)
                 return leaf
             base = pgid * pages.page_size
