@@ -218,8 +218,8 @@ class Server(RaftEvents):
             self._log_rejections()
         if config.downgrade_check_ns > 0 and self._ticks % max(1, config.downgrade_check_ns // config.tick_ns) == 0:
             self.versions.end_downgrade()
-        if self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
-            self.snapshots.purge()
+        if not self._drain_until_ns and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
+            self.snapshots.purge()  # not during a shutdown, which waits for it
         self._count_leaderless()
         if self.on_removed is not None and self.members.may_leave():
             call = self.on_removed

@@ -492,6 +492,14 @@ def test_old_snap_files_are_purged() -> None:
     assert len(names) == 2
 
 
+def test_member_stops_although_a_purge_is_due_at_every_tick() -> None:
+    node = Node(config=ServerConfig(purge_interval_ns=MS)).start()
+    node.loop.advance(10 * SECOND)
+    node.loop.run_until(lambda: not node.server.snapshots.idle())
+    node.stop()
+    assert node.server.raft.dead
+
+
 def test_heavy_writes_purge_old_files_before_the_interval() -> None:
     node = Node(config=ServerConfig(snapshot_count=10, max_snapshots=2)).start()
     counts = []
