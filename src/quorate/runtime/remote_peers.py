@@ -70,13 +70,14 @@ class RemotePeers(PeerProbe):
             return list(pool.map(lambda url: self._get(url, limit_ns / SECOND, headers or {}, body), urls))
 
     def _get(self, text: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
-        import http.client  # 0.5 MB that only a joining member needs
+        # 0.5 MB that only a joining member needs. While another thread imports it, `http.client` may still be unset.
+        from http.client import HTTPConnection, HTTPException
 
         base, _, path = text.partition("://")[2].partition("/")
         try:
             url = parse_url(f"{text.partition('://')[0]}://{base}")
             host, port = url.host_port()
-            connection = http.client.HTTPConnection(host, int(port), limit_s, self._from)
+            connection = HTTPConnection(host, int(port), limit_s, self._from)
             target = "/" + path
             try:
                 if not url.is_unix and (proxy := proxy_for(url.scheme, host, int(port))) is not None:
@@ -95,7 +96,7 @@ class RemotePeers(PeerProbe):
                 return Answer(response.status, headers, body)
             finally:
                 connection.close()
-        except (OSError, UrlError, TlsError, http.client.HTTPException) as error:
+        except (OSError, UrlError, TlsError, HTTPException) as error:
             self._failures[text] = _in_go_words(base, error)
             return None
 
