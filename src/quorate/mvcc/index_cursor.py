@@ -8,18 +8,15 @@ snapshot replaces the store and the new history does not include its revision.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from quorate.errors import COMPACTED, FUTURE_REV
 from quorate.mvcc.pins import Pin
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.record import key_value_fields, without_value
 from quorate.mvcc.revision import revision_key
 from quorate.mvcc.select import Best
 from quorate.mvcc.store import Store
-from quorate.storage.bolt.residency import NotResidentError
-from quorate.storage.read_ahead import ROUNDS_MAX
-from quorate.storage.schema import KEY
 
 BYTES_A_RECORD: Final = 4096  # reading this many bytes of a large record costs as much as reading one more record
 _KEYS_A_RECORD: Final = 10  # this many index lookups cost as much as reading one record
@@ -34,8 +31,7 @@ class IndexCursor:
     already pinned. `work` estimates the cost so far, in units of one record read.
 
     The constructor raises COMPACTED and FUTURE_REV, and `step` may raise COMPACTED. After `pause`, `close` must be
-    called. If `prefetches` is set, a step whose records are not in the page cache returns none and sets `stalled`. The
-    caller then waits for `prefetch`.
+    called. If records are not in the page cache, a read returns none, and the caller waits for `prefetcher`.
     """
 
     def __init__(self, store: Store, key: bytes, end: bytes, rev: int, now: int = 0, writing: bool = False) -> None:
@@ -49,8 +45,7 @@ class IndexCursor:
         self.now = now
         self.rev = rev
         self.work = 0
-        self.prefetches = False
-        self.stalled = 0  # consecutive steps that found a page missing
+        self.prefetcher = store.write_prefetcher if writing else Prefetcher(store)
         self._read_bytes = 0
         self._store = store
         self._writing = writing
@@ -77,30 +72,18 @@ class IndexCursor:
             self._store.pins.remove(self._pin)
             self._pin = None
 
-    def prefetch(self, limit: int, then: Callable[[], None]) -> None:
-        """Read the pages of up to `limit` next records (0: no limit) into the page cache, and call `then`."""
-        limit = min(limit or _PREFETCHED, _PREFETCHED)
-        found = self._index.part_at(self.at, self._end, self.rev, limit, _PREFETCHED * _KEYS_A_RECORD)[0]
-        self._store.backend.prefetch(KEY, [revision_key(main, sub) for _, main, sub in found], then)
-
     def step(self, limit: int, bare: bool = False, part: int = 0) -> list[bytes]:
         """Return up to `limit` more records, possibly none. `finished` is set at the end of the range.
 
         `bare` omits the values. The search may cost as much as reading `limit` or `part` records, whichever is more.
         """
-        store = self._store
         self.check()
-        if self.prefetches and self.stalled < ROUNDS_MAX:
-            store.residency = store.backend.residency()
-        try:
-            records = self._read(limit, bare, part)
-        except NotResidentError:
-            self.stalled += 1
-            return []
-        finally:
-            store.residency = None
-        self.stalled = 0
-        return records
+        return self.prefetcher.attempt(lambda: self._read(limit, bare, part), lambda: self._upcoming(limit)) or []
+
+    def _upcoming(self, limit: int) -> list[bytes]:
+        limit = min(limit, _PREFETCHED)
+        found = self._index.part_at(self.at, self._end, self.rev, limit, _PREFETCHED * _KEYS_A_RECORD)[0]
+        return [revision_key(main, sub) for _, main, sub in found]
 
     def _read(self, limit: int, bare: bool, part: int) -> list[bytes]:
         store = self._store
@@ -144,7 +127,9 @@ class IndexCursor:
     def records(self, keys: list[bytes]) -> list[bytes]:
         """Return the records for a prefix of `keys`, which were offered earlier; at most about one page."""
         self.check()
-        return self._store.some_records_at(keys, self.rev)
+        store, rev = self._store, self.rev
+        found = self.prefetcher.attempt(lambda: store.some_records_at(keys, rev), lambda: store.revisions_at(keys, rev))
+        return found or []
 
     def skip(self, limit: int) -> int:
         """Advance without reading, at the cost of reading `limit` records. Return how many keys existed."""

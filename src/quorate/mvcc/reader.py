@@ -157,6 +157,10 @@ class StoreReader:
         """Return the current records for a prefix of `keys`, which must exist, up to about `page_bytes`."""
         return self._within_a_page(len(keys), lambda first, last: self._current_records(keys[first:last], keep))
 
+    def revisions_at(self, keys: list[bytes], rev: int) -> list[bytes]:
+        """Return the keys in the bucket `key` of the records that `keys` have at `rev`."""
+        return [revision_key(*self.index.at(key, rev)) for key in keys]
+
     def record_at(self, key: bytes, rev: int) -> bytes | None:
         """Return the key's record at `rev`, or None if the key did not exist or compaction may have deleted it."""
         if rev < self.pins.deleted_rev:

@@ -32,6 +32,7 @@ from quorate.mvcc.hash import RevisionHash, hash_pinned
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.loading import Loading
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.reader import RangeResult, StoreCounts, StoreOptions, StoreReader
 from quorate.mvcc.record import encode_key_value, encode_tombstone
 from quorate.mvcc.revision import revision_key, tombstone_key
@@ -59,6 +60,7 @@ class Store(StoreReader):
         self.watch = watch
         self.compactor = Compactor(options.compaction_batch_limit, options.compaction_sleep_ns, loop, log, self.pins)
         self.hashes: list[RevisionHash] = self.compactor.hashes
+        self.write_prefetcher = Prefetcher(self)  # of the transaction in progress
         self._log = log
         watch.attach(self)
 
@@ -282,13 +284,16 @@ class WriteTxn:
         """Delete ascending keys that exist."""
         if not keys:
             return
-        watch = self._store.watch
+        store = self._store
+        watch = store.watch
         if watch.synced.size:
+            store.residency = store.backend.residency() if len(keys) > 1 else None
             for key in keys:
                 watchers = watch.synced.match(key)
                 if watchers:
                     watch.collect(watchers, key, None, watch.previous(watchers, key))
-        self._store._delete(keys, self.rev + 1, self._sub)
+            store.residency = None
+        store._delete(keys, self.rev + 1, self._sub)
         self._sub += len(keys)
         self.changed = True
 
@@ -354,14 +359,18 @@ class Deletion:
         self._done = 0
 
     def step(self, limit: int) -> int:
-        """Delete `limit` keys at most, fewer if large records are wanted; return how many are left."""
+        """Delete `limit` keys at most, fewer if large or uncached records are wanted; return how many are left."""
         keys = self._keys
         if self._done or limit < self.count:
             keys = keys[self._done : self._done + limit]
         if self._want_prev:
-            records = self._txn._store.some_records(keys)
+            records = self._records(keys) or []
             keys = keys[: len(records)]
             self.prevs += records
         self._txn._delete(keys)
         self._done += len(keys)
         return self.count - self._done
+
+    def _records(self, keys: list[bytes]) -> list[bytes] | None:
+        store, rev = self._txn._store, self._txn.latest()
+        return store.write_prefetcher.attempt(lambda: store.some_records(keys), lambda: store.revisions_at(keys, rev))

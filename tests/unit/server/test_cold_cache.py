@@ -6,8 +6,9 @@ import random
 import pytest
 
 from quorate.mvcc.watch.hub import WatchStream
-from quorate.proto.rpc_pb2 import RangeRequest, RequestOp, TxnRequest
+from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from quorate.server.read.range_stream import RangeStream
+from quorate.server.shared.entry import DELETE_RANGE, TXN
 from quorate.sim.disk import OpenFile, SimDisk
 from quorate.storage.bolt.tree import Leaves
 from quorate.storage.schema import KEY
@@ -19,6 +20,9 @@ from tests.unit.storage.loop import Lines
 
 PAGE, PUTS, DB = 4096, 600, "d/member/snap/db"
 ALL = RangeRequest(key=b"k", range_end=b"l")
+DELETE_ALL = DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True)
+NONE_EMPTY = Compare(key=b"k", range_end=b"l", target=Compare.VALUE, result=Compare.NOT_EQUAL)
+PUT = RequestOp(request_put=PutRequest(key=b"k", value=b"v"))
 
 
 class ColdFile(OpenFile):
@@ -111,6 +115,14 @@ def watch(node, first=2):
     return sink.seen(0)
 
 
+def watched_deletion(node):
+    sink = Sink()
+    WatchStream(node.components.watch_hub, sink, "client").watch(b"k", b"l", 0, 0, [], True)
+    node.delete(b"k00", b"k02")
+    node.loop.run_until(lambda: sink.calls)
+    return sink.seen(0)
+
+
 def compaction(node):
     result_of(node, lambda done: node.server.store.compact(PUTS, done))
     return node.server.store.compactor.hashes[-1].hash, node.range(b"k", b"l")
@@ -131,6 +143,15 @@ SCANS = {
     "page of the past": lambda node: node.range(b"k1", b"l", revision=PUTS // 2, limit=50),
     "sorted range": lambda node: node.range(b"k", b"l", sort_order=RangeRequest.DESCEND),
     "transaction": lambda node: node.txn(TxnRequest(success=[RequestOp(request_range=ALL)] * 2)),
+    "oldest keys": lambda node: node.range(b"k", b"l", sort_target=RangeRequest.MOD, sort_order=1, limit=50),
+    "compare": lambda node: node.read_txn(TxnRequest(compare=[NONE_EMPTY])),
+    "compare before a put": lambda node: node.txn(TxnRequest(compare=[NONE_EMPTY], success=[PUT])),
+    "range after a put": lambda node: node.txn(TxnRequest(success=[PUT, RequestOp(request_range=ALL)])),
+    "deletion": lambda node: node.submit(DELETE_RANGE, DELETE_ALL),
+    "deletion in a transaction": lambda node: node.txn(
+        TxnRequest(success=[RequestOp(request_delete_range=DELETE_ALL)])
+    ),
+    "watched deletion": watched_deletion,
     "watch that scans the history": lambda node: watch(node, PUTS - 100),
     "hash": lambda node: result_of(node, node.server.backend.hash),
     "hashkv": lambda node: result_of(node, lambda done: node.server.store.hash_by_rev(0, done)),
@@ -163,6 +184,22 @@ def test_range_that_waits_for_the_disk_keeps_its_revision_while_writes_continue(
     node.loop.read(*held[0])
     node.loop.run_until(lambda: answer.done)
     assert answer.response == expected
+
+
+def test_write_that_waits_for_the_disk_is_invisible_and_delays_later_writes(files):
+    node, first, second, held = started(files), Answer(), Answer(), []
+    node.disk.evict(node)
+    node.loop.read = lambda *job: held.append(job)
+    for ops, answer in (([PUT, RequestOp(request_range=ALL)], first), ([PUT], second)):
+        request = TxnRequest(success=ops)
+        node.server.proposer.submit(TXN, request, request.SerializeToString(), answer)
+    node.loop.advance(2 * SECOND)
+    assert (len(held), first.done, second.done) == (1, False, False)
+    assert node.range(b"k", serializable=True).count == 0
+    del node.loop.read
+    node.loop.read(*held[0])
+    node.loop.run_until(lambda: first.response and second.response)
+    assert node.range(b"k").kvs[0].version == 2
 
 
 @pytest.mark.parametrize(

@@ -17,14 +17,14 @@ from heapq import heappop, heappush
 from typing import Final
 
 from quorate.errors import CorruptError
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of, record_fields
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, EventJoiner, Watcher, encode_event
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
-from quorate.storage.bolt.residency import NotResidentError
-from quorate.storage.read_ahead import ROUNDS_MAX, ReadAhead
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
 # The cost of work, in the units of limits.WATCH_STEP_COST.
@@ -143,7 +143,7 @@ class Batch:
         self._history = history
         self._step_cost = step_cost
         self._part_bytes = part_bytes
-        self._stalls = 0  # consecutive reads that found a page missing
+        self._prefetcher = Prefetcher(history)
         self._prefetching = False
         self._restart()
 
@@ -166,14 +166,10 @@ class Batch:
         start = changes.cost
         if self._prefetching:
             return 0
-        history.residency = history.backend.residency() if self._stalls < ROUNDS_MAX else None
-        try:
-            self._read_rows(changes)
-            self._stalls = 0
-        except NotResidentError:
-            self._prefetch()
-        finally:
-            history.residency = None
+        self._prefetcher.attempt(lambda: self._read_rows(changes), self._upcoming)
+        if self._prefetcher.stalls:
+            self._prefetching = True
+            self._prefetcher.prefetch(self._prefetched)
         if self.parts.size // _EVICT_BYTES > size // _EVICT_BYTES:
             history.backend.evict_map()
         return changes.cost - start
@@ -186,7 +182,7 @@ class Batch:
                 revision, key, record = left[-1]
                 self._add(main_of(revision), key, None if is_tombstone(revision) else record)
                 left.pop()  # only now, because `_add` is repeated after NotResidentError
-                self._stalls = 0
+                self._prefetcher.stalls = 0
                 continue
             if not changes.ready():
                 break
@@ -196,17 +192,15 @@ class Batch:
             else:
                 self._rows = rows[::-1]
 
-    def _prefetch(self) -> None:
-        """Read the pages of the next records, and of their previous values, into the page cache."""
+    def _upcoming(self) -> list[bytes]:
+        """Return the revisions of the next records, and of their previous values."""
         revisions: list[bytes] = []
         for revision, key in [(row[0], row[1]) for row in reversed(self._rows)] + self._changes.upcoming():
             revisions.append(revision)
             main, sub = self._history.index.at(key, main_of(revision) - 1) if self._prev_kv else (0, 0)
             if main:
                 revisions.append(revision_key(main, sub))
-        self._stalls += 1
-        self._prefetching = True
-        self._history.backend.prefetch(KEY, revisions, self._prefetched)
+        return revisions
 
     def _prefetched(self) -> None:
         self._prefetching = False

@@ -51,6 +51,7 @@ from quorate.mvcc.watch.watcher import (
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
+from quorate.storage.bolt.residency import NotResidentError
 from quorate.wire.pieces import Piece
 
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
@@ -128,7 +129,11 @@ class WatchHub:
         if not self.deferring:
             for watcher in watchers:
                 if watcher.prev_kv:
-                    return self.history.record_at(key, self.history.current_rev)
+                    try:
+                        return self.history.record_at(key, self.history.current_rev)
+                    except NotResidentError:
+                        self.defer()
+                        break
         return None
 
     def collect(self, watchers: list[Watcher], key: bytes, record: bytes | None, prev: bytes | None) -> None:
@@ -162,7 +167,7 @@ class WatchHub:
                     watcher.pending.append(plain)
 
     def defer(self) -> None:
-        """Leave the transaction in progress to be read from the history, because it is large or pauses."""
+        """Leave the transaction in progress to be read from the history, if it is large, pauses or needs the disk."""
         self.deferring = True
         rev = self.history.current_rev + 1
         self._unsync([watcher for watcher in self._notified if watcher.last_rev == rev], rev)

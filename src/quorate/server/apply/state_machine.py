@@ -7,8 +7,8 @@ authentication is enabled, the caller sets `info` to the request's user.
 
 The quota is checked before a write but reported after it, because a write in the Raft log is always executed.
 
-A write that touches more than `part_keys` keys is still incomplete when its method returns. `unfinished` is then set,
-and `resume` does the rest in chunks. Nothing else may be executed in the meantime.
+A write that touches more than `part_keys` keys, or reads an uncached range, is incomplete when its method returns.
+`unfinished` is then set, and `resume` does the rest in chunks. Nothing else may be executed in the meantime.
 """
 
 from __future__ import annotations

@@ -149,6 +149,7 @@ class RaftLoop(SnapshotEvents):
         self._timeout_ticks = config.request_timeout_ticks
         self._transport = components.transport
         self._stats = components.stats
+        self._prefetcher = components.store.write_prefetcher
         self._watch_hub = components.watch_hub
         self._durable_log = durable_log
         self._applier = applier
@@ -394,7 +395,9 @@ class RaftLoop(SnapshotEvents):
         self.schedule()  # not immediately: the backend may need to commit before the next large entry
 
     def _resume_soon(self) -> None:
-        if self._applier.backlogged():
+        if self._prefetcher.stalls:
+            self._prefetcher.prefetch(self._resume)
+        elif self._applier.backlogged():
             self._loop.later(POLL_INTERVAL_NS, self._resume)
         else:
             self._loop.soon(self._resume)

@@ -9,7 +9,7 @@ has the sort field, only those records are read at all.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
@@ -46,7 +46,7 @@ class RangeScan:
         selection = selection_of(request)
         store.counts.ranges += 1
         self._cursor = IndexCursor(store, request.key, request.range_end, request.revision, now, writing)
-        self._cursor.prefetches = not writing  # other writes would have to wait in any case
+        self.prefetcher = self._cursor.prefetcher
         self.rev = self._cursor.now
         self.more = False
         self.count = -1
@@ -82,13 +82,6 @@ class RangeScan:
         self._cursor.close()
         self._runs = []
         self._merged = None
-
-    def stalled(self) -> bool:
-        """Return whether the last step needed pages from the disk. The next one should then wait for `prefetch`."""
-        return self._cursor.stalled > 0
-
-    def prefetch(self, then: Callable[[], None]) -> None:
-        self._cursor.prefetch(max(self._fetch - self._read, 0), then)
 
     def work(self) -> int:
         """Return the approximate work of all steps so far, in units of one record read."""

@@ -25,6 +25,7 @@ from quorate.base.protowire import message_field, varint_field
 from quorate.errors import COMPACTED, FUTURE_REV, KEY_NOT_FOUND, LEASE_NOT_FOUND, RpcError
 from quorate.lease.lessor import Lessor
 from quorate.mvcc.index_cursor import BYTES_A_RECORD, IndexCursor
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.record import key_value_fields
 from quorate.mvcc.store import Deletion, Store, WriteTxn
 from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
@@ -136,6 +137,9 @@ class Planning:
             self._cursor = IndexCursor(self._store, b"", b"", 0)
         self._cursor.pause()
 
+    def prefetcher(self) -> Prefetcher | None:
+        return None if self._cursor is None else self._cursor.prefetcher
+
     def check(self) -> None:
         """Raise COMPACTED if the pinned revision has been compacted."""
         if self._cursor is not None:
@@ -194,6 +198,8 @@ class Planning:
             if limit <= 0:
                 return _UNKNOWN, 0
             records = cursor.step(min(limit, PART_ROWS))
+            if cursor.prefetcher.stalls:
+                return _UNKNOWN, 0
             limit -= min(limit, PART_ROWS)
             if records:
                 self._empty = False
@@ -432,6 +438,8 @@ class Execution(Write):
                 return 0
             worked = scan.work()
             records = scan.step()
+            if scan.prefetcher.stalls:
+                return 0
             fields = kvs_fields(records)
             response.add(fields)
             limit -= 1 + max(len(records), len(fields) // _RECORD_BYTES, scan.work() - worked)

@@ -133,7 +133,6 @@ class RangeStream(Job):
             self._fail(refused)
             return
         cursor.pause()
-        cursor.prefetches = True
         self._cursor = cursor
         self._total = cursor.count()
         call.on_drain = self._drained
@@ -164,9 +163,9 @@ class RangeStream(Job):
         call.runs(self._shared.loop.monotonic_ns())
         try:
             if not self._gather(cursor):
-                if not cursor.stalled:
+                if not cursor.prefetcher.stalls:
                     return MORE
-                cursor.prefetch(self._left + 1, partial(self._shared.loop.scheduler.add, self))
+                cursor.prefetcher.prefetch(partial(self._shared.loop.scheduler.add, self))
                 return DONE
         except RpcError as error:
             self._fail(error)

@@ -14,6 +14,7 @@ from typing import Final, cast
 from quorate.base.protowire import varint
 from quorate.errors import STOPPED, RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
 from quorate.sched.limits import CLIENT_SLICE_NS, KEPT_RANGE_BYTES
 from quorate.sched.scheduler import CLIENT
@@ -227,8 +228,8 @@ class _RangeJob(Response):
         self._left: Position | None = None  # where the buffered records end, if the rest must be read again
         self.add(reads.headers.header(scan.rev))
 
-    def current_scan(self) -> RangeScan | None:
-        return self._scan
+    def prefetcher(self) -> Prefetcher | None:
+        return self._scan.prefetcher
 
     def pause(self) -> None:
         self._scan.pause()
@@ -306,8 +307,10 @@ class _TxnJob(Response):
         self._scans: deque[RangeScan] = deque()
         self._fields: list[bytes] = []  # of the current range
 
-    def current_scan(self) -> RangeScan | None:
-        return self._scans[0] if self._scans else None
+    def prefetcher(self) -> Prefetcher | None:
+        if self._planning is not None:
+            return self._planning.prefetcher()
+        return self._scans[0].prefetcher if self._scans else None
 
     def pause(self) -> None:
         if self._planning is not None:
@@ -340,7 +343,7 @@ class _TxnJob(Response):
                 self._fields.append(fields)
             if scan.finished:
                 self._end_range(scan)
-            if rows >= self._reads.part_rows or self.needed > self.portion or scan.stalled():
+            if rows >= self._reads.part_rows or self.needed > self.portion or scan.prefetcher.stalls:
                 return not self._scans
         return True
 

@@ -19,10 +19,10 @@ from typing import Final
 
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError, is_fatal
 from quorate.interfaces import Completion
+from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
-from quorate.server.kv.range_scan import RangeScan
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import MESSAGE_MAX, MessageBuilder
@@ -163,15 +163,15 @@ class Response(Job):
 
     def _continue(self) -> int:
         """Return the state after a read. If it needs pages from the disk, the job is added again when they are read."""
-        scan = self.current_scan()
-        if scan is None or not scan.stalled():
+        prefetcher = self.prefetcher()
+        if prefetcher is None or not prefetcher.stalls:
             return MORE
         self.pause()
-        scan.prefetch(partial(self.shared.loop.scheduler.add, self))
+        prefetcher.prefetch(partial(self.shared.loop.scheduler.add, self))
         return DONE
 
-    def current_scan(self) -> RangeScan | None:
-        """Return the scan that is being read, if any."""
+    def prefetcher(self) -> Prefetcher | None:
+        """Return the prefetcher of the range that is being read, if any."""
         return None
 
     def on_exception(self, error: Exception) -> None:
