@@ -174,7 +174,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
         meta.put(schema.CONSISTENT_INDEX, schema.encode_u64(len(cluster.members)))
         meta.put(schema.TERM, schema.encode_u64(_TERM))
 
-    change(disk, paths.db, log, edit)
+    change(disk, paths.db, log, edit, append=True)
     disk.sync_dir(paths.snap)
     member = cluster.member_by_name(options.name)
     assert member is not None, options.name
