@@ -98,7 +98,7 @@ class _Job:
         self.done = done
         self.next = b""
         self.end = revision_key(rev + 1, 0)
-        self.ahead = ReadAhead(loop, KEY, self.end)
+        self.ahead = ReadAhead(loop, self.end)
         self.progress = Progress(loop, log, "compacting", backend.size_in_use())
         self.read_bytes = 0
         self.since_pause = 0  # entries
@@ -312,9 +312,9 @@ class Compactor:
                 self._keep_hash(result)
         else:
             self._log.info("mvcc/kvstore.go", "previous compaction was interrupted, skip storing compaction hash value")
+        job.backend.commit(job.backend.evict_map)  # not earlier, because the commit reads the changed pages again
         if job.done is not None:
             job.backend.commit(job.done)
-        job.backend.evict_map()
         del self._jobs[0]
         if self._jobs:
             self._arm(0)

@@ -118,7 +118,7 @@ class HashJob:
         self._hasher: RevisionHasher | None = None
         self._view: ReadView | None = None
         self._next = b""
-        self._ahead = ReadAhead(store.loop, KEY)
+        self._ahead = ReadAhead(store.loop)
 
     def start(self, view: ReadView) -> None:
         """Start hashing a view that contains everything up to the revision."""
@@ -175,7 +175,7 @@ def hash_stored(store: StoreReader) -> RevisionHash:
     keeps_any = store.compact_rev >= 0 and store.index.any_at(rev)
     hasher = RevisionHasher(store.index, rev, store.compact_rev, keeps_any)
     start, end = b"", revision_key(rev + 1, 0)
-    ahead = ReadAhead(store.loop, KEY)
+    ahead = ReadAhead(store.loop)
     while True:
         ahead.wait(store.backend.tx, start)
         start = hasher.add_all(store.backend.cursor(KEY, start, end, limit))

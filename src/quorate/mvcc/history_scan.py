@@ -32,7 +32,7 @@ class Reclaimable:
         self._index = store.index
         self._base = store.compact_rev
         self._next = revision_key(max(0, store.compact_rev) + 1, 0)
-        self._ahead = ReadAhead(store.loop, KEY)
+        self._ahead = ReadAhead(store.loop)
 
     def ready(self, then: Callable[[], None]) -> bool:
         """Return whether the pages of the next step are cached: see `ReadAhead.ready`."""

@@ -122,7 +122,7 @@ class PrefixUsage:
         self._base = 0  # the revision at which the existing data is summed
         self._next = b""  # the first revision that has not been counted
         self._asked_ns = store.loop.monotonic_ns() - QUERY_IDLE_NS
-        self._ahead = ReadAhead(store.loop, KEY)
+        self._ahead = ReadAhead(store.loop)
         self._catching_up = False
         self._read_bytes = 0  # since the mapped pages were last released
 
@@ -261,7 +261,7 @@ class PrefixUsage:
         self._depth_max = DEPTH_MAX
         self._base = store.current_rev
         self._next = revision_key(1, 0)
-        self._ahead = ReadAhead(store.loop, KEY)
+        self._ahead = ReadAhead(store.loop)
         self._pin = _Follower(self, self._base)
         store.pins.put(self._pin)
 

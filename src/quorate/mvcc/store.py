@@ -41,8 +41,7 @@ from quorate.mvcc.watch.hub import WatchHub
 from quorate.mvcc.watch.watcher import Watcher
 from quorate.storage.backend import Backend
 from quorate.storage.progress import Progress
-from quorate.storage.read_ahead import ReadAhead
-from quorate.storage.schema import KEY
+from quorate.storage.read_ahead import Preload, ReadAhead
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
@@ -72,7 +71,7 @@ class Store(StoreReader):
         The lessor must be recovered first. Raises CorruptError if the `key` bucket holds an invalid record.
         """
         backend = self.backend
-        loading, ahead = Loading(backend, self.leases), ReadAhead(self.loop, KEY)
+        loading, ahead = Loading(backend, self.leases), ReadAhead(self.loop, preload=Preload(self.loop, backend.tx))
         progress = Progress(self.loop, self._log, "loading the database", backend.size())
         more = True
         while more:

@@ -27,7 +27,6 @@ from quorate.storage.bolt.residency import Misses, Residency
 from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.defrag import CLOSED, REPLACED, Defragmentation
 from quorate.storage.read_ahead import ReadAhead
-from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView, ViewHash
 
 __all__ = ["Backend", "BackendOptions"]
@@ -225,7 +224,7 @@ class _HashRun:
         self._done: Callable[[int], None] = done
         self._view: ReadView | None = None
         self._hash: ViewHash | None = None
-        self._ahead = ReadAhead(loop, KEY)
+        self._ahead = ReadAhead(loop)
 
     def start(self, view: ReadView) -> None:
         self._view = view

@@ -79,7 +79,7 @@ class Defragmentation:
         self._reserved: int = 0  # bytes that must stay free on the disk
         self._dense_copy: DenseCopy | None = None
         self._slice_pairs_max: int = backend.options.defrag_slice_pairs
-        self._ahead = ReadAhead(loop, KEY)
+        self._ahead = ReadAhead(loop)
         self._progress = Progress(loop, log, "defragmenting", backend.size_in_use())
         self._copy: Db | None = None
         self._busy: bool = False  # a job is running in the storage thread

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.interfaces import Loop
 from quorate.storage.bolt.residency import Misses, Residency
 from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.bolt.tx import ReadTx
+from quorate.storage.schema import KEY
 
 WINDOW_BYTES: Final = 2 * PART_BYTES  # a step reads up to PART_BYTES, from pages that may be half empty
 # One round for each level of the tree, and some for the leaves. If pages are evicted as fast as they are read, the scan
@@ -22,20 +24,49 @@ ROUNDS_MAX: Final = 8
 
 _NEEDED_WINDOWS: Final = 2
 _AHEAD_WINDOWS: Final = 16
+_QUEUED_CHUNKS: Final = 2
+
+
+class Preload:
+    """Reads a file from start to end beside a scan that needs all of it, which is twice as fast as following the tree.
+
+    It stays at most `lead` bytes ahead of the scan, because the file may be larger than the page cache. Chunks are
+    large because the reader thread waits for the GIL several times for each.
+    """
+
+    def __init__(self, loop: Loop, tx: ReadTx, chunk: int = 128 << 20, lead: int = 2 << 30) -> None:
+        self._loop = loop
+        self._file = tx.file
+        self._size = tx.size
+        self._chunk = chunk
+        self._lead = lead
+        self._requested = 0  # bytes
+        self._loaded = 0  # set in the reader thread
+
+    def advance(self, scanned: int) -> None:
+        """Request the next chunks. Errors are ignored, because the scan reports those of the pages it needs."""
+        while self._requested < min(self._size, scanned + self._lead, self._loaded + _QUEUED_CHUNKS * self._chunk):
+            self._loop.read(partial(self._load, self._requested), lambda _result, _error: None)
+            self._requested += self._chunk
+
+    def _load(self, offset: int) -> None:
+        self._file.prefetch([(offset, min(self._chunk, self._size - offset))])
+        self._loaded += self._chunk
 
 
 class ReadAhead:
-    """The read-ahead of one ascending scan of a bucket, up to the key `end` (b"": no end)."""
+    """The read-ahead of one ascending scan of the bucket `key`, up to the key `end` (b"": no end)."""
 
-    def __init__(self, loop: Loop, bucket: bytes, end: bytes = b"") -> None:
+    def __init__(self, loop: Loop, end: bytes = b"", preload: Preload | None = None) -> None:
         self._loop = loop
-        self._bucket = bucket
+        self._preload = preload
         self._end = end
         self._windows: deque[bytes] = deque()  # the end keys of the cached windows
+        self._size = 0  # of all windows so far
         self._wanted = _NEEDED_WINDOWS
         self._complete = False  # the rest of the range is cached
         self._rounds = 0  # reads for the next window
-        self._reading: Misses | None = None  # in the reader thread
+        self._reading: Misses | None = None  # the latest job of the reader thread
         self._then: Callable[[], None] | None = None
 
     def ready(self, tx: ReadTx, start: bytes, then: Callable[[], None] | None = None) -> bool:
@@ -44,6 +75,8 @@ class ReadAhead:
         Raises CorruptError.
         """
         self._advance(tx, start)
+        if self._preload is not None and self._reading is not None and not self._complete:
+            self._preload.advance(self._size)
         if self._complete or len(self._windows) >= _NEEDED_WINDOWS:
             return True
         self._then = then
@@ -57,7 +90,7 @@ class ReadAhead:
 
     def _advance(self, tx: ReadTx, start: bytes) -> None:
         """Add the windows that are cached, and start reading the first one that is not."""
-        windows, tree = self._windows, tx.bucket(self._bucket)
+        windows, tree = self._windows, tx.bucket(KEY)
         while windows and windows[0] <= start:
             windows.popleft()
         if tree is None:
@@ -76,6 +109,7 @@ class ReadAhead:
                 return
             self._rounds = 0
             self._complete = not end
+            self._size += misses.size
             windows.append(end)
 
     def _loaded(self, _result: object, error: BaseException | None) -> None:

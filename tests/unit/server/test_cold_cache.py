@@ -11,6 +11,7 @@ from quorate.server.read.range_stream import RangeStream
 from quorate.server.shared.entry import DELETE_RANGE, TXN
 from quorate.sim.disk import OpenFile, SimDisk
 from quorate.storage.bolt.tree import Leaves
+from quorate.storage.read_ahead import Preload
 from quorate.storage.schema import KEY
 from tests.unit.mvcc.fakes import Sink
 from tests.unit.server.harness import SECOND, Answer, Node
@@ -200,6 +201,22 @@ def test_write_that_waits_for_the_disk_is_invisible_and_delays_later_writes(file
     node.loop.read(*held[0])
     node.loop.run_until(lambda: first.response and second.response)
     assert node.range(b"k").kvs[0].version == 2
+
+
+def test_preload_queues_two_chunks_and_stays_within_its_lead(files):
+    node, held, chunk = started(files), [], 1 << 20
+    tx = node.server.backend.tx
+    node.disk.evict(node)
+    evicted = set(node.disk.evicted)
+    node.loop.read = lambda job, _done: held.append(job)
+    preload = Preload(node.loop, tx, chunk, lead=3 * chunk)
+    for scanned in (0, 2 * chunk, tx.size):
+        preload.advance(scanned)
+        assert len(held) == 2
+        while held:
+            held.pop(0)()
+            preload.advance(scanned)
+        assert set(node.disk.evicted) == {page for page in evicted if page * PAGE >= scanned + 3 * chunk}
 
 
 @pytest.mark.parametrize(

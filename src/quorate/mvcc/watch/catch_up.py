@@ -65,7 +65,7 @@ class _Changes:
         self.cut = self._skips_left > 0 and lag > step_cost
         if self.cut:
             self.last = (first // step_cost + 1) * step_cost - 1
-        self._ahead = ReadAhead(history.loop, KEY, revision_key(self.last + 1, 0))
+        self._ahead = ReadAhead(history.loop, revision_key(self.last + 1, 0))
 
     def ready(self) -> bool:
         """Return False while the pages that a scan needs next are being read from the disk."""

@@ -20,9 +20,8 @@ from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.progress import Progress
-from quorate.storage.read_ahead import ReadAhead
+from quorate.storage.read_ahead import Preload, ReadAhead
 from quorate.storage.received import ReceivedDb
-from quorate.storage.schema import KEY
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 
@@ -77,7 +76,6 @@ class ReceivedSnapshot:
         self.path = f"{config.snap_dir}/{snapfile.snap_db_name(snapshot.index)}"
         self._received = ReceivedDb(components.disk, self.path, components.log)
         self._next_lease = b""
-        self._ahead = ReadAhead(components.loop, KEY)
 
     def start(self, state: HardState | None, entries: list[Entry], times: snapfile.SaveTimes) -> None:
         """Make the snapshot durable, with the hard state and entries that came with it."""
@@ -111,22 +109,23 @@ class ReceivedSnapshot:
         if error is not None:
             self._loop.fatal(error)
         else:
-            size = self._received.view().size
-            self._load(Progress(self._loop, self._components.log, "loading the leader's snapshot", size))
+            loop, tx = self._loop, self._received.view().tx
+            progress = Progress(loop, self._components.log, "loading the leader's snapshot", tx.size)
+            self._load(progress, ReadAhead(loop, preload=Preload(loop, tx)))
 
-    def _load(self, progress: Progress) -> None:
+    def _load(self, progress: Progress, ahead: ReadAhead) -> None:
         """Load a slice of the leases, then of the keys."""
         if self.dropped:
             self._received.close(self._loop)
             return
-        view, loading, again = self._received.view(), self.loading, partial(self._load, progress)
+        view, loading, again = self._received.view(), self.loading, partial(self._load, progress, ahead)
         more = True
         try:
             if loading is None:
                 self._next_lease = self.leases.load(view, self._next_lease, self._slice)
                 if not self._next_lease:
                     self.loading = Loading(view, self.leases)
-            elif self._ahead.ready(view.tx, loading.position, again):
+            elif ahead.ready(view.tx, loading.position, again):
                 more = loading.step(self._slice)
                 progress.report(loading.size)
             else:
