@@ -11,7 +11,7 @@ import pytest
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Log, NullLog
-from quorate.ops.offline.files import BackupError
+from quorate.ops.offline.files import BackupError, change
 from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.status import snapshot_status
 from quorate.runtime.disk import OsDisk
@@ -95,6 +95,15 @@ def test_restored_directory_matches_that_of_upstream_etcdutl(
     assert {**found, "totalSize": 0} == {**wanted, "totalSize": 0}
     for each in quorate.rglob("*"):
         assert each.stat().st_mode == (upstream / each.relative_to(quorate)).stat().st_mode, each
+
+
+def test_restore_reuses_free_pages_so_that_the_database_stays_below_its_quota(tmp_path: Path) -> None:
+    path = tmp_path / "db"
+    path.write_bytes(saved("quorate")[0].read_bytes()[:-32])
+    change(DISK, str(path), QUIET, lambda tx: tx.create_bucket(b"freed").put(b"k", bytes(100_000)))
+    change(DISK, str(path), QUIET, lambda tx: tx.delete_bucket(b"freed"))
+    restore(DISK, RestoreOptions(str(path), data_dir=str(tmp_path / "new"), skip_hash_check=True), QUIET)
+    assert upstream_status(tmp_path / "new/member/snap/db")["totalSize"] == upstream_status(path)["totalSize"]
 
 
 def stored(content: bytes) -> tuple[str, bytes]:

@@ -10,7 +10,7 @@ from typing import Final
 from quorate.errors import CorruptError, path_error
 from quorate.interfaces import Disk, Log
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
-from quorate.storage.bolt.freelist import USED, Freelist
+from quorate.storage.bolt.freelist import FREE, USED, Freelist
 from quorate.storage.bolt.tree import Scan, Tree
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.schema import META
@@ -72,15 +72,15 @@ def leaves(tree: Tree | None) -> Iterator[Scan]:
             yield scan
 
 
-def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None], append: bool = False) -> None:
+def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None], reached: bytearray | None = None) -> None:
     """Open a database, commit one transaction, and close it. Raises CorruptError, OSError and errors of `edit`.
 
-    With `append`, new pages go to the end, so the file need not be read to find its free pages.
+    With `reached` from `Db.check`, the file is not read again to find its free pages.
     """
-    db = Db.open(disk, path, log, search=not append)
+    db = Db.open(disk, path, log, search=reached is None)
     try:
-        if append:
-            db.freelist = Freelist(bytearray([USED]) * db.meta.high_water)
+        if reached is not None:
+            db.freelist = Freelist(reached.translate(bytes.maketrans(b"\0\1", bytes([FREE, USED]))))
         tx = db.begin_write()
         edit(tx)
         commit = tx.prepare()

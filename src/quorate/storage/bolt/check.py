@@ -40,9 +40,12 @@ from quorate.storage.bolt.page import (
 from quorate.storage.bolt.tree import NO_PAGE
 
 
-def check_state(pages: Pages, meta: Meta, freed: bytearray | None) -> Iterator[str]:
-    """Yield every inconsistency. `freed` is nonzero for each free page; if it is None, unreachable pages are free."""
-    checker = _Checker(pages, meta)
+def check_state(pages: Pages, meta: Meta, freed: bytearray | None, reached: bytearray | None = None) -> Iterator[str]:
+    """Yield every inconsistency. `freed` is nonzero for each free page; if it is None, unreachable pages are free.
+
+    `reached` has a zero for each page, which is set to 1 if the page is in use.
+    """
+    checker = _Checker(pages, meta, reached or bytearray(meta.high_water))
     yield from checker.run(freed)
 
 
@@ -58,10 +61,10 @@ class _Visit:
 
 
 class _Checker:
-    def __init__(self, pages: Pages, meta: Meta) -> None:
+    def __init__(self, pages: Pages, meta: Meta, reached: bytearray) -> None:
         self.pages = pages
         self.meta = meta
-        self.reached = bytearray(meta.high_water)
+        self.reached = reached
         self.problems: list[str] = []
         self.todo: list[_Visit] = [_Visit(meta.root, b"", None, (), True)]
 

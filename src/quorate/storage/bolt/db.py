@@ -165,8 +165,8 @@ class Db:
         """Release the resident memory of the mapping. This blocks, and may run in any thread."""
         self._file.evict_map()
 
-    def check(self) -> Iterator[str]:
-        """Yield every inconsistency of the current state. Nothing may be committed meanwhile."""
+    def check(self, reached: bytearray | None = None) -> Iterator[str]:
+        """Yield every inconsistency of the current state; see `check_state`. Nothing may be committed meanwhile."""
         assert self._in_flight() is None, "a commit is in flight"
         freed: bytearray | None = None
         if self.freelist is not None:
@@ -178,7 +178,7 @@ class Db:
                     freed[pgid] = 1
             except CorruptError:
                 freed = None  # `check_state` reports this
-        yield from check_state(self.pages, self.meta, freed)
+        yield from check_state(self.pages, self.meta, freed, reached)
 
     def move(self, disk: Disk, path: str) -> None:
         """Rename the file to `path` durably, keeping it locked throughout. Raises OSError.
