@@ -187,3 +187,10 @@ def test_policy_ignores_case_spaces_and_a_trailing_comma():
 def test_invalid_retention_policy_is_refused(text):
     with pytest.raises(ArchiveError, match="invalid retention rule"):
         parse_policy(text)
+
+
+def test_history_with_a_gap_lists_its_last_segment_even_if_that_has_no_revisions():
+    store, _, _ = build([("changes", 1, 3), ("snapshot", 1, 0), ("changes", 1, 0)])
+    first, last = listed(store).segments()
+    store.delete([first.name])
+    assert list(listed(store).segments()) == [last]

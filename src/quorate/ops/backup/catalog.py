@@ -137,7 +137,8 @@ class History:
             self.listed = list_runs(self.store, self.name, start, FOREVER, splits, self.progress)
             if any(gap.reason == MISSING for gap in self.gaps(self.windows())):
                 # A listing is not atomic: it can lack a new segment and have a later one, or overlap with a prune.
-                start, stop = oldest - SEGMENT_REVISIONS_MAX, self.revision + 1
+                # A last segment without revisions begins after the newest one.
+                start, stop = oldest - SEGMENT_REVISIONS_MAX, self.revision + 2
                 self.listed = list_runs(self.store, self.name, start, stop, splits, self.progress)
                 self.horizon = read_horizon(self.store, self.name, [])
         return self.listed
