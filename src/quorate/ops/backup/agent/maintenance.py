@@ -10,7 +10,7 @@ import json
 import os
 import sys
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
@@ -123,14 +123,18 @@ def _verify(archive: Archive, history: History, job: Job) -> None:
 def main() -> None:
     """Run the job on stdin."""
     os.nice(NICENESS)
-    job = Job(**json.loads(sys.stdin.buffer.readline()))
+    line = sys.stdin.buffer.readline()
+    if not line.endswith(b"\n"):  # the agent was killed before it had sent the job
+        os._exit(1)
 
     def exit_with_parent() -> None:
         os.read(0, 1)
         os._exit(1)
 
     threading.Thread(target=exit_with_parent, daemon=True).start()
-    print(json.dumps(asdict(run_job(job))), flush=True)
+    outcome = run_job(Job(**json.loads(line)))
+    with suppress(BrokenPipeError):  # the agent has just been killed
+        print(json.dumps(asdict(outcome)), flush=True)
     os._exit(0)
 
 
