@@ -61,9 +61,13 @@ def recorded(tmp_path_factory):
     folder, states = tmp_path_factory.mktemp("recorded"), []
     flags = [f"--recipient={keygen(folder / 'key')}"]
     with running("quorate", flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint) as client:
+        leases = [client.lease_grant(600).ID]
 
         def step(agent, value):
-            client.put(KEY, VALUE + value, lease=client.lease_grant(600).ID)
+            client.put(KEY, VALUE + value, lease=leases[-1])
+            agent.settle()
+            # A grant has no revision of its own, so the next step's lease is part of this step's state.
+            leases.append(client.lease_grant(600).ID)
             agent.settle()
             states.append((now_us(), content_of_cluster(client)))
 
