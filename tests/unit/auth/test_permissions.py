@@ -291,6 +291,35 @@ def test_permission_check_for_lease_keys_is_cached() -> None:
     assert refusal(user) is DENIED
 
 
+@pytest.mark.parametrize("granted", [True, False], ids=["granted", "revoked"])
+@pytest.mark.parametrize("rpc", ["LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases"])
+def test_lease_check_at_a_lagging_member_does_not_decide_later_writes(rpc: str, granted: bool) -> None:
+    """A token names an auth revision that the member has not applied yet, and that changes the user's access."""
+    member, root, _ = member_with_auth()
+    member.add_role("jobs", (READWRITE, b"jobs/", b"jobs0"), token=root)
+    grant = (AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="jobs"))
+    revoke = (AUTH + "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="jobs"))
+    if not granted:
+        member.call(*grant, root)
+    member.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=100), root)
+    for number in range(100):
+        member.call(KV + "Put", pb.PutRequest(key=b"jobs/%d" % number, lease=7), root)
+    signer = member.server.access.tokens = JwtTokens(member.loop, "HS256", b"secret", b"", 60_000_000_000)
+    root, ahead = (signer.sign(name, member.server.auth.revision + 1).encode() for name in ("root", "u"))
+
+    def refusal() -> RpcError | None:
+        if rpc == "LeaseKeepAlive":
+            return member.stream(LEASE + rpc, pb.LeaseKeepAliveRequest(ID=7), token=ahead).error
+        request = pb.LeaseLeasesRequest() if rpc == "LeaseLeases" else pb.LeaseTimeToLiveRequest(ID=7, keys=True)
+        return member.error(LEASE + rpc, request, ahead)
+
+    refusal()
+    member.call(*(grant if granted else revoke), root)
+    expected = None if granted else DENIED
+    assert member.error(KV + "Put", pb.PutRequest(key=b"a", lease=7), ahead) is expected
+    assert refusal() is expected
+
+
 def test_lease_expires_while_authentication_is_enabled() -> None:
     member, root, _ = member_with_auth()
     member.call(LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=2), root)

@@ -104,22 +104,26 @@ class Permissions:
         return None
 
     def _keys_error(self, info: AuthInfo, lease: Lease, write: bool) -> RpcError | None:
-        """Check the permission to read or write all keys of a lease, using and updating the lease's cache."""
+        """Check the permission to read or write all keys of a lease, using and updating the lease's cache.
+
+        A result is cached under this member's auth revision, whose roles it was computed from. A caller's token may
+        have a newer revision, at which the roles differ.
+        """
         keys: Collection[bytes] = lease.keys
-        known = lease.checks.get((info.username, write))
-        if known is not None and known.revision == info.revision == self._auth.revision:
-            if known.denied in lease.keys:
-                return PERMISSION_DENIED_ERROR
-            if not known.denied:
-                keys = [key for key in lease.added[known.seen :] if key in lease.keys]
         if not keys:
             return None
         rights = self._auth.permitted_ranges(info, write)
         if not isinstance(rights, RangeSet):
             return rights
+        known = lease.checks.get((info.username, write))
+        if known is not None and known.revision == self._auth.revision:
+            if known.denied in lease.keys:
+                return PERMISSION_DENIED_ERROR
+            if not known.denied:
+                keys = [key for key in lease.added[known.seen :] if key in lease.keys]
         denied = rights.find_denied(keys)
         if len(lease.keys) >= _MANY_KEYS:
-            if len(lease.checks) >= _CHECKS_MAX:
+            if known is None and len(lease.checks) >= _CHECKS_MAX:
                 lease.forget_checks()
-            lease.checks[info.username, write] = KeyCheck(info.revision, len(lease.added), denied)
+            lease.checks[info.username, write] = KeyCheck(self._auth.revision, len(lease.added), denied)
         return PERMISSION_DENIED_ERROR if denied else None
