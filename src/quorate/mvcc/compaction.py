@@ -20,8 +20,9 @@ If scheduled > finished at startup, the compaction runs again, and finds only th
 
 A compaction also computes the HashKV at C, as of the previous compaction. The last ten hashes are kept so that members
 can compare them later (etcd: hash.go, hashStorage). The hash is not kept after an interrupted compaction, which has not
-seen every entry. It is also not kept if no key exists at C and the hash includes entries that the previous compaction
-left: etcd skips those entries here, but not on a member that has not compacted yet, so the hashes could differ.
+seen every entry. It is also not kept if no key counts as kept at C (see `hash`) and the hash includes entries that the
+previous compaction left: etcd skips those entries here, but not on a member that has not compacted yet, so the hashes
+could differ.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ class _Job:
         self.slice_bytes = 0  # of the records that the current slice has read and not deleted
         self.waiting = False  # for a commit, or for pages to be read
         self.hasher: RevisionHasher | None = None
-        self.any_key = False  # whether any key exists at `rev`
+        self.keeps_any = False  # see `KeyIndex.any_kept`
         self.due_ns = loop.monotonic_ns()  # when it was scheduled
         self.started_ns = 0
         self.index_ns = 0  # time spent deciding what to keep
@@ -209,11 +210,11 @@ class Compactor:
         hasher = job.hasher
         if hasher is None:
             job.started_ns = job.started_ns or started_ns
-            job.any_key, job.next = job.index.any_part(job.next, job.rev, self._batch_limit)
+            job.keeps_any, job.next = job.index.any_kept_part(job.next, job.rev, self._batch_limit)
             if job.next:
                 self._arm(0)
                 return
-            hasher = RevisionHasher(job.index, job.rev, job.before, job.any_key)
+            hasher = RevisionHasher(job.index, job.rev, job.before, job.keeps_any)
             job.hasher = hasher
             self._pins.deleted_rev = job.rev
         share_bytes = self._share_bytes(job.backend)
@@ -308,7 +309,7 @@ class Compactor:
             **{"compact-revision": job.rev, "took": format_duration(took_ns), "hash": result.hash},
         )
         if job.complete:
-            if job.any_key or not hasher.any_older:
+            if job.keeps_any or not hasher.any_older:
                 self._keep_hash(result)
         else:
             self._log.info("mvcc/kvstore.go", "previous compaction was interrupted, skip storing compaction hash value")

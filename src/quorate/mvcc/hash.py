@@ -6,7 +6,8 @@ It is equal on all members, however far their background compactions have progre
 - Entries up to the compact revision that a compaction at R would not keep, because deletion runs in the background. If
   a compaction at R would keep nothing, etcd hashes every entry that still exists. Once its deletion has finished, those
   are the entries that the last compaction kept. Quorate always hashes exactly those, or members whose deletions have
-  progressed differently would appear corrupt.
+  progressed differently would appear corrupt. For this purpose etcd does not count a key as kept if the transaction at
+  R deleted it and put it again.
 - Tombstones exactly at the compact revision, which etcd before 3.5.16 deleted.
 
 etcd first collects the kept revisions of all keys. Quorate reads a pinned view in steps and looks up each affected
@@ -150,7 +151,7 @@ class HashJob:
         limit, hasher, keeps_any = self._store.options.hash_batch, self._hasher, False
         if hasher is None:
             if self._compact_rev >= 0:
-                keeps_any, self._next = self._index.any_part(self._next, self._rev, limit)
+                keeps_any, self._next = self._index.any_kept_part(self._next, self._rev, limit)
                 if self._next:
                     self._store.loop.scheduler.submit(CLIENT, self._run)
                     return
@@ -172,7 +173,7 @@ class HashJob:
 def hash_stored(store: StoreReader) -> RevisionHash:
     """Hash the whole backend in one blocking call, for a member that has restored its store but is not serving yet."""
     rev, limit = store.current_rev, store.options.hash_batch
-    keeps_any = store.compact_rev >= 0 and store.index.any_at(rev)
+    keeps_any = store.compact_rev >= 0 and store.index.any_kept(rev)
     hasher = RevisionHasher(store.index, rev, store.compact_rev, keeps_any)
     start, end = b"", revision_key(rev + 1, 0)
     ahead = ReadAhead(store.loop)

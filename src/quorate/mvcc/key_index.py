@@ -382,25 +382,22 @@ class KeyIndex:
             return now - key_count_log.net_creates(start, end, rev)
         return -1
 
-    def any_at(self, rev: int) -> bool:
-        """Return whether any key exists at `rev`."""
-        found, rest = self.any_part(b"", rev, _WALK_STEP_MAX)
+    def any_kept(self, rev: int) -> bool:
+        """Return whether a key exists at `rev` that was not deleted and put again at `rev`. See `mvcc.hash`."""
+        found, rest = self.any_kept_part(b"", rev, _WALK_STEP_MAX)
         while rest:
-            found, rest = self.any_part(rest, rev, _WALK_STEP_MAX)
+            found, rest = self.any_kept_part(rest, rev, _WALK_STEP_MAX)
         return found
 
-    def any_part(self, start: bytes, rev: int, limit: int) -> tuple[bool, bytes]:
-        """Search about `limit` keys from `start` on for one that exists at `rev`.
-
-        Return whether one exists, and the key to resume at, which is b"" if the result is final.
-        """
+    def any_kept_part(self, start: bytes, rev: int, limit: int) -> tuple[bool, bytes]:
+        """Like `any_kept`, for about `limit` keys from `start` on. Also return the key to resume at, b"" if final."""
         found, rest = self.part_at(start, b"", rev, 1, limit)
-        if found:
+        if not found:
+            return False, b"" if not start and self.quick_count_at(b"", b"", rev) == 0 else rest
+        key, main, sub = found[0]
+        entry = self.entries[key]
+        if isinstance(entry, int) or entry.before(main, sub)[0] != rev:
             return True, b""
-        if rest and not start:
-            count = self.quick_count_at(rest, b"", rev)
-            if count >= 0:
-                return count > 0, b""
         return False, rest
 
     # Loading

@@ -133,6 +133,26 @@ def test_ranges_events_and_hashes_match_upstream(etcd: Etcd) -> None:
     compare_ranges(etcd, reopened, rng, compact_rev)
 
 
+@pytest.mark.parametrize("put", [KEYS, KEYS[:2], [*KEYS, b"new"]], ids=["all", "some", "one-more"])
+def test_hash_matches_upstream_after_a_transaction_deletes_all_keys_and_puts_some(put: list[bytes]) -> None:
+    member = Member()
+    with running("upstream") as upstream, Etcd(upstream.endpoint) as etcd:
+        for key in KEYS:
+            etcd.call("KV/Put", rpc_pb2.PutRequest(key=key, value=b"old"))
+            member.store.put(key, b"old", 0, False)
+        etcd.call("KV/Compact", rpc_pb2.CompactionRequest(revision=member.store.current_rev, physical=True))
+        member.store.compact(member.store.current_rev, None)
+        ops = [rpc_pb2.RequestOp(request_delete_range=rpc_pb2.DeleteRangeRequest(key=b"\0", range_end=b"\0"))]
+        ops += [rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, value=b"new")) for key in put]
+        etcd.call("KV/Txn", rpc_pb2.TxnRequest(success=ops))
+        txn = member.store.begin()
+        txn.delete_range(b"\0", b"\0", False)
+        for key in put:
+            txn.put(key, b"new", 0, False)
+        txn.end()
+        assert etcd.hash_kv(0) == hash_of(member, 0) == hash_of(member.restart(), 0)
+
+
 def tombstone_at(member: Member, rev: int) -> bool:
     return any(
         dead for key in member.store.index.entries for m, _, dead in member.store.index.revisions(key) if m == rev

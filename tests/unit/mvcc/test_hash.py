@@ -37,7 +37,8 @@ def kept_at(model: Model, rev: int) -> set[tuple[int, int]]:
 
 def reference_hash(model: Model, rev: int) -> int:
     """Compute the expected HashKV from the model's complete history."""
-    keep = kept_at(model, rev) or kept_at(model, model.compact_rev)
+    deleted = {event.key for event in model.log if event.main == rev and event.fields is None}
+    keep = kept_at(model, rev if model.state(rev).keys() - deleted else model.compact_rev)
     data = b"key"
     for event in model.log:
         if event.main > rev:
@@ -58,6 +59,7 @@ STEP = st.one_of(
     st.tuples(st.just("put"), KEYS, st.binary(max_size=2)),
     st.tuples(st.just("put"), KEYS, st.binary(max_size=2)),
     st.tuples(st.just("delete"), KEYS, st.sampled_from([b"", b"\x00"])),
+    st.tuples(st.just("replace"), KEYS, st.lists(KEYS, min_size=1, unique=True)),
 )
 
 
@@ -67,6 +69,12 @@ def apply_steps(member: Member, model: Model, steps: list[Any]) -> None:
         if step[0] == "put":
             txn.put(step[1], step[2], 0, False)
             model.put(step[1], step[2], 0)
+        elif step[0] == "replace":
+            txn.delete_range(step[1], b"\x00", False)
+            model.delete_range(step[1], b"\x00")
+            for key in step[2]:
+                txn.put(key, b"new", 0, False)
+                model.put(key, b"new", 0)
         else:
             txn.delete_range(step[1], step[2], False)
             model.delete_range(step[1], step[2])

@@ -34,7 +34,7 @@ def hash_kv(disk: Disk, path: str, revision: int, log: Log) -> RevisionHash:
         if revision > current:
             raise BackupError("mvcc: required revision is a future revision")
         wanted = revision if revision > 0 else current
-        keeps_any = compacted >= 0 and index.any_at(wanted)
+        keeps_any = compacted >= 0 and index.any_kept(wanted)
         hasher = RevisionHasher(index, wanted, compacted, keeps_any)
         for scan in leaves(tree):
             hasher.add_all(ListCursor(list(zip(scan.keys, scan.values, strict=True)), b""))
