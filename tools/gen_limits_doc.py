@@ -14,14 +14,13 @@ from quorate.auth import password  # noqa: E402
 from quorate.base.units import HOUR, MILLISECOND, SECOND  # noqa: E402
 from quorate.gateway import gojson  # noqa: E402
 from quorate.lease.lessor import MAX_TTL_S  # noqa: E402
-from quorate.mvcc import key_count_log  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.proto import TIMES_OF_MAX  # noqa: E402
 from quorate.runtime.listeners import RESERVED_DESCRIPTORS  # noqa: E402
 from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
 from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
-from quorate.server.boot.bootstrap import MAX_INFLIGHT_BYTES  # noqa: E402
+from quorate.sched.thresholds import thresholds  # noqa: E402
 from quorate.server.consensus.snapshots import DATABASE_SHARES, HELD_LOGS  # noqa: E402
 from quorate.server.shared.config import ServerConfig  # noqa: E402
 from quorate.server.shared.entry import MAX_TXN_LEVELS  # noqa: E402
@@ -154,7 +153,9 @@ def shares(memory_bytes: int) -> tuple[str, ...]:
     """Return the column of the sizing table for one memory limit."""
     config = ServerConfig(memory_bytes=memory_bytes)
     sizes = [config.budgets().total(), config.raft_log_bytes]
-    sizes += map(config.buffer_bytes, (StoreOptions().cache_bytes, limits.UNSAVED_BYTES, MAX_INFLIGHT_BYTES))
+    sizes += map(
+        config.buffer_bytes, (StoreOptions().cache_bytes, thresholds().unsaved_bytes, thresholds().raft_inflight_bytes)
+    )
     return (size(memory_bytes) if memory_bytes else "No limit", *map(size, sizes))
 
 
@@ -181,8 +182,8 @@ def sizing() -> list[str]:
             f"""Under a limit, once clients hold twice the `requests` budget, each may hold only
             {size(limits.STRICT_RESERVE_BYTES)} of requests. While `unsent_responses` is exhausted, a long range waits
             until its previous part is sent.""",
-            f"""The cache of watch events has {size(limits.WATCH_CACHE_BYTES)}, or half the size of `unsent_responses`
-            if that is less.""",
+            f"""The cache of watch events has {size(thresholds().watch_cache_bytes)}, or half the size of
+            `unsent_responses` if that is less.""",
         ),
         text("""The key index cannot follow a limit. It grows with the number of keys, uncompacted revisions and leases,
             and a member that installs a snapshot holds two. Choose a limit of at least four times the memory that the
@@ -199,7 +200,7 @@ def sizing() -> list[str]:
             is exhausted.""",
             f"""The first start with a lower limit, or on etcd's data. A start loads all WAL entries after the last
             snapshot: up to {size(CONFIG.snapshot_log_bytes)} if Quorate wrote large values without a limit.""",
-            f"Recently deleted keys, if they are very long: up to {size(key_count_log.BYTES_MAX)}.",
+            f"Recently deleted keys, if they are very long: up to {size(thresholds().count_log_bytes)}.",
             """Messages received from peers. Each peer listener has its own budgets, which are not scaled, so allow
             only members to reach the peer port.""",
             """Child processes: the console, the backup agent and its test restore. On Linux the last two have a high
@@ -303,8 +304,8 @@ def flow_control() -> list[str]:
             unless their response can be sent immediately.""",
             f"""Requests on a watch stream, such as a cancel, are served regardless of its backlog of events. They
             wait only if {size(limits.CONTROL_BACKLOG_BYTES)} of replies to such requests are unread.""",
-            f"""A range in key order buffers at most {size(limits.KEPT_RANGE_BYTES)} per client, however large it is.
-            The rest is read from the database as the client receives it.""",
+            f"""A range in key order buffers at most {size(thresholds().range_kept_bytes)} per client, however large
+            it is. The rest is read from the database as the client receives it.""",
             f"""The HTTP/2 receive windows are {size(CONNECTION.stream_window)} per stream and
             {size(CONNECTION.connection_window)} per connection.""",
         ),
@@ -350,8 +351,8 @@ def watches() -> list[str]:
         items(
             """The header of an event response or progress notification never names a revision with undelivered events.
             A client can always resume at `header.revision + 1`, except after `created` or an unfinished fragment.""",
-            f"""A response merges up to {limits.WATCH_BATCH_REVISIONS:,} revisions and
-            {size(limits.WATCH_BATCH_BYTES)}.""",
+            f"""A response merges up to {thresholds().watch_batch_revisions:,} revisions and
+            {size(thresholds().watch_batch_bytes)}.""",
             """As in etcd, an unsynced watcher gets no progress notifications, and its stream's progress requests are
             not answered.""",
             f"""A compaction waits up to {duration(limits.COMPACTION_WAIT_NS)} for an unsynced watcher, or

@@ -530,8 +530,8 @@ HISTORY: Final = (
         (
             Edit(
                 "server/kv/writes.py",
-                "sorted(self._unsorted[-_SORT_BATCH_SIZE:])",
-                "list(self._unsorted[-_SORT_BATCH_SIZE:])",
+                "sorted(self._unsorted[-count:])",
+                "list(self._unsorted[-count:])",
             ),
         ),
     ),

@@ -35,6 +35,7 @@ from quorate.auth.access import ANONYMOUS, NEEDS_NOTHING
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
 
@@ -50,7 +51,6 @@ _MAX_VERSIONS: Final = 64
 _UNKNOWN_VERSION: Final = b"unknown"
 _TOKEN_WAIT_BYTES_MAX: Final = 64 << 10
 _SWEEP_MIN: Final = 8
-_LARGE: Final = 64 << 10
 
 
 class Guard:
@@ -185,7 +185,7 @@ class UnaryMethod(Generic[M]):
             guard.wait(call, len(raw), partial(self.handle, call, raw))  # a lambda here would slow down every call
             return
         error = guard.refuse(call, self.learner, raw, guard.unary_calls)
-        if error is None and self.check is not None and len(raw) > _LARGE:
+        if error is None and self.check is not None and len(raw) > thresholds().prechecked_request_bytes:
             error = self.check(raw)
         if error is not None:
             call.fail(error)

@@ -24,13 +24,13 @@ from quorate.auth.tokens import Claim, Tokens
 from quorate.base.units import SECOND
 from quorate.errors import UNKNOWN, RpcError
 from quorate.interfaces import Loop
+from quorate.sched.thresholds import thresholds
 
 METHODS: Final = (
     "ES256", "ES384", "ES512", "EdDSA", "HS256", "HS384", "HS512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512",
 )  # fmt: skip
 VERIFY_ONLY: Final = RpcError(UNKNOWN, "auth: token signing attempted with verify-only key")
 
-_CACHE_MAX: Final = 1024
 _TOKEN_BYTES_MAX: Final = 16_384
 _MAX_REVISION: Final = (1 << 64) - 1
 _NEVER_S: Final = 1 << 40
@@ -84,10 +84,14 @@ class JwtTokens(Tokens):
             found = self._verify(token)
             if found is None:
                 return None
-            if len(self._verified) >= _CACHE_MAX:
+            if len(self._verified) >= thresholds().jwt_cache_tokens:
                 del self._verified[next(iter(self._verified))]
             self._verified[token] = found
         return found.claim if found.from_ns <= self._loop.time_ns() < found.until_ns else None
+
+    def drop_all(self) -> None:
+        """Empty the cache. The tokens stay valid, because they depend on no stored state."""
+        self._verified = {}
 
     def _verify(self, token: bytes) -> _Verified | None:
         parts = token.split(b".")

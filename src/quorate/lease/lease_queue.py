@@ -10,8 +10,9 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import Final
 
+from quorate.sched.thresholds import thresholds
+
 SLOT_NS: Final = 250_000_000
-_STALE: Final = 1_000  # removed slots that may stay in the heap before it is rebuilt
 
 
 class LeaseQueue:
@@ -40,7 +41,7 @@ class LeaseQueue:
         slot.pop(lease_id, None)
         if not slot:
             del self._slots[number]
-            if len(self._order) > 2 * len(self._slots) + _STALE:
+            if len(self._order) > 2 * len(self._slots) + thresholds().lease_stale_slots:
                 self._order = list(self._slots)
                 heapify(self._order)
 

@@ -31,6 +31,7 @@ from quorate.lease.lease_queue import LeaseQueue
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap, KeySet
 from quorate.mvcc.untracked import untracked
+from quorate.sched.thresholds import thresholds
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.view import ReadView
@@ -38,15 +39,8 @@ from quorate.storage.view import ReadView
 FOREVER: Final = 1 << 62
 MAX_TTL_S: Final = 9_000_000_000
 
-# Expiries that a leader schedules into one second when many leases fall together (etcd: 3/4 of leaseRevokeRate).
-EXPIRIES_PER_SECOND: Final = 750
-SPREAD_FROM_LEASES: Final = 1_000
 
 CHECKPOINT_INTERVAL_NS: Final = 300 * SECOND
-
-_LOADED: Final = 1_000  # leases loaded per step
-_ADDED_MAX: Final = 1_000
-_SCAN_MAX: Final = 2_000  # leases examined per call, in either queue
 
 
 class KeyCheck:
@@ -79,7 +73,7 @@ class Lease:
         self.keys.add(key)
         if self.checks:
             self.added.append(key)
-            if len(self.added) > _ADDED_MAX:
+            if len(self.added) > thresholds().lease_check_added_keys:
                 self.forget_checks()
 
     def forget_checks(self) -> None:
@@ -265,13 +259,13 @@ class Lessor(LeaseTable):
 
     def _settle(self, lease: Lease) -> None:
         lease.refresh(self._promoted_ns, self._extend_ns)
-        if len(self._leases) >= SPREAD_FROM_LEASES:
+        if len(self._leases) >= thresholds().lease_spread_leases:
             second = lease.expiry_ns // SECOND
             lease.expiry_ns += (self._second_with_capacity(second) - second) * SECOND
         self._begin(lease, self._promoted_ns)
 
     def _second_with_capacity(self, wanted: int) -> int:
-        """Return the first second, from `wanted` on, that has fewer than EXPIRIES_PER_SECOND expiries.
+        """Return the first second, from `wanted` on, that has fewer than `lease_expiries_per_second` expiries.
 
         This gives clients of the previous leader more time, and keeps all revocations from entering the Raft log at
         once.
@@ -285,7 +279,7 @@ class Lessor(LeaseTable):
             wanted = following
         count = self._expiries_by_second.get(second, 0) + 1
         self._expiries_by_second[second] = count
-        if count == EXPIRIES_PER_SECOND:
+        if count == thresholds().lease_expiries_per_second:
             self._after_full[second] = second + 1
         return second
 
@@ -328,7 +322,7 @@ class Lessor(LeaseTable):
         Each call examines a limited number of leases. There may be more while `behind` returns True.
         """
         found: list[int] = []
-        for lease_id in self.expiries.due(now_ns, _SCAN_MAX):
+        for lease_id in self.expiries.due(now_ns, thresholds().lease_scan_step):
             lease = self._leases[lease_id]
             if lease.expiry_ns > now_ns:
                 self._scan_at(lease, lease.expiry_ns)
@@ -356,7 +350,7 @@ class Lessor(LeaseTable):
     def due_checkpoints(self, now_ns: int, limit: int) -> list[tuple[int, int]]:
         """Return up to `limit` checkpoints to propose, as (lease ID, remaining TTL in seconds, rounded up)."""
         due: list[tuple[int, int]] = []
-        for lease_id in self.checkpoints.due(now_ns, _SCAN_MAX):
+        for lease_id in self.checkpoints.due(now_ns, thresholds().lease_scan_step):
             lease = self._leases[lease_id]
             if lease.checkpoint_ns > now_ns:
                 continue
@@ -386,9 +380,9 @@ class Lessor(LeaseTable):
     def recover(self) -> None:
         """Load all leases from the backend, without keys: the store attaches those when it restores."""
         loaded = LeaseTable(self._min_ttl_s)
-        start = loaded.load(self._backend, b"", _LOADED)
+        start = loaded.load(self._backend, b"", thresholds().lease_load_step)
         while start:
-            start = loaded.load(self._backend, start, _LOADED)
+            start = loaded.load(self._backend, start, thresholds().lease_load_step)
         self.replace(loaded)
 
     def replace(self, loaded: LeaseTable) -> LeaseTable:

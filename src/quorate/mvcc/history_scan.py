@@ -11,7 +11,7 @@ from typing import Final
 from quorate.mvcc.record import key_of
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.store import Store
-from quorate.storage.bolt.tree import PART_BYTES
+from quorate.sched.thresholds import thresholds
 from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
@@ -51,7 +51,7 @@ class Reclaimable:
         store = self._store
         end = revision_key(last_rev + 1, 0)
         rows, rest = store.backend.part(KEY, self._next, end, STEP)
-        stop = min(wanted, self.size + 2 * PART_BYTES)
+        stop = min(wanted, self.size + 2 * thresholds().db_part_bytes)
         for revision, record in rows:
             if self.size >= stop:
                 rest = revision

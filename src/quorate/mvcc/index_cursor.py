@@ -17,10 +17,10 @@ from quorate.mvcc.record import key_value_fields, without_value
 from quorate.mvcc.revision import revision_key
 from quorate.mvcc.select import Best
 from quorate.mvcc.store import Store
+from quorate.sched.thresholds import thresholds
 
 BYTES_A_RECORD: Final = 4096  # reading this many bytes of a large record costs as much as reading one more record
 _KEYS_A_RECORD: Final = 10  # this many index lookups cost as much as reading one record
-_PREFETCHED: Final = 1000  # records
 _CACHE_SHARES: Final = 4  # a cursor fills at most one such share of the value cache, so a long range cannot flush it
 
 
@@ -81,8 +81,8 @@ class IndexCursor:
         return self.prefetcher.attempt(lambda: self._read(limit, bare, part), lambda: self._upcoming(limit)) or []
 
     def _upcoming(self, limit: int) -> list[bytes]:
-        limit = min(limit, _PREFETCHED)
-        found = self._index.part_at(self.at, self._end, self.rev, limit, _PREFETCHED * _KEYS_A_RECORD)[0]
+        most = thresholds().range_prefetch_records
+        found = self._index.part_at(self.at, self._end, self.rev, min(limit, most), most * _KEYS_A_RECORD)[0]
         return [revision_key(main, sub) for _, main, sub in found]
 
     def _read(self, limit: int, bare: bool, part: int) -> list[bytes]:

@@ -7,20 +7,17 @@ Events are appended in blocks. When a block is full, its keys are also sorted:
     deleted          [ a           ]  [ x           ]
 
 A full block is counted by binary search. Only the last block and the block that contains the revision are scanned key
-by key. Long keys fill a block sooner, and the oldest blocks are dropped when the keys exceed BYTES_MAX, because the log
-may hold the last reference to them.
+by key. Long keys fill a block sooner, and the oldest blocks are dropped when the keys exceed `count_log_bytes`,
+because the log may hold the last reference to them.
 """
 
 from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from typing import Final
 
 from quorate.mvcc.untracked import untracked
-
-BYTES_MAX: Final = 32 << 20
-BLOCK_BYTES: Final = 1 << 20
+from quorate.sched.thresholds import thresholds
 
 
 class _Block:
@@ -78,13 +75,13 @@ class KeyCountLog:
     def add(self, key: bytes, event: int) -> None:
         """Add an event: main * 2 + 1 for a create, main * 2 for a delete."""
         block = self._blocks[-1]
-        if len(block.keys) == self._size or block.size >= BLOCK_BYTES:
+        if len(block.keys) == self._size or block.size >= thresholds().count_log_block_bytes:
             block.close()
             self._bytes += block.size
             block = _Block()
             self._blocks.append(block)
             self._firsts.append(event)
-            while len(self._blocks) > self._kept or self._bytes > BYTES_MAX:
+            while len(self._blocks) > self._kept or self._bytes > thresholds().count_log_bytes:
                 self.since = self._blocks[0].events[-1] >> 1
                 self._bytes -= self._blocks[0].size
                 del self._blocks[0]

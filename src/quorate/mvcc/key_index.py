@@ -36,10 +36,9 @@ from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
 from quorate.mvcc.superseded import Superseded
 from quorate.mvcc.untracked import untracked
+from quorate.sched.thresholds import thresholds
 
-_WALK_STEP_MAX: Final = 1024
 _ALL: Final = 1 << 60
-RUN_KEYS: Final = 1 << 14  # keys that loading sorts in one step
 
 # An earlier revision is two little-endian u64: main, and sub * 2 + 1 for a tombstone or sub * 2 for a put.
 _SIZE: Final = 16
@@ -172,14 +171,13 @@ class History:
 class KeyIndex:
     """All keys and their revisions. An `end` of b"" means: no upper bound. Revisions only ever grow."""
 
-    def __init__(self, log_blocks: int = 128, log_block_size: int = 1024) -> None:
-        """The arguments set how many recent creates and deletes are remembered; see `KeyCountLog`."""
+    def __init__(self) -> None:
         self.entries: KeyMap[int | History] = KeyMap()
         self.live = SortedKeys()
         self.dead = SortedKeys()
         self.superseded = Superseded()  # the compaction removes each revision that it deletes
         self.looked = 0  # keys examined by reads at older revisions
-        self.key_count_log = KeyCountLog(log_blocks, log_block_size)
+        self.key_count_log = KeyCountLog(thresholds().count_log_blocks, thresholds().count_log_block_keys)
         self._runs: list[list[bytes]] = []  # while loading: the keys in the order of their first revisions
         self._loaded_dead = 0  # while loading: how many keys are deleted
 
@@ -341,7 +339,7 @@ class KeyIndex:
     ) -> tuple[list[tuple[bytes, int, int]], bytes]:
         """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
         found: list[tuple[bytes, int, int]] = []
-        step = min(limit, _WALK_STEP_MAX) if limit > 0 else _WALK_STEP_MAX
+        step = min(limit, thresholds().index_walk_keys) if limit > 0 else thresholds().index_walk_keys
         while looks > 0:
             step = min(step, looks)
             keys = self.walk(start, end, step)
@@ -355,7 +353,7 @@ class KeyIndex:
                 return found, b""
             start = keys[-1] + b"\x00"
             looks -= len(keys)
-            step = min(step * 2, _WALK_STEP_MAX)
+            step = min(step * 2, thresholds().index_walk_keys)
         return found, start
 
     def count_part(self, start: bytes, end: bytes, rev: int, looks: int) -> tuple[int, bytes]:
@@ -384,9 +382,9 @@ class KeyIndex:
 
     def any_kept(self, rev: int) -> bool:
         """Return whether a key exists at `rev` that was not deleted and put again at `rev`. See `mvcc.hash`."""
-        found, rest = self.any_kept_part(b"", rev, _WALK_STEP_MAX)
+        found, rest = self.any_kept_part(b"", rev, thresholds().index_walk_keys)
         while rest:
-            found, rest = self.any_kept_part(rest, rev, _WALK_STEP_MAX)
+            found, rest = self.any_kept_part(rest, rev, thresholds().index_walk_keys)
         return found
 
     def any_kept_part(self, start: bytes, rev: int, limit: int) -> tuple[bool, bytes]:
@@ -420,7 +418,7 @@ class KeyIndex:
                 shard[key] = History(create, version, main, sub, dead)
             if dead:
                 self.superseded.add(main)
-            if not self._runs or len(self._runs[-1]) == RUN_KEYS:
+            if not self._runs or len(self._runs[-1]) == thresholds().load_run_keys:
                 self._runs.append(untracked([]))
             self._runs[-1].append(key)
             return first
@@ -454,7 +452,7 @@ class KeyIndex:
         self.key_count_log.since = rev
 
     def take_run(self) -> tuple[list[bytes], list[bytes]]:
-        """Return up to RUN_KEYS more of the loaded keys, split into live and deleted ones. At the end both are empty.
+        """Return the next run of the loaded keys, split into live and deleted ones. At the end both are empty.
 
         Keys that were created one after another are adjacent in memory and often in order, so they sort quickly.
         """

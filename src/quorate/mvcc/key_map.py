@@ -14,11 +14,11 @@ from typing import Final, Generic, TypeVar
 from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.untracked import untracked
+from quorate.sched.thresholds import thresholds
 
 V = TypeVar("V")
 
 SHARDS: Final = 1021  # a prime, because each dictionary uses the low bits of the same hash
-SPLIT_KEYS: Final = 1 << 14
 
 
 class KeyMap(Generic[V]):
@@ -59,7 +59,7 @@ def _new_set() -> set[bytes]:
 
 @mypyc_attr(acyclic=True)
 class KeySet:
-    """A set of keys. It has one shard until it reaches SPLIT_KEYS, because there may be many small sets."""
+    """A set of keys. It has one shard until it reaches `key_set_split_keys`, because there may be many small sets."""
 
     def __init__(self) -> None:
         self._shards: list[set[bytes]] = untracked([_new_set()])
@@ -68,7 +68,7 @@ class KeySet:
         """Add a key if it is absent."""
         shard = self._shard(key)
         shard.add(key)
-        if len(self._shards) == 1 and len(shard) == SPLIT_KEYS:
+        if len(self._shards) == 1 and len(shard) == thresholds().key_set_split_keys:
             self._shards = [_new_set() for _ in range(SHARDS)]
             for each in shard:
                 self._shard(each).add(each)

@@ -18,13 +18,13 @@ from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.mvcc.compaction import read_meta_revision
-from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
+from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap
 from quorate.mvcc.record import record_fields, record_fields_in
 from quorate.mvcc.revision import revision_in, revision_key
-from quorate.mvcc.sorted_keys import CHUNK_LOAD
-from quorate.mvcc.untracked import untracked
+from quorate.mvcc.sorted_keys import chunks_of
+from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.cursor import Cursor
 from quorate.storage.bolt.reach import Reach
@@ -32,7 +32,6 @@ from quorate.storage.schema import FINISHED_COMPACT_REV, KEY, SCHEDULED_COMPACT_
 from quorate.storage.view import ReadView
 
 _LAST_KEY: Final = b"\x7f" + b"\xff" * 17
-_SAMPLE: Final = 1 << 8
 
 
 class Loading:
@@ -131,8 +130,8 @@ class Loading:
 
     def _attach_some(self) -> None:
         leases = self._leases
-        popped = self._lease_by_key.pop_some(RUN_KEYS)
-        self._any_lease = len(popped) == RUN_KEYS
+        popped = self._lease_by_key.pop_some(thresholds().load_run_keys)
+        self._any_lease = len(popped) == thresholds().load_run_keys
         for key, lease in popped:
             if leases.exists(lease):
                 leases.attach(lease, key)
@@ -157,7 +156,7 @@ class _Order:
         """Add a run of keys, in any order."""
         keys.sort()
         self._runs.append(keys)
-        self._samples += keys[::_SAMPLE]
+        self._samples += keys[:: thresholds().load_sample_keys]
 
     def step(self) -> bool:
         """Merge the next keys. Return False if none are left."""
@@ -166,8 +165,9 @@ class _Order:
             self._samples.sort()
         if not self._samples:
             return False
-        cut = self._samples[-(RUN_KEYS // _SAMPLE) :][0]
-        del self._samples[-(RUN_KEYS // _SAMPLE) :]
+        samples = max(1, thresholds().load_run_keys // thresholds().load_sample_keys)
+        cut = self._samples[-samples:][0]
+        del self._samples[-samples:]
         part: list[bytes] = []
         for run in self._runs:
             if run and run[-1] >= cut:
@@ -175,8 +175,7 @@ class _Order:
                 part += run[low:]
                 del run[low:]
         part.sort()
-        for low in range((len(part) - 1) // CHUNK_LOAD * CHUNK_LOAD, -1, -CHUNK_LOAD):
-            self.chunks.append(untracked(part[low : low + CHUNK_LOAD]))
+        self.chunks += reversed(chunks_of(part))
         if not self._samples:
             self.chunks.reverse()
         return True

@@ -9,7 +9,6 @@ imports `watch` and `hash`. Long reads fetch one page at a time and pin their re
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from quorate.base.histogram import HASH_SECONDS, Histogram
 from quorate.errors import COMPACTED, FUTURE_REV, CorruptError
@@ -20,13 +19,10 @@ from quorate.mvcc.pins import Pins
 from quorate.mvcc.record import encode_key_value, without_value
 from quorate.mvcc.revision import revision_key
 from quorate.mvcc.value_cache import ValueCache
+from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.residency import Residency
 from quorate.storage.schema import KEY
-
-_CACHED_PAGE_MAX: Final = 1_000
-# A range caches only records up to this size. A larger one takes longer to send than to find in the database.
-_CACHED_RECORD_MAX: Final = 1 << 10
 
 
 class StoreOptions:
@@ -195,7 +191,7 @@ class StoreReader:
             return RangeResult([], index.live.count(key, end), now)
         keys = index.live.page(key, end, limit)
         count = index.live.count(key, end) if 0 < limit <= len(keys) else len(keys)
-        return RangeResult(self._current_records(keys, len(keys) <= _CACHED_PAGE_MAX), count, now)
+        return RangeResult(self._current_records(keys, len(keys) <= thresholds().cached_range_keys), count, now)
 
     def _range_one(self, key: bytes, rev: int, count_only: bool, now: int, present: bool) -> RangeResult:
         record: bytes | None
@@ -237,7 +233,7 @@ class StoreReader:
         self._read(missing, records)
         if keep:
             for _, place in missing:
-                if len(records[place]) <= _CACHED_RECORD_MAX:
+                if len(records[place]) <= thresholds().cached_record_bytes:
                     cache.add(keys[place], records[place])
         return records
 

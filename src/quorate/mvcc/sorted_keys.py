@@ -20,12 +20,15 @@ us against 4.3 (mostly cache misses in both); loading sorted keys 32 ns per key 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from typing import Final
 
 from quorate.mvcc.untracked import untracked
+from quorate.sched.thresholds import thresholds
 
-CHUNK_MAX: Final = 1024
-CHUNK_LOAD: Final = 768
+
+def chunks_of(keys: list[bytes]) -> list[list[bytes]]:
+    """Split keys into chunks that are three quarters full."""
+    size = (3 * thresholds().index_chunk_keys + 3) // 4
+    return [untracked(keys[low : low + size]) for low in range(0, len(keys), size)]
 
 
 class SortedKeys:
@@ -41,12 +44,12 @@ class SortedKeys:
 
     def load(self, keys: list[bytes]) -> None:
         """Replace the content by sorted, distinct keys: O(n), without comparisons."""
-        self.take([keys[i : i + CHUNK_LOAD] for i in range(0, len(keys), CHUNK_LOAD)])
+        self.take(chunks_of(keys))
 
     def take(self, chunks: list[list[bytes]]) -> None:
-        """Replace the content with sorted, distinct keys in non-empty chunks of at most CHUNK_LOAD."""
+        """Replace the content with sorted, distinct keys in chunks from `chunks_of`."""
         self.length = sum(map(len, chunks))
-        self._chunks = [untracked(chunk) for chunk in chunks] or [[]]
+        self._chunks = chunks or [[]]
         self._firsts = [chunk[0] for chunk in chunks[1:]]
         self._firsts.insert(0, b"")
         self._sizes = []
@@ -66,7 +69,7 @@ class SortedKeys:
         else:
             insort(chunk, key)
         self.length += 1
-        if len(chunk) > CHUNK_MAX:
+        if len(chunk) > thresholds().index_chunk_keys:
             self._split(at, chunk)
         else:
             self._resize(at, 1)
@@ -94,10 +97,8 @@ class SortedKeys:
             at, end = self._share(keys, place)
             chunk = self._chunks[at] + keys[place:end]
             chunk.sort()  # two runs: a merge
-            parts = [chunk]
-            if len(chunk) > CHUNK_MAX:
-                parts = [chunk[i : i + CHUNK_LOAD] for i in range(0, len(chunk), CHUNK_LOAD)]
-            self._chunks[at : at + 1] = [untracked(part) for part in parts]
+            parts = chunks_of(chunk) if len(chunk) > thresholds().index_chunk_keys else [untracked(chunk)]
+            self._chunks[at : at + 1] = parts
             self._firsts[at + 1 : at + 1] = [part[0] for part in parts[1:]]
             place = end
         self.length += len(keys)

@@ -39,13 +39,13 @@ from quorate.mvcc.revision import revision_key, tombstone_key
 from quorate.mvcc.value_cache import ValueCache
 from quorate.mvcc.watch.hub import WatchHub
 from quorate.mvcc.watch.watcher import Watcher
+from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
 from quorate.storage.progress import Progress
 from quorate.storage.read_ahead import Preload, ReadAhead
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
-_RESTORE_CHUNK: Final = 1_000
 _NO_WATCHERS: Final[list[Watcher]] = []
 
 
@@ -76,7 +76,7 @@ class Store(StoreReader):
         more = True
         while more:
             ahead.wait(backend.tx, loading.position)
-            more = loading.step(_RESTORE_CHUNK)
+            more = loading.step(thresholds().load_step_records)
             progress.report(loading.size)
             let_threads_run()
         backend.search_free(loading.reach)

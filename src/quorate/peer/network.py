@@ -42,8 +42,8 @@ from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY, UNKNO
 from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest
 from quorate.raft.types import MSG_APP_RESP, MSG_HEARTBEAT, MSG_SNAP, Message, Snapshot
+from quorate.sched.thresholds import thresholds
 from quorate.server.core import Server
-from quorate.server.shared.encode import BATCH_BYTES
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.server.shared.peer_hash import HASH_KV_PATH, PeerHash, hash_request, read_hash
 from quorate.storage.view import ReadView
@@ -551,7 +551,7 @@ def _parts(body: bytes, start: int, end: int) -> list[bytes]:
     parts: list[bytes] = []
     fields = FieldScanner(body, start, end)
     while fields.next():
-        if fields.end - start >= BATCH_BYTES or fields.end == end:
+        if fields.end - start >= thresholds().list_step_bytes or fields.end == end:
             parts.append(body[start : fields.end])
             start = fields.end
     return parts

@@ -3,7 +3,7 @@
     body -> tmp<n> (written and fsynced in the storage thread) -> <index>.snap.db -> MsgSnap is stepped -> 204
 
 An invalid or incomplete database is rejected here, because Raft cannot undo a snapshot that it has accepted. When more
-than QUEUED_BYTES are waiting for the disk, reading from the sender is paused. On any failure the temporary file is
+than QUEUED_WRITES writes wait for the disk, reading from the sender is paused. On any failure the temporary file is
 closed and removed, and the sender gets an error, which it reports to its own Raft for a retry. Files left by a crash
 are removed at the next start.
 
@@ -19,6 +19,7 @@ from quorate.interfaces import WRITE_BEHIND_BYTES, Disk, File, Log, Loop, NullLo
 from quorate.peer.inbox import Inbox
 from quorate.raft.codec import decode_message
 from quorate.raft.types import MSG_SNAP, Message
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.db import Db
 from quorate.storage.progress import Progress
 from quorate.storage.purge import Eraser, unlink_and_keep_open
@@ -26,8 +27,7 @@ from quorate.storage.snapfile import snap_db_name
 from quorate.wire.web import HttpReply, HttpRequest
 
 MAX_HEAD_BYTES: Final = 64 << 20
-QUEUED_BYTES: Final = 8 << 20
-WRITE_BYTES: Final = 1 << 20
+QUEUED_WRITES: Final = 8
 
 
 class SnapshotReceive:
@@ -115,9 +115,9 @@ class SnapshotReceive:
         if data:
             self._queue.append(data)
             self._queued += len(data)
-            if self._queued >= WRITE_BYTES:
+            if self._queued >= thresholds().snapshot_write_bytes:
                 self._write()
-            if self._queued > QUEUED_BYTES:
+            if self._queued > QUEUED_WRITES * thresholds().snapshot_write_bytes:
                 self._request.pause_body()
 
     def _on_body_end(self) -> None:
@@ -151,7 +151,7 @@ class SnapshotReceive:
             self._discard()
         elif error is not None:
             self._fail(500, f"failed to save KV snapshot ({error})")
-        elif self._complete or self._queued >= WRITE_BYTES:
+        elif self._complete or self._queued >= thresholds().snapshot_write_bytes:
             self._write()
 
     def _finished(self, _result: object, error: BaseException | None) -> None:

@@ -21,10 +21,10 @@ from quorate.peer.exchange import Dialer, Exchange, Field, Source, WholeReply, r
 from quorate.peer.versions import Identity, says_removed
 from quorate.raft.codec import encode_message
 from quorate.raft.types import Message
+from quorate.sched.thresholds import thresholds
 from quorate.storage.progress import Progress
 from quorate.storage.view import ReadView
 
-PIECE_BYTES: Final = 512 << 10
 QUEUED_PIECES: Final = 3
 SILENCE_NS: Final = 30 * SECOND
 """The idle timeout. It is long because the receiver responds only after it has fsynced the file."""
@@ -44,7 +44,7 @@ class SnapshotSend(Source):
         self._loop = loop
         self._then = then
         self._view = view
-        self._pieces: Iterator[bytes] = view.chunks(PIECE_BYTES)
+        self._pieces: Iterator[bytes] = view.chunks(thresholds().snapshot_piece_bytes)
         self._queue: deque[bytes] = deque([frame(encode_message(message))])  # b"" marks the end
         self._reading = False
         self._closed = False

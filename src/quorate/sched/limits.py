@@ -50,7 +50,6 @@ WEBSOCKET_CLOSE_NS: Final = 60 * SECOND  # for the reply to a close frame, which
 TXN_OPERATIONS_MAX: Final = 16_384  # and compares, over all nesting levels: each blocks the loop for microseconds
 MEMBER_REQUEST_BYTES: Final = 8 * KIB  # of MemberAdd and MemberUpdate, whose URLs are slow to validate
 KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
-KEPT_RANGE_BYTES: Final = 32 * MIB  # of a long range are buffered; the rest is measured, then read again
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
 COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
@@ -64,13 +63,9 @@ DEFER_NS: Final = 4 * MILLISECOND  # a busy leader waits this long for one quoru
 PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
 APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
 PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate
-UNSAVED_BYTES: Final = 16 * MIB  # applied but not committed to the database; more makes long commits on a slow disk
 
 # Watches.
 WATCH_STEP_COST: Final = 5_000  # work in one step, in units of one small event: 500 responses or 500 records
-WATCH_BATCH_BYTES: Final = MIB  # revisions are merged up to this, well below gRPC's default limit of 4 MiB
-WATCH_BATCH_REVISIONS: Final = 1_000  # and up to this many (etcd: watchBatchMaxRevs)
-WATCH_CACHE_BYTES: Final = 8 * MIB  # recent batches, which lagging watchers of the same range share
 COMPACTION_WAIT_NS: Final = 60 * SECOND  # a compaction waits this long for long reads and lagging watchers,
 STALLED_WATCH_NS: Final = 2 * SECOND  # but only this long for a watcher whose client reads nothing
 

@@ -19,21 +19,19 @@ from quorate.base.histogram import DEFRAG_SECONDS, HASH_SECONDS, SNAPSHOT_SECOND
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, Loop
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BackendOptions, BatchedDb, open_db
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.residency import Misses, Residency
-from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.defrag import CLOSED, REPLACED, Defragmentation
 from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.view import ReadView, ViewHash
 
 __all__ = ["Backend", "BackendOptions"]
 
-_HASH_PAGES: Final = 64  # leaf pages hashed at a time
 _RESIDENCY_NS: Final = 1_000_000_000
-_PREFETCHED_BYTES: Final = 16 << 20
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -76,9 +74,9 @@ class Backend(BatchedDb):
         """Read pages of the first keys into the page cache, and call `then`. It may take several rounds."""
         misses, tree = Misses(self.tx.pages, self.residency()), self.tx.bucket(bucket)
         for key in keys:
-            if tree is None or misses.size >= _PREFETCHED_BYTES:
+            if tree is None or misses.size >= thresholds().db_prefetch_bytes:
                 break
-            tree.visit(misses, key, key, _PREFETCHED_BYTES)
+            tree.visit(misses, key, key, thresholds().db_prefetch_bytes)
         self._loop.read(misses.load, lambda _result, error: then() if error is None else self.fail(error))
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
@@ -235,11 +233,11 @@ class _HashRun:
         view, job = self._view, self._hash
         assert view is not None
         assert job is not None
-        stop = job.size + PART_BYTES
+        stop = job.size + thresholds().db_part_bytes
         try:
             if not self._ahead.ready(view.tx, job.position(), self._run):
                 return
-            for _ in range(_HASH_PAGES):
+            for _ in range(thresholds().db_hash_pages):
                 if job.size >= stop:
                     break
                 if job.step():

@@ -38,6 +38,7 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, Loop, Timer
 from quorate.sched.limits import JOB_SLICE_NS
 from quorate.sched.scheduler import BACKGROUND
+from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch, first_beyond, merge, overlay
 from quorate.storage.bolt.cursor import Cursor, ListCursor, TreeCursor
 from quorate.storage.bolt.db import Db
@@ -54,7 +55,6 @@ BATCH_LIMIT: Final = 10_000
 _CALLER: Final = "backend/backend.go"
 _NEVER: Final = 1 << 60
 _ALL: Final = 1 << 60
-_FREED: Final = 10_000  # changes of a committed batch that are freed per step
 
 
 class BackendOptions:
@@ -487,7 +487,7 @@ class _OldBatch:
 
     def shrink(self) -> None:
         """Free one part, and reschedule until the batch is almost empty."""
-        if self._batch.shrink(_FREED):
+        if self._batch.shrink(thresholds().db_free_changes):
             self._loop.scheduler.submit(BACKGROUND, self.shrink)
 
 

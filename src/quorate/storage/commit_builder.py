@@ -10,13 +10,13 @@ from collections.abc import Callable, Generator, Iterator
 from itertools import islice
 from typing import Final
 
+from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
 from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.tx import Bucket, Commit, WriteTx
 from quorate.storage.schema import KEY
 
 FILL_PERCENT: Final = 0.9  # of the bucket `key`, whose keys ascend
-_STEP_CHANGES: Final = 4096  # changes per step
 
 
 class CommitBuilder:
@@ -89,8 +89,9 @@ def fill(db: Db, batch: Batch) -> Generator[None, None, WriteTx]:
         pairs = iter(changes.items())
         while _divide(pairs, bucket, keys, values):
             yield
-        for at in range(0, len(keys), _STEP_CHANGES):
-            bucket.append(keys[at : at + _STEP_CHANGES], values[at : at + _STEP_CHANGES])
+        step = thresholds().db_commit_step_changes
+        for at in range(0, len(keys), step):
+            bucket.append(keys[at : at + step], values[at : at + step])
             yield
     return tx
 
@@ -101,7 +102,7 @@ def _divide(
     """Apply the deletes among the next changes, and collect the puts. Return False if there were no more changes."""
     deleted: list[bytes] = []
     before = len(keys)
-    for key, value in islice(pairs, _STEP_CHANGES):
+    for key, value in islice(pairs, thresholds().db_commit_step_changes):
         if value is None:
             deleted.append(key)
         else:

@@ -33,6 +33,7 @@ from quorate.base.units import db_sizes, human_bytes
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK, WRITE_BEHIND_BYTES, Disk, File, Log, Loop
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
+from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
 from quorate.storage.batched_db import BatchedDb
 from quorate.storage.bolt.compact import DenseCopy
@@ -48,9 +49,7 @@ from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
-SLICE_BYTES: Final = 512 * 1024
 PAUSE_NS: Final = 500_000  # between the steps of later passes, to leave time for other work
-PASSES_MAX: Final = 10
 RESERVED_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
 _FILL_PERCENT: Final = 0.9
@@ -251,7 +250,8 @@ class Defragmentation:
         self._names = []
         pairs = 0
         size = 0
-        while self._scan is not None and pairs < self._slice_pairs_max and size < SLICE_BYTES:
+        size_max = thresholds().defrag_step_bytes
+        while self._scan is not None and pairs < self._slice_pairs_max and size < size_max:
             if not self._scan.next_leaf():
                 self._scan = None
                 break
@@ -260,7 +260,7 @@ class Defragmentation:
             bucket.append(self._scan.keys, self._scan.values)
             pairs += len(self._scan.keys)
             size += sum(map(len, self._scan.values))
-        while self._changed is not None and self._scan is None and pairs < self._slice_pairs_max and size < SLICE_BYTES:
+        while self._changed is not None and self._scan is None and pairs < self._slice_pairs_max and size < size_max:
             changed = next(self._changed, None)
             if changed is None:
                 self._changed = None
@@ -295,7 +295,7 @@ class Defragmentation:
             self._work(self._sync_copy, self._synced)
             return
         short = self._pass > 1 and self._pairs <= self._backend.options.defrag_short_pass_pairs
-        self._last = short or self._pass == PASSES_MAX
+        self._last = short or self._pass == thresholds().defrag_passes
         self._backend.read_view(self._begin_pass)
 
     # -- replacing the file

@@ -15,9 +15,9 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.interfaces import LOCK_OFD, Disk, File, Log, Loop
+from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_record import parse_wal_name
 
-STEP_BYTES: Final = 4 << 20
 PAUSE_NS: Final = 10_000_000
 
 _CALLER: Final = "fileutil/purge.go"
@@ -39,8 +39,8 @@ class Eraser:
         more = False
         try:
             size = self._file.size()
-            if size > STEP_BYTES and self._file.unshared():
-                self._file.truncate(size - STEP_BYTES)
+            if size > thresholds().erase_step_bytes and self._file.unshared():
+                self._file.truncate(size - thresholds().erase_step_bytes)
                 more = True
         finally:
             if not more:

@@ -12,12 +12,11 @@ from functools import partial
 from typing import Final
 
 from quorate.interfaces import Loop
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.residency import Misses, Residency
-from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.schema import KEY
 
-WINDOW_BYTES: Final = 2 * PART_BYTES  # a step reads up to PART_BYTES, from pages that may be half empty
 # One round for each level of the tree, and some for the leaves. If pages are evicted as fast as they are read, the scan
 # then continues anyway.
 ROUNDS_MAX: Final = 8
@@ -99,9 +98,10 @@ class ReadAhead:
         if self._reading is not None and not self._reading.loaded:
             return
         wanted = min(self._wanted, len(windows) + _NEEDED_WINDOWS)  # a few at a time, to keep the step short
+        window_bytes = 2 * thresholds().db_part_bytes  # what a step reads, from pages that may be half empty
         while not self._complete and len(windows) < wanted:
             misses = Misses(tx.pages, Residency(tx.file, reused=False))
-            end = tree.visit(misses, windows[-1] if windows else start, self._end, WINDOW_BYTES)
+            end = tree.visit(misses, windows[-1] if windows else start, self._end, window_bytes)
             if misses.extents and self._rounds < ROUNDS_MAX:
                 self._rounds += 1
                 self._reading, self._wanted = misses, _AHEAD_WINDOWS

@@ -33,6 +33,7 @@ from quorate.base.units import SECOND
 from quorate.errors import CorruptError, storage_error
 from quorate.interfaces import LOCK_OFD, Disk, File, Log
 from quorate.raft.types import Entry, HardState
+from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
 from quorate.storage.wal_record import (
     METADATA,
@@ -45,10 +46,6 @@ from quorate.storage.wal_record import (
     wal_name,
 )
 
-_JOIN_BYTES: Final = 1024  # up to this average size, joining parts is cheaper than passing each to the kernel
-_SMALL_BYTES: Final = 16 * 1024  # for larger writes, the zeros cost more than the metadata
-_ZEROS_BYTES: Final = 128 * 1024
-_COPY_BYTES: Final = 1 << 20
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SLOW_SYNC_NS: Final = 1 * SECOND
 _CALLER: Final = "wal/wal.go"
@@ -306,12 +303,12 @@ class Wal:
         self._failed = True  # stays set if the write fails
         parts = self._framer.take_parts()
         end = self.offset + size
-        if end > self._zeroed and size <= _SMALL_BYTES and end < self._options.segment_bytes:
-            self._zeroed = min(end + _ZEROS_BYTES, self._options.segment_bytes)
+        if end > self._zeroed and size <= thresholds().wal_small_write_bytes and end < self._options.segment_bytes:
+            self._zeroed = min(end + thresholds().wal_zeros_bytes, self._options.segment_bytes)
             parts.append(bytes(self._zeroed - end))
             end = self._zeroed
         length = end - self.offset
-        if length > _JOIN_BYTES * len(parts):
+        if length > thresholds().wal_join_bytes * len(parts):
             self._segments[-1].write_parts(parts, length, self.offset)
         else:
             self._segments[-1].write_at(b"".join(parts), self.offset)
@@ -425,8 +422,8 @@ def _locked(segment: File) -> OSError:
 
 
 def _copy(source: File, target: File, start: int, end: int) -> None:
-    for offset in range(start, end, _COPY_BYTES):
-        target.write_at(source.read_at(min(_COPY_BYTES, end - offset), offset), offset)
+    for offset in range(start, end, thresholds().wal_copy_bytes):
+        target.write_at(source.read_at(min(thresholds().wal_copy_bytes, end - offset), offset), offset)
 
 
 def _parent(path: str) -> str:

@@ -33,6 +33,7 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, Log
 from quorate.raft.codec import decode_entry
 from quorate.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
+from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_record import (
     CRC,
     ENTRY,
@@ -51,7 +52,6 @@ END: Final = 0
 TORN: Final = -1
 
 _CALLER: Final = "wal/util.go"
-_WINDOW_BYTES: Final = 1 << 20
 _extend: Final = google_crc32c.extend
 
 
@@ -107,7 +107,7 @@ class RecordReader:
         """Return `length` bytes, fewer only at the end of the file."""
         start = offset - self._window_offset
         if start < 0 or start + length > len(self._window):
-            self._window = self._files[self._number].read_at(max(length, _WINDOW_BYTES), offset)
+            self._window = self._files[self._number].read_at(max(length, thresholds().wal_read_bytes), offset)
             self._window_offset = offset
             start = 0
         return self._window[start : start + length]

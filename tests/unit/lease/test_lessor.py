@@ -7,7 +7,8 @@ import random
 import pytest
 
 from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, CorruptError, RpcError
-from quorate.lease.lessor import CHECKPOINT_INTERVAL_NS, EXPIRIES_PER_SECOND, FOREVER, SECOND, Lessor
+from quorate.lease.lessor import CHECKPOINT_INTERVAL_NS, FOREVER, SECOND, Lessor
+from quorate.sched.thresholds import thresholds
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 
@@ -157,7 +158,7 @@ def test_new_leader_spreads_out_simultaneous_lease_expiries() -> None:
         assert lease.expiry_ns >= 11 * SECOND
         second = lease.expiry_ns // SECOND
         seconds[second] = seconds.get(second, 0) + 1
-    assert max(seconds.values()) <= EXPIRIES_PER_SECOND
+    assert max(seconds.values()) <= thresholds().lease_expiries_per_second
     assert len(seconds) == 7
     few, _ = make()
     for lease_id in range(1, 900):

@@ -10,10 +10,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorate.mvcc import key_index, sorted_keys
+from quorate.mvcc import key_index
+from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.key_index import KeyIndex
-from quorate.mvcc.sorted_keys import CHUNK_MAX, SortedKeys
+from quorate.mvcc.sorted_keys import SortedKeys
 from quorate.mvcc.value_cache import ENTRY_OVERHEAD, ValueCache
+from quorate.sched.thresholds import thresholds
 
 NAME = st.binary(min_size=1, max_size=2)
 
@@ -49,7 +51,7 @@ def test_sorted_keys_and_a_sorted_list_agree(initial: set[bytes], steps: list[tu
 @pytest.mark.parametrize("seed", range(8))
 def test_bulk_add_and_remove_match_a_sorted_list(seed: int) -> None:
     rng = random.Random(seed)
-    names = [b"%05d" % number for number in range(10 * sorted_keys.CHUNK_MAX)]
+    names = [b"%05d" % number for number in range(10 * thresholds().index_chunk_keys)]
     actual, reference = SortedKeys(), set[bytes]()
     for _ in range(12):
         low, high = sorted(rng.sample(range(len(names)), 2))
@@ -64,7 +66,7 @@ def test_bulk_add_and_remove_match_a_sorted_list(seed: int) -> None:
         compare(
             actual, sorted(reference), rng.choice(names), rng.choice([b"", rng.choice(names)]), rng.choice([0, 700])
         )
-        assert max(actual.chunk_lengths()) <= CHUNK_MAX
+        assert max(actual.chunk_lengths()) <= thresholds().index_chunk_keys
     for name in rng.sample(names, 300):  # single adds and removes must still work after the bulk operations
         (actual.remove if name in reference else actual.add)(name)
         reference ^= {name}
@@ -73,7 +75,7 @@ def test_bulk_add_and_remove_match_a_sorted_list(seed: int) -> None:
 
 @pytest.mark.parametrize("order", ["ascending", "descending", "mixed"])
 def test_sorted_keys_stay_correct_when_chunks_are_split_and_emptied(order: str) -> None:
-    keys = [b"%06d" % n for n in range(5 * sorted_keys.CHUNK_MAX)]
+    keys = [b"%06d" % n for n in range(5 * thresholds().index_chunk_keys)]
     arriving = {"ascending": keys, "descending": keys[::-1], "mixed": keys[::3] + keys[1::3] + keys[2::3]}[order]
     actual = SortedKeys()
     for key in arriving:
@@ -161,7 +163,8 @@ def test_key_counts_at_old_revisions_match_a_full_scan(
     steps: list[tuple[bytes, bool]], bounds: tuple[bytes, bytes], key_count_log: tuple[int, int], compacted: int
 ) -> None:
     start, end = bounds
-    index = KeyIndex(*key_count_log)
+    index = KeyIndex()
+    index.key_count_log = KeyCountLog(*key_count_log)
     main = 1
     counts = [0, 0]
     for key, put in steps:

@@ -6,9 +6,10 @@ import gc
 import random
 import sys
 
-from quorate.mvcc.key_index import RUN_KEYS, KeyIndex
-from quorate.mvcc.key_map import SPLIT_KEYS, KeyMap, KeySet
+from quorate.mvcc.key_index import KeyIndex
+from quorate.mvcc.key_map import KeyMap, KeySet
 from quorate.mvcc.untracked import untracked
+from quorate.sched.thresholds import thresholds
 
 
 def test_key_map_agrees_with_a_dict() -> None:
@@ -33,12 +34,12 @@ def test_key_set_matches_a_builtin_set_before_and_after_it_splits_into_shards() 
     rng = random.Random(1)
     actual, reference = KeySet(), set[bytes]()
     assert not actual
-    for _ in range(3 * SPLIT_KEYS):
-        key = b"%d" % rng.randrange(2 * SPLIT_KEYS)
+    for _ in range(3 * thresholds().key_set_split_keys):
+        key = b"%d" % rng.randrange(2 * thresholds().key_set_split_keys)
         assert (key in actual) == (key in reference)
         for each in (actual, reference):
             (each.discard if key.endswith(b"7") and key in each else each.add)(key)
-    assert len(actual) == len(reference) > SPLIT_KEYS
+    assert len(actual) == len(reference) > thresholds().key_set_split_keys
     assert sorted(actual) == sorted(reference)
     assert max(map(len, actual._shards)) < len(reference) // 100
 
@@ -75,7 +76,7 @@ def test_the_garbage_collector_visits_few_of_the_sorted_keys() -> None:
 
 
 def test_loading_a_large_index_separates_live_and_deleted_keys() -> None:
-    keys = [b"%05d" % number for number in range(RUN_KEYS + 10)]
+    keys = [b"%05d" % number for number in range(thresholds().load_run_keys + 10)]
     index = KeyIndex()
     for number, key in enumerate(keys):
         index.load(key, number + 2, 0, False, number + 2, 1)

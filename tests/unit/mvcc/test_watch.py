@@ -22,7 +22,8 @@ from quorate.mvcc.watch.watcher import encode_event
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import WatchResponse
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS, WATCH_BATCH_BYTES, WATCH_BATCH_REVISIONS
+from quorate.sched.limits import COMPACTION_WAIT_NS, STALLED_WATCH_NS
+from quorate.sched.thresholds import thresholds
 from tests.unit.mvcc.fakes import Buckets, FakeBackend, Member, ParsedEvent, Sink, parse_event
 from tests.unit.mvcc.model import Model
 
@@ -270,7 +271,7 @@ def test_revisions_applied_together_are_sent_in_one_response_and_encoded_once() 
 
 
 @pytest.mark.parametrize(
-    "sizes", [[100_000] * 30, [10, WATCH_BATCH_BYTES - 20, 10], [200_000, 900_000, 1_500_000], [1] * 1100]
+    "sizes", [[100_000] * 30, [10, thresholds().watch_batch_bytes - 20, 10], [200_000, 900_000, 1_500_000], [1] * 1100]
 )
 def test_merged_watch_responses_respect_size_and_revision_limits(sizes: list[int]) -> None:
     member = Member()
@@ -283,8 +284,8 @@ def test_merged_watch_responses_respect_size_and_revision_limits(sizes: list[int
     member.loop.run()
     assert [len(fields[4]) for _, fields, _ in sink.seen(0)] == sizes
     for call, parts in zip(sink.calls, sink.parts, strict=True):
-        assert len(call[2]) <= WATCH_BATCH_REVISIONS
-        assert len(call[2]) == 1 or sum(len(part.data) for part in parts) <= WATCH_BATCH_BYTES
+        assert len(call[2]) <= thresholds().watch_batch_revisions
+        assert len(call[2]) == 1 or sum(len(part.data) for part in parts) <= thresholds().watch_batch_bytes
 
 
 @pytest.mark.parametrize("keys", [1, 2000])
@@ -837,7 +838,9 @@ def test_catch_up_response_with_several_revisions_respects_size_limit(sizes: lis
     watch(stream, b"a", b"b", rev=1, prev_kv=True)
     member.loop.run()
     assert [fields[2] for _, fields, _ in sink.seen(0)] == list(range(2, 42))
-    assert all(len(events) == 1 or sum(map(len, events)) <= WATCH_BATCH_BYTES for _, _, events in sink.calls)
+    assert all(
+        len(events) == 1 or sum(map(len, events)) <= thresholds().watch_batch_bytes for _, _, events in sink.calls
+    )
 
 
 def test_watch_response_covers_at_most_1000_revisions_and_reports_the_last_in_its_header() -> None:

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from quorate.mvcc.watch.group import PREFIX_MAX, WatcherGroup, prefix_end
+from quorate.mvcc.watch.group import WatcherGroup, prefix_end
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
+from quorate.sched.thresholds import thresholds
 from tests.unit.mvcc.model import in_range
 
 WATCHER_COUNT = 3000
@@ -38,7 +39,7 @@ def watcher(serial: int, key: bytes, end: bytes) -> Watcher:
 
 
 def random_key(rng: random.Random) -> bytes:
-    stem = b"a" * PREFIX_MAX if rng.random() < 0.3 else b""
+    stem = b"a" * thresholds().watch_prefix_length if rng.random() < 0.3 else b""
     return stem + bytes(rng.choices(b"ab\xff", k=rng.randint(1, 4)))
 
 

@@ -15,7 +15,7 @@ from quorate.membership.member import Member, hex_id
 from quorate.peer.exchange import Dialer, Dialled, Exchange, Field, WholeReply, request_of
 from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
-from quorate.peer.snapreceive import QUEUED_BYTES, WRITE_BYTES
+from quorate.peer.snapreceive import QUEUED_WRITES
 from quorate.peer.snapsend import SILENCE_NS as SNAPSHOT_SILENCE_NS
 from quorate.peer.stream import MAX_QUEUED_BYTES, PROPOSAL_QUEUE_BYTES
 from quorate.peer.versions import Identity
@@ -36,7 +36,7 @@ from quorate.proto.rpc_pb2 import (
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_SNAP, MSG_VOTE, NO_LIMIT, ConfState, Message, Snapshot
 from quorate.sched.limits import Limits
-from quorate.server.apply.proposals import PROPOSED_BYTES
+from quorate.sched.thresholds import thresholds
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.shared.config import ServerConfig
@@ -582,7 +582,7 @@ def test_writes_through_a_follower_wait_for_queue_capacity(cluster: PeerCluster)
         disk.lose_writes = 1 << 60
     cluster.stalled = {leader}
     answers = burst(cluster, requester)
-    assert PROPOSAL_QUEUE_BYTES < peer.apps._queued <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES
+    assert PROPOSAL_QUEUE_BYTES < peer.apps._queued <= PROPOSAL_QUEUE_BYTES + thresholds().proposed_bytes
     cluster.stalled = set()
     cluster.wait(*answers)
     assert peer.stats.sent_failures == 0
@@ -597,7 +597,9 @@ def test_writes_waiting_for_queue_capacity_go_to_the_new_leader(cluster: PeerClu
     answers = burst(cluster, requester)
     cluster.loop.run_until(lambda: all(answer.done for answer in answers))
     lost = sum(answer.error is not None for answer in answers)
-    assert lost << 20 <= PROPOSAL_QUEUE_BYTES + PROPOSED_BYTES, "only writes sent to the old leader may fail"
+    assert lost << 20 <= PROPOSAL_QUEUE_BYTES + thresholds().proposed_bytes, (
+        "only writes sent to the old leader may fail"
+    )
 
 
 def test_caller_waiting_for_queue_capacity_is_notified_when_connection_closes(cluster: PeerCluster) -> None:
@@ -921,10 +923,11 @@ def upload(cluster: PeerCluster, disk: SimDisk) -> tuple[Http1Connection, bytes]
     connection = Http1Connection(handler, Limits(), cluster.loop.monotonic_ns, "m2", TransportStats())
     own, other = network.identity.member_id, cluster.networks["m2"].identity
     encoded = encode_message(Message(MSG_SNAP, own, other.member_id, 1, snapshot=Snapshot(b"", 7, 1, ConfState([own]))))
-    body = len(encoded).to_bytes(8, "big") + encoded + empty_database() + bytes(QUEUED_BYTES + (2 << 20))
+    write_bytes = thresholds().snapshot_write_bytes
+    body = len(encoded).to_bytes(8, "big") + encoded + empty_database() + bytes((QUEUED_WRITES + 2) * write_bytes)
     connection.receive(request_of(b"POST", "http://m1", "/raft/snapshot", other.headers, body)[: -len(body)])
-    for start in range(0, len(body) - 1, WRITE_BYTES):
-        connection.receive(body[start : min(start + WRITE_BYTES, len(body) - 1)])
+    for start in range(0, len(body) - 1, write_bytes):
+        connection.receive(body[start : min(start + write_bytes, len(body) - 1)])
     return connection, body[-1:]
 
 

@@ -34,7 +34,7 @@ from quorate.raft.types import (
     Entry,
     HardState,
 )
-from quorate.sched.limits import UNSAVED_BYTES
+from quorate.sched.thresholds import thresholds
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.kv.ranges import run_range
 from quorate.server.shared.components import ServerComponents
@@ -124,7 +124,7 @@ def test_recovery_keeps_entries_that_are_applied_in_chunks() -> None:
 
 @pytest.mark.slow
 def test_recovery_keeps_all_entries_when_replay_needs_several_database_commits() -> None:
-    disk, keys = SimDisk(), [f"{number:03}" for number in range(2 + (UNSAVED_BYTES >> 20))]
+    disk, keys = SimDisk(), [f"{number:03}" for number in range(2 + (thresholds().unsaved_bytes >> 20))]
     create(disk, [put(key, 1 << 20) for key in keys], 0)
     run(disk)
     assert keys_of_sole_member(disk) == [key.encode() for key in keys]

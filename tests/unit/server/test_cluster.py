@@ -16,7 +16,7 @@ from quorate.membership.version import SERVER_VERSION, Version
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import MSG_HEARTBEAT, Message
-from quorate.sched.limits import UNSAVED_BYTES
+from quorate.sched.thresholds import thresholds
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
@@ -464,7 +464,7 @@ def test_a_new_leader_with_an_apply_backlog_renews_a_lease_granted_in_that_backl
     new.applier.machine.part_keys = 1  # Make the future leader apply only two entries per event-loop iteration.
     # Suspend database commits. With too much uncommitted data (set below), the member stops applying entries.
     new.backend.suspend()
-    new.applier._unsaved = UNSAVED_BYTES + 1
+    new.applier._unsaved = thresholds().unsaved_bytes + 1
     cluster.wait(cluster.put(other, b"backlog", b""))
     old.transfers.move(new.member_id, lambda error: None)
     cluster.loop.run_until(lambda: new.raft.leading)

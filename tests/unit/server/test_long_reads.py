@@ -314,7 +314,7 @@ def test_range_sorted_by_create_revision_with_limit_1_reads_only_one_record(
     request = RangeRequest(
         key=b"k", range_end=b"l", limit=1, sort_target=target, sort_order=order, max_create_revision=200
     )
-    scan = RangeScan(member.store, request)
+    scan = RangeScan(member.store, request, 1_000)
     records: list[bytes] = []
     while not scan.finished:
         records += scan.step()

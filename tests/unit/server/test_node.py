@@ -35,10 +35,10 @@ from quorate.proto.rpc_pb2 import (
     TxnResponse,
 )
 from quorate.raft.types import NO_LIMIT, HardState, Snapshot
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.boot.bootstrap import Bootstrap
 from quorate.server.consensus.read_index import Read
-from quorate.server.consensus.snapshots import PURGE_BYTES
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, CLUSTER_VERSION_SET, COMPACTION, LEASE_CHECKPOINT, PUT
 from quorate.server.shared.lease_lists import LeaseView
@@ -508,7 +508,7 @@ def test_heavy_writes_purge_old_files_before_the_interval() -> None:
             node.put(b"k", b"v")
             node.loop.advance(10 * MS)
         counts.append(sum(name.endswith(".snap") for name in node.disk.list_dir("d/member/snap")))
-        node.components.wal.bytes_written += PURGE_BYTES
+        node.components.wal.bytes_written += thresholds().wal_purge_bytes
     assert counts[0] > 5
     assert counts[1] <= 3
 

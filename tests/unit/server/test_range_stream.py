@@ -20,7 +20,7 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
 )
 from quorate.sched.limits import SHORT_RESPONSE_BYTES
-from quorate.server.kv.range_scan import PART_ROWS
+from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
 from tests.unit.server.harness import MS, SECOND, Node, interpreted_only
 from tests.unit.server.test_long_reads import Reader, filled
@@ -138,8 +138,8 @@ def test_large_stream_message_is_sorted_and_encoded_in_small_chunks(
     reader.read_all(node)
     assert len(reader.messages) == 1
     assert reader.merged() == expected
-    assert max(sorted_rows) <= PART_ROWS
-    assert max(reader.pieces) <= PART_ROWS * (expected.ByteSize() // 4000 + 1)
+    assert max(sorted_rows) <= thresholds().range_rows
+    assert max(reader.pieces) <= thresholds().range_rows * (expected.ByteSize() // 4000 + 1)
     assert reader.length == sum(reader.pieces)
 
 

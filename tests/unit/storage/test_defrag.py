@@ -12,10 +12,10 @@ import pytest
 
 from quorate.interfaces import WRITE_BEHIND_BYTES, File, Log
 from quorate.runtime.disk import OsDisk
+from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.defrag import RESERVED_BYTES
-from quorate.storage.purge import STEP_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.unit.storage.loop import FakeLoop, Lines
@@ -83,7 +83,7 @@ def test_defrag_leaves_hard_linked_backup_intact() -> None:
     backend = fragmented(disk, loop, 40_000)
     disk.link("d/db", "d/backup")
     before = disk.content("d/backup")
-    assert len(before) > 2 * STEP_BYTES
+    assert len(before) > 2 * thresholds().erase_step_bytes
     outcome: list[Exception | None] = []
     backend.defragment(outcome.append)
     loop.run_until(lambda: outcome)

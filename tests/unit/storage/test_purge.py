@@ -1,7 +1,8 @@
 """Purging old snapshot and WAL files, and freeing their disk space incrementally."""
 
 from quorate.interfaces import LOCK_OFD, NullLog
-from quorate.storage.purge import STEP_BYTES, Eraser, Purge, unlink_and_keep_open
+from quorate.sched.thresholds import thresholds
+from quorate.storage.purge import Eraser, Purge, unlink_and_keep_open
 from tests.support.fakes.disk import SimDisk
 from tests.unit.storage.loop import FakeLoop
 
@@ -14,6 +15,9 @@ def run(disk: SimDisk, keep: int, suffix: str = "snap") -> list[str]:
     job.start(lambda: done.append(1))
     loop.run_until(lambda: done)
     return job.removed
+
+
+STEP_BYTES = thresholds().erase_step_bytes
 
 
 def make(disk: SimDisk, *names: str, size: int = 10) -> None:

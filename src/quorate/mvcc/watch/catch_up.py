@@ -4,8 +4,8 @@ A batch holds the events of one key range from one revision on, and becomes one 
 that need the same revision share it, while it is read and afterwards. Watchers of different ranges share nothing, so
 neither can delay the other.
 
-A batch ends between two revisions, before it exceeds WATCH_BATCH_BYTES. A single revision cannot be split and may have
-any size. Above two fragments it is *large*: large revisions are read one at a time, and only while the budget
+A batch ends between two revisions, before it exceeds `watch_batch_bytes`. A single revision cannot be split and may
+have any size. Above two fragments it is *large*: large revisions are read one at a time, and only while the budget
 `watch_revisions` is not exhausted, so that budget is exceeded by one revision at most.
 """
 
@@ -22,8 +22,8 @@ from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of, record_fields
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, EventJoiner, Watcher, encode_event
-from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
+from quorate.sched.thresholds import thresholds
 from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.schema import KEY
 
@@ -32,9 +32,6 @@ _SKIP_COST: Final = 2  # of skipping a record
 _KEY_COST: Final = 2  # of a lookup in the index
 _RECORD_COST: Final = 10  # of reading a record and encoding its event
 _BYTES_PER_COST: Final = 256
-_PREFETCHED: Final = 250  # records
-_ROWS: Final = 50  # are fetched at once, or fewer if steps are small
-_EVICT_BYTES: Final = 16 << 20  # of a large batch; its mapped pages would otherwise double its resident memory
 _ENTRY_BYTES: Final = 1024  # what a cached batch takes besides its events
 
 # Of a batch: key, end, first revision, prev_kv, the two filters, and whether its first previous values are compacted.
@@ -52,7 +49,7 @@ class _Changes:
         self.cost = 0  # of the work so far
         self.last = history.current_rev
         self._history = history
-        self._rows = min(_ROWS, step_cost)
+        self._rows = min(thresholds().watch_fetch_rows, step_cost)
         self._key = key
         self._end = key + b"\x00" if end == ONE_KEY else b"" if end == FROM_KEY else end
         self._position = revision_key(first, 0)  # of the scan; b"" at its end
@@ -100,9 +97,9 @@ class _Changes:
 
     def upcoming(self) -> list[tuple[bytes, bytes]]:
         """Return the revisions and keys that `read` will look up next."""
-        heap = sorted(self._heap[:_PREFETCHED])
+        heap = sorted(self._heap[: thresholds().watch_prefetch_records])
         found: list[tuple[bytes, bytes]] = []
-        while heap and len(found) < _PREFETCHED:
+        while heap and len(found) < thresholds().watch_prefetch_records:
             revision, key = heappop(heap)
             found.append((revision, key))
             following = self._history.index.first_from(key, main_of(revision), sub_of(revision) + 1)
@@ -170,7 +167,7 @@ class Batch:
         if self._prefetcher.stalls:
             self._prefetching = True
             self._prefetcher.prefetch(self._prefetched)
-        if self.parts.size // _EVICT_BYTES > size // _EVICT_BYTES:
+        if self.parts.size // thresholds().watch_evict_bytes > size // thresholds().watch_evict_bytes:
             history.backend.evict_map()
         return changes.cost - start
 
@@ -209,9 +206,9 @@ class Batch:
         self._changes.cost += _RECORD_COST + len(record or key) // _BYTES_PER_COST
         if self._no_delete if record is None else self._no_put:
             return
-        merged_bytes = min(limits.WATCH_BATCH_BYTES, self._part_bytes)
+        merged_bytes = min(thresholds().watch_batch_bytes, self._part_bytes)
         if main != self._rev:
-            if self._revisions == limits.WATCH_BATCH_REVISIONS or self.parts.size > merged_bytes // 2:
+            if self._revisions == thresholds().watch_batch_revisions or self.parts.size > merged_bytes // 2:
                 self._finish(main, True)
                 return
             self._revisions += 1
@@ -296,7 +293,7 @@ class Batches:
             return
         self._cached[identity] = size = _ENTRY_BYTES + len(identity[0]) + len(identity[1]) + batch.allocation.size
         self._cached_bytes += size
-        while self._cached_bytes > min(limits.WATCH_CACHE_BYTES, self._budgets.unsent.limit // 2):
+        while self._cached_bytes > min(thresholds().watch_cache_bytes, self._budgets.unsent.limit // 2):
             oldest, size = self._cached.popitem(last=False)
             self._cached_bytes -= size
             del self._batches[oldest]

@@ -2,7 +2,7 @@
 
 Watchers are indexed by the shape of their range. Looking up a key costs:
     one key                    a dictionary                              O(1)
-    a short prefix [p, p + 1)  a dictionary for each length of p in use  O(lengths in use), PREFIX_MAX at most
+    a short prefix [p, p + 1)  a dictionary for each length of p in use  O(lengths in use), at most 64
     any other range            a `RangeTree`                             O(log n), and as much for each match
 Watchers of the same range share one entry. Matches have a fixed order: by index as listed above, and within an entry in
 the order in which the watchers were added.
@@ -11,12 +11,11 @@ the order in which the watchers were added.
 from __future__ import annotations
 
 from bisect import insort
-from typing import Final
 
 from quorate.mvcc.watch.range_tree import RangeTree
 from quorate.mvcc.watch.watcher import FROM_KEY, ONE_KEY, Watcher
+from quorate.sched.thresholds import thresholds
 
-PREFIX_MAX: Final = 64
 """Longer prefixes are ranges like any other: each length costs a lookup for each key that changes."""
 
 
@@ -36,7 +35,11 @@ def _serial(watcher: Watcher) -> int:
 
 
 def _is_short_prefix(watcher: Watcher) -> bool:
-    return len(watcher.key) <= PREFIX_MAX and watcher.end != FROM_KEY and watcher.end == prefix_end(watcher.key)
+    return (
+        len(watcher.key) <= thresholds().watch_prefix_length
+        and watcher.end != FROM_KEY
+        and watcher.end == prefix_end(watcher.key)
+    )
 
 
 class WatcherGroup:

@@ -51,6 +51,7 @@ from quorate.mvcc.watch.watcher import (
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budgets
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.residency import NotResidentError
 from quorate.wire.pieces import Piece
 
@@ -105,7 +106,7 @@ class WatchHub:
         self.event_seconds = Histogram(DISK_SECONDS)
         self._budgets = budgets
         self._part_bytes = part_bytes
-        self._merged_bytes = min(limits.WATCH_BATCH_BYTES, part_bytes)
+        self._merged_bytes = min(thresholds().watch_batch_bytes, part_bytes)
         self._holding = False
         self._notified: list[Watcher] = []  # those with pending events,
         self._matches = 0  # the number of these events,
@@ -190,7 +191,7 @@ class WatchHub:
         if self._holding and self._bytes < self._merged_bytes // 4:  # the rest is for the next transaction
             cost = _WATCHER_COST * len(self._notified) + self._matches + self._sent_bytes // _BYTES_PER_COST
             revisions = self.history.current_rev + 1 - self._notified[0].first_rev if self._notified else 0
-            if cost < self.step_cost and revisions < limits.WATCH_BATCH_REVISIONS:
+            if cost < self.step_cost and revisions < thresholds().watch_batch_revisions:
                 self._held_cost = cost
                 return
         self._send_pending()

@@ -38,7 +38,8 @@ from quorate.interfaces import Completion
 from quorate.membership.version import V3_6
 from quorate.proto import rpc_pb2 as pb
 from quorate.raft.types import ENTRY_NORMAL, Entry, Snapshot
-from quorate.sched.limits import CONSENSUS_SLICE_NS, UNSAVED_BYTES
+from quorate.sched.limits import CONSENSUS_SLICE_NS
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.membership import MembershipApplier
 from quorate.server.apply.proposals import Pending, Proposals
@@ -93,7 +94,7 @@ class Applier:
         self.consistent_term = 0
         self._stored_index = 0
         self._unsaved = 0  # bytes of the entries applied since the database's last commit began
-        self._unsaved_max = components.config.buffer_bytes(UNSAVED_BYTES)
+        self._unsaved_max = components.config.buffer_bytes(thresholds().unsaved_bytes)
         self._unfinished: _Unfinished | None = None
         self._waiting: list[Entry] = []  # entries that wait for `resume`
         self._dones: list[Completion] = []

@@ -21,15 +21,13 @@ from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
 from quorate.sched.budget import Budget
 from quorate.sched.limits import PROPOSALS_MAX
+from quorate.sched.thresholds import thresholds
 from quorate.server.audit.origin import Origin, Origins
 from quorate.server.shared.entry import RequestIds, entry_data
 from quorate.server.shared.timeouts import Ticks
 
 # A proposal that no leader accepted fails as if the client's deadline had passed (etcd: parseProposeCtxErr).
 NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
-
-PROPOSED_MAX: Final = 2_000  # entries per batch
-PROPOSED_BYTES: Final = 8 << 20  # per batch, unless a single entry is larger
 
 
 class Pending:
@@ -101,12 +99,12 @@ class Proposals:
     def _batch(self) -> list[bytes]:
         """Return the next batch from the front of the queue. It is empty only if the queue is."""
         queue = self.queue
-        if self.budget.used <= PROPOSED_BYTES:
-            return queue if len(queue) <= PROPOSED_MAX else queue[:PROPOSED_MAX]
+        if self.budget.used <= thresholds().proposed_bytes:
+            return queue if len(queue) <= thresholds().proposed_entries else queue[: thresholds().proposed_entries]
         count = size = 0
         for data in queue:
             size += len(data)
-            if count > 0 and (count == PROPOSED_MAX or size > PROPOSED_BYTES):
+            if count > 0 and (count == thresholds().proposed_entries or size > thresholds().proposed_bytes):
                 break
             count += 1
         return queue[:count]

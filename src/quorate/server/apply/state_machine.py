@@ -14,7 +14,6 @@ A write that touches more than `part_keys` keys, or reads an uncached range, is 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from quorate.auth.store import NOBODY, AuthStore
 from quorate.base.protowire import message_field, varint_field
@@ -23,6 +22,7 @@ from quorate.interfaces import Loop
 from quorate.lease.lessor import Lessor
 from quorate.mvcc.store import Store, WriteTxn
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.thresholds import thresholds
 from quorate.server.kv.key_write import CREATE, MOD, KeyWrite
 from quorate.server.kv.permissions import Permissions
 from quorate.server.kv.quota import LEASE_COST, Quota, cost_of_key_write, cost_of_put, cost_of_txn
@@ -34,8 +34,6 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.encode import MESSAGE_MAX, Headers, MessageBuilder, put_fields, range_fields, revision_header
 from quorate.server.shared.entry import TXN
 from quorate.storage.schema import encode_alarm
-
-WHOLE_BYTES: Final = 1 << 20  # a larger response is returned as `MessageBuilder` instead of being joined
 
 
 class StateMachine:
@@ -68,7 +66,7 @@ class StateMachine:
         self.changes: list[Change] | None = None  # if set, collects executed operations for the audit log
         self.part_keys = config.write_part_keys
         self._request_max = config.max_request_bytes
-        self._response_max = min(MESSAGE_MAX, max(WHOLE_BYTES, config.budgets().responses.limit))
+        self._response_max = min(MESSAGE_MAX, max(thresholds().whole_response_bytes, config.budgets().responses.limit))
 
     def put(self, request: pb.PutRequest) -> bytes:
         """Execute a put. Raises CORRUPT, NO_SPACE, auth errors, LEASE_NOT_FOUND, KEY_NOT_FOUND."""
@@ -223,7 +221,7 @@ class StateMachine:
             self.on_full()
             raise NO_SPACE
         header = self._headers.header(self._store.current_rev)
-        if response.length > WHOLE_BYTES:
+        if response.length > thresholds().whole_response_bytes:
             response.put_first(header)
             return response
         return b"".join([header, *response.parts])

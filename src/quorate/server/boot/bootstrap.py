@@ -48,6 +48,7 @@ from quorate.raft.logger import ERROR, INFO, WARN, Logger
 from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
+from quorate.sched.thresholds import thresholds
 from quorate.server.boot.corruption_check import check_history
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
 from quorate.server.boot.initial_cluster import check_initial, has_duplicate, warn_of_stale_peer_urls
@@ -93,13 +94,7 @@ from quorate.storage.wal_record import WalSnapshot
 
 FILLED_ENTRIES_MAX: Final = 100_000
 
-# Raft's limits.
-MAX_MESSAGE_BYTES: Final = 512 * 1024
-MAX_COMMITTED_BYTES: Final = 16 << 20  # per Ready: applying it may wait for a slow disk, and delays the next ones
-MAX_INFLIGHT_MESSAGES: Final = 512
 PROPOSING_MEMBERS: Final = 7  # the largest recommended cluster
-# Less than a peer stream buffers. Dropped messages are sent again, and would otherwise saturate a slow link.
-MAX_INFLIGHT_BYTES: Final = 32 << 20
 
 _CALLER: Final = "etcdserver/bootstrap.go"
 _RESTORE_ADVICE: Final = "Restore the database with `etcdutl snapshot restore --skip-hash-check`"
@@ -609,11 +604,11 @@ def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, stora
         election_tick=config.election_ticks,
         heartbeat_tick=1,
         applied=storage.snapshot().index,
-        max_size_per_msg=MAX_MESSAGE_BYTES,
-        max_committed_size_per_ready=MAX_COMMITTED_BYTES,
+        max_size_per_msg=min(thresholds().raft_message_bytes, thresholds().raft_inflight_bytes),
+        max_committed_size_per_ready=thresholds().committed_bytes,
         max_uncommitted_size=_max_uncommitted_bytes(config),
-        max_inflight_msgs=MAX_INFLIGHT_MESSAGES,
-        max_inflight_bytes=config.buffer_bytes(MAX_INFLIGHT_BYTES),
+        max_inflight_msgs=thresholds().raft_inflight_messages,
+        max_inflight_bytes=config.buffer_bytes(thresholds().raft_inflight_bytes),
         check_quorum=True,
         thrifty=True,
         pre_vote=config.pre_vote,

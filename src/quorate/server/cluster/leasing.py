@@ -2,8 +2,8 @@
 
 The lessor stores leases; this module decides when to act on them. The lessor is promoted when the first entry of this
 member's term is applied, and demoted as soon as the member loses leadership. An expired lease is revoked through an
-ordinary proposal. At most REVOKES_MAX of these are in flight, and the rest wait in `_to_revoke`. If a revocation fails,
-the lessor reports the lease again.
+ordinary proposal. At most `lease_revokes_in_flight` of these are in flight, and the rest wait in `_to_revoke`. If a
+revocation fails, the lessor reports the lease again.
 
 After the process has stalled, another member may be the leader. It may have renewed a lease that has expired here (etcd
 issue 15247), and it would not know of renewals made here. Leadership is therefore verified with a read index before
@@ -26,6 +26,7 @@ from quorate.interfaces import Completion
 from quorate.lease.lessor import Lease
 from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
 from quorate.sched.scheduler import CONSENSUS
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
 from quorate.server.consensus.leader_requests import RETRY_NS, Counts, LeaderRequest, LeaderRequests
 from quorate.server.consensus.proposer import Proposer
@@ -39,11 +40,8 @@ from quorate.server.shared.lease_lists import LeaseView, ListJob, key_fields, st
 from quorate.wire.rpc import ServerCall
 
 SCAN_NS: Final = 500 * MILLISECOND
-EXPIRED_PER_SCAN: Final = 500
-REVOKES_MAX: Final = 16
 CHECKPOINTS_PER_ENTRY: Final = 1_000
 LAG_TICKS: Final = 3
-SETTLED: Final = 500  # leases per step
 
 _MAX_INT64: Final = (1 << 63) - 1
 _CALLER: Final = "etcdserver/server.go"
@@ -140,7 +138,7 @@ class Leasing:
 
     def _settle(self) -> None:
         """Set the expiry of some leases after a promotion, and schedule the rest."""
-        if self._lessor.settle(SETTLED):
+        if self._lessor.settle(thresholds().lease_settle_step):
             self._loop.scheduler.submit(CONSENSUS, self._settle)
 
     def leader_changed(self) -> None:
@@ -202,17 +200,17 @@ class Leasing:
     def _find_expired(self) -> None:
         """Queue expired leases for revocation. Continues in further steps while the lessor has more due leases."""
         now_ns = self._loop.monotonic_ns()
-        if len(self._to_revoke) >= EXPIRED_PER_SCAN:
+        if len(self._to_revoke) >= thresholds().lease_expired_per_scan:
             return  # revocations are backlogged
         if not self._lessor.is_primary() or not self._raft.leads_now():
             return
-        expired = self._lessor.expired(now_ns, EXPIRED_PER_SCAN)
+        expired = self._lessor.expired(now_ns, thresholds().lease_expired_per_scan)
         if expired:
             # Those found earlier are revoked first; one that is still waiting is not queued twice.
             waiting = set(self._to_revoke)
             self._to_revoke = [lease_id for lease_id in reversed(expired) if lease_id not in waiting] + self._to_revoke
             self._revoke_more()
-        if len(expired) < EXPIRED_PER_SCAN and self._lessor.behind(now_ns):
+        if len(expired) < thresholds().lease_expired_per_scan and self._lessor.behind(now_ns):
             self._loop.scheduler.submit(CONSENSUS, self._find_expired)
 
     def _revoke_more(self) -> None:
@@ -221,7 +219,7 @@ class Leasing:
             return
         self._in_revoke = True
         now_ns = self._loop.monotonic_ns()
-        while self._to_revoke and self._revoking < REVOKES_MAX and self._raft.leads_now():
+        while self._to_revoke and self._revoking < thresholds().lease_revokes_in_flight and self._raft.leads_now():
             lease = self._lessor.lookup(self._to_revoke.pop())
             if lease is None or lease.expiry_ns > now_ns:
                 continue  # A client has revoked it meanwhile, and may have granted another with the same ID.

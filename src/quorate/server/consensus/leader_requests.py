@@ -2,7 +2,7 @@
 
 While there is no leader the requests wait, as in etcd, because clients abandon a lease if they get "no leader". If the
 leader changes while a request is in flight, the request is sent to the new leader and the old leader's response is
-ignored. Thousands of requests may wait, so they share one timer, and a new leader gets BATCH_SIZE of them per
+ignored. Thousands of requests may wait, so they share one timer, and a new leader gets `leader_requests` of them per
 iteration.
 
 Source: etcd's server/etcdserver/v3_server.go (LeaseRenew, LeaseTimeToLive, waitLeader) and server.go (PromoteMember).
@@ -17,11 +17,11 @@ from typing import Final
 
 from quorate.errors import NO_LEADER, STOPPED, TIMEOUT, RpcError
 from quorate.sched.scheduler import CONSENSUS
+from quorate.sched.thresholds import thresholds
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.shared.components import ServerComponents
 
 RETRY_NS: Final = 50_000_000
-BATCH_SIZE: Final = 100
 _ALWAYS: Final = 1 << 62
 
 Counts = Callable[[bool], bool]
@@ -96,7 +96,7 @@ class LeaderRequests:
         self._due.extend(requests)
 
     def _next(self) -> None:
-        for _ in range(min(BATCH_SIZE, len(self._due))):
+        for _ in range(min(thresholds().leader_requests, len(self._due))):
             self._resume(self._due.popleft())
         if self._due:
             self._loop.scheduler.submit(CONSENSUS, self._next)

@@ -71,6 +71,7 @@ from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
 from quorate.raft.types import ENTRY_NORMAL, ConfChange, ConfState, Entry, Message
 from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.apply_window import ApplyWindow
@@ -85,7 +86,6 @@ from quorate.storage.wal_record import WalSnapshot
 
 _CALLER: Final = "etcdserver/raft.go"
 
-BACKLOG_MAX: Final = 1_000  # unapplied committed entries at which proposing pauses
 POLL_INTERVAL_NS: Final = 5_000_000  # between checks whether the database has committed its backlog
 
 
@@ -251,7 +251,8 @@ class RaftLoop(SnapshotEvents):
         if not proposals.queue or self.leader == 0:
             return
         self._proposing_paused = (
-            self.committed_index > self._applier.applied_index + BACKLOG_MAX or not self._can_forward()
+            self.committed_index > self._applier.applied_index + thresholds().unapplied_entries
+            or not self._can_forward()
         )
         if self._proposing_paused:
             return

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log, Loop
@@ -16,6 +15,7 @@ from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.loading import Loading
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
+from quorate.sched.thresholds import thresholds
 from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.bolt.reach import Reach
@@ -24,8 +24,6 @@ from quorate.storage.read_ahead import Preload, ReadAhead
 from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
-
-_FREED: Final = 10_000  # keys per step
 
 
 def save_received(
@@ -142,5 +140,5 @@ class ReceivedSnapshot:
 
 def shrink(loop: Loop, index: KeyIndex, leases: LeaseTable) -> None:
     """Free the replaced keys and leases in steps, because freeing millions at once would block the loop."""
-    if leases.shrink(_FREED) or index.shrink(_FREED):
+    if leases.shrink(thresholds().index_free_keys) or index.shrink(thresholds().index_free_keys):
         loop.scheduler.submit(BACKGROUND, partial(shrink, loop, index, leases))

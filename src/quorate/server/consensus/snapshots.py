@@ -18,7 +18,7 @@ snapshot is made while the database is ahead of that entry (`Applier.behind`), b
 and database must describe the same state.
 
 A crash between any two steps leaves an older snapshot and its log valid. The .snap file holds only the membership; the
-keys are in the backend. Old files are purged every `purge_interval_ns`, or sooner after PURGE_BYTES of WAL.
+keys are in the backend. Old files are purged every `purge_interval_ns`, or sooner after `wal_purge_bytes` of WAL.
 
 Source: etcd server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog), server/storage/storage.go (SaveSnap).
 """
@@ -32,6 +32,7 @@ from typing import Final
 from quorate.raft.tracker import REPLICATE
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.sched.memory_limit import RAFT_LOG, share
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.membership import stored_membership
 from quorate.server.consensus.received_snapshot import ReceivedSnapshot, shrink
@@ -52,8 +53,6 @@ HELD_LOGS: Final = 2
 # A large snapshot takes minutes, and is useless without the entries written meanwhile. If the memory limit allows it,
 # the log may therefore also grow to this fraction of the database.
 DATABASE_SHARES: Final = 8
-# Heavy writes would otherwise leave gigabytes of WAL between two purges, all of which a restart reads.
-PURGE_BYTES: Final = 128 << 20
 _ENTRY_BYTES: Final = 256  # the memory of an entry in addition to its data
 
 BuiltCallback = Callable[[Snapshot, ReadView], None]
@@ -317,7 +316,7 @@ class Snapshots:
         self._releasing -= 1
         if error is not None:
             self._loop.fatal(error)
-        elif self._wal.bytes_written - self._purged_bytes > PURGE_BYTES:
+        elif self._wal.bytes_written - self._purged_bytes > thresholds().wal_purge_bytes:
             self.purge()
 
     def idle(self) -> bool:

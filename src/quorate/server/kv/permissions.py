@@ -18,18 +18,15 @@ Source: etcd's server/etcdserver/apply/apply_auth.go.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import Final
 
 from quorate.auth.ranges import RangeSet
 from quorate.auth.store import AuthInfo, AuthStore
 from quorate.errors import PERMISSION_DENIED_ERROR, RpcError
 from quorate.lease.lessor import KeyCheck, Lease, Lessor
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, TxnRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.kv.key_write import KeyWrite
 from quorate.server.shared.entry import TXN
-
-_MANY_KEYS: Final = 100  # a lease with at least this many keys caches its permission checks
-_CHECKS_MAX: Final = 16
 
 
 class Permissions:
@@ -122,8 +119,8 @@ class Permissions:
             if not known.denied:
                 keys = [key for key in lease.added[known.seen :] if key in lease.keys]
         denied = rights.find_denied(keys)
-        if len(lease.keys) >= _MANY_KEYS:
-            if known is None and len(lease.checks) >= _CHECKS_MAX:
+        if len(lease.keys) >= thresholds().lease_check_keys:
+            if known is None and len(lease.checks) >= thresholds().lease_checks:
                 lease.forget_checks()
             lease.checks[info.username, write] = KeyCheck(self._auth.revision, len(lease.added), denied)
         return PERMISSION_DENIED_ERROR if denied else None

@@ -11,17 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final
 
 from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.record import without_value
 from quorate.mvcc.select import NONE, VALUE, Best, Row
 from quorate.mvcc.store import Store
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.kv.ranges import selection_of
-
-PART_ROWS: Final = 1000
-FEW_ROWS: Final = 100
 
 
 class Position:
@@ -40,7 +37,7 @@ class RangeScan:
     """
 
     def __init__(
-        self, store: Store, request: RangeRequest, part_rows: int = PART_ROWS, now: int = 0, writing: bool = False
+        self, store: Store, request: RangeRequest, part_rows: int, now: int = 0, writing: bool = False
     ) -> None:
         """`now` and `writing` are as for `IndexCursor`."""
         selection = selection_of(request)
@@ -56,7 +53,7 @@ class RangeScan:
         self._limit = max(selection.limit, 0)
         self._fetch = selection.fetch_limit()  # 0 = all
         self._part_rows = part_rows
-        few = 0 < selection.limit <= PART_ROWS
+        few = 0 < selection.limit <= thresholds().range_rows
         self._best = Best(selection) if few and selection.by_index() and not selection.keys_only else None
         self._few = False
         self._read = 0  # records read from the cursor
@@ -117,7 +114,7 @@ class RangeScan:
             return self._pick(self._best)
         if self._merged is not None:
             return self._next_merged(self._merged)
-        part = min(self._part_rows, FEW_ROWS) if self._few else self._part_rows
+        part = min(self._part_rows, thresholds().range_first_rows) if self._few else self._part_rows
         self._few = False
         wanted = min(part, self._fetch - self._read) if self._fetch else part
         records = self._cursor.step(wanted, self._bare, part)
@@ -162,7 +159,7 @@ class RangeScan:
     def _sort(self, records: list[bytes], enough: bool) -> None:
         """Add records to the sorted runs. After the last ones, start merging the runs."""
         selection, limit, runs = self._selection, self._limit, self._runs
-        if 0 < limit <= PART_ROWS:
+        if 0 < limit <= thresholds().range_rows:
             best = selection.sort(runs.pop() if runs else [], records)
             if len(best) > limit:
                 self.more = True

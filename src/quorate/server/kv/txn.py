@@ -29,8 +29,9 @@ from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.record import key_value_fields
 from quorate.mvcc.store import Deletion, Store, WriteTxn
 from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.kv.deleted_keys import DeletedKeys
-from quorate.server.kv.range_scan import PART_ROWS, RangeScan
+from quorate.server.kv.range_scan import RangeScan
 from quorate.server.kv.ranges import run_range
 from quorate.server.kv.writes import Change, Write
 from quorate.server.shared.encode import kvs_fields, put_fields, range_end_fields, revision_header
@@ -197,10 +198,10 @@ class Planning:
         while outcome == _HOLDS and not cursor.finished:
             if limit <= 0:
                 return _UNKNOWN, 0
-            records = cursor.step(min(limit, PART_ROWS))
+            records = cursor.step(min(limit, thresholds().range_rows))
             if cursor.prefetcher.stalls:
                 return _UNKNOWN, 0
-            limit -= min(limit, PART_ROWS)
+            limit -= min(limit, thresholds().range_rows)
             if records:
                 self._empty = False
                 outcome = _holds(compare, records)
@@ -428,7 +429,7 @@ class Execution(Write):
             return limit - 1 - max(len(found.fields) // _RECORD_BYTES, read // BYTES_A_RECORD)
         scan = self._scan
         if scan is None:
-            rows = min(limit, PART_ROWS)
+            rows = min(limit, thresholds().range_rows)
             self._scan = scan = RangeScan(self._store, request, rows, self._txn.count_cursor_read(), True)
             response.begin(3)
             response.begin(1)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import Final
 
 from quorate.base.protowire import varint_field
 from quorate.lease.lessor import Lease, Lessor
 from quorate.mvcc.store import Deletion, WriteTxn
+from quorate.sched.thresholds import thresholds
 from quorate.server.shared.encode import MessageBuilder, prevs_fields
-
-_SORT_BATCH_SIZE: Final = 2_000  # keys
 
 
 class Change:
@@ -73,8 +71,9 @@ class LeaseRevocation(Write):
     def step(self, limit: int) -> int:
         """Sort keys, then delete them, then the lease."""
         if self._unsorted:
-            self._runs.append(sorted(self._unsorted[-_SORT_BATCH_SIZE:]))
-            del self._unsorted[-_SORT_BATCH_SIZE:]
+            count = thresholds().lease_sort_keys
+            self._runs.append(sorted(self._unsorted[-count:]))
+            del self._unsorted[-count:]
             if self._unsorted:
                 return len(self._unsorted)
             self._keys = merge(*self._runs)

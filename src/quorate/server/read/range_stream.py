@@ -28,8 +28,9 @@ from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.record import only_key_and_revisions, without_value
 from quorate.mvcc.select import KEY, VALUE, Row, Selection
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.sched.limits import KEPT_RANGE_BYTES, RESPONSES_SHARES, SHORT_RESPONSE_BYTES
+from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import BLOCKED, DONE, MORE, Job
+from quorate.sched.thresholds import thresholds
 from quorate.server.read.reads import Reads
 from quorate.server.read.responses import Responses
 from quorate.server.shared.encode import kvs_fields, kvs_length, portions, range_end_fields, revision_header
@@ -236,7 +237,7 @@ class RangeStream(Job):
         if more <= 0:
             return True
         memory = self._shared.memory
-        if size > KEPT_RANGE_BYTES or not memory.take(self.client, more, memory.limit // RESPONSES_SHARES):
+        if size > thresholds().range_kept_bytes or not memory.take(self.client, more, memory.limit // RESPONSES_SHARES):
             return False
         self._held += more
         return True

@@ -16,8 +16,9 @@ from quorate.errors import STOPPED, RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
-from quorate.sched.limits import CLIENT_SLICE_NS, KEPT_RANGE_BYTES
+from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.read_index import Read
@@ -269,7 +270,9 @@ class _RangeJob(Response):
             self.charge(len(fields))
         elif call.wants_length():
             memory = self.shared.memory
-            if not self.try_charge(len(fields), KEPT_RANGE_BYTES if memory.used <= memory.limit // 2 else 0):
+            if not self.try_charge(
+                len(fields), thresholds().range_kept_bytes if memory.used <= memory.limit // 2 else 0
+            ):
                 return False
         self.add(fields)
         return True

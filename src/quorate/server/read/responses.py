@@ -1,6 +1,6 @@
 """Large responses: built in steps, and sent while they are built, as fast as the client reads.
 
-    gather    records are encoded and buffered, up to KEPT_RANGE_BYTES per client and half of the budget in total
+    gather    records are encoded and buffered, up to `range_kept_bytes` per client and half of the budget in total
     measure   the rest is only measured, because a gRPC message begins with its length
     send      first the buffered part, then the rest, which is read again; pauses while the client has unread data
 
@@ -23,6 +23,7 @@ from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.limits import RESPONSES_SHARES, RETRY_NS, SHORT_RESPONSE_BYTES, STEP_NS
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, DONE, MORE, Job
+from quorate.sched.thresholds import thresholds
 from quorate.server.logs.slow_log import TRACE_NS, SlowLog
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import MESSAGE_MAX, MessageBuilder
@@ -31,9 +32,6 @@ from quorate.server.shared.stats import READONLY_TXN
 from quorate.wire.rpc import ServerCall
 
 INLINE_STEPS: Final = 4  # bounds `begin` if the clock stands still, as in the simulator
-JOINED_BYTES: Final = 1 << 20  # of a response are joined per step
-COPIED_BYTES: Final = 16 << 10  # smaller parts are joined before they are sent; larger ones are not copied
-FREED_PARTS: Final = 16  # per step: a few megabytes, each of which takes about 0.1 ms to free
 _ALL: Final = 1 << 62
 
 
@@ -65,13 +63,13 @@ class Responses:
 
     def throw_away(self, parts: Collection[object]) -> None:
         """Free unsent parts in steps, because many clients with large responses may disconnect at once."""
-        if len(parts) > FREED_PARTS:
+        if len(parts) > thresholds().response_free_parts:
             if not self._waste:
                 self.loop.scheduler.submit(BACKGROUND, self._free)
             self._waste += parts
 
     def _free(self) -> None:
-        del self._waste[-FREED_PARTS:]
+        del self._waste[-thresholds().response_free_parts :]
         if self._waste:
             self.loop.scheduler.submit(BACKGROUND, self._free)
 
@@ -259,7 +257,7 @@ class Response(Job):
                 )
             raise RpcError(RESOURCE_EXHAUSTED, text)
         if self.call is None or (self.whole and self.length <= self.portion):
-            if self.length > JOINED_BYTES:
+            if self.length > thresholds().response_join_bytes:
                 self._joined = BytesIO()
                 return MORE
             self._complete(b"".join(self.parts))
@@ -273,7 +271,7 @@ class Response(Job):
     def _join(self, joined: BytesIO) -> int:
         """Join some parts, and send the response after the last one."""
         size = 0
-        while self.parts and size < JOINED_BYTES:
+        while self.parts and size < thresholds().response_join_bytes:
             part = self.parts.popleft()
             size += len(part)
             joined.write(part)
@@ -300,7 +298,7 @@ class Response(Job):
         while self.parts and size < self.portion:
             part = self.parts.popleft()
             size += len(part)
-            if len(part) < COPIED_BYTES or not call.wants_length():
+            if len(part) < thresholds().response_copy_bytes or not call.wants_length():
                 small.append(part)
                 continue
             if small:

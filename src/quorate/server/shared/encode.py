@@ -17,10 +17,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from quorate.base.protowire import BYTES, field_length, message_field, message_fields, varint, varint_field
+from quorate.sched.thresholds import thresholds
 
 MESSAGE_MAX: Final = (1 << 31) - 1  # the largest gRPC message, in bytes
-BATCH_SIZE: Final = 1_000  # list elements per step
-BATCH_BYTES: Final = 256 << 10  # bytes per step, unless a single element is larger
 
 # succeeded: true, responses {response_put {header {revision: ...}}} up to the revision, by the length of its varint.
 _TXN_PUT: Final = [bytes((0x10, 1, 0x1A, size + 5, 0x12, size + 3, 0x0A, size + 1, 0x18)) for size in range(11)]
@@ -146,7 +145,7 @@ def portions(values: Iterable[bytes]) -> Iterator[list[bytes]]:
     for value in values:
         portion.append(value)
         size += len(value)
-        if len(portion) == BATCH_SIZE or size >= BATCH_BYTES:
+        if len(portion) == thresholds().list_step_elements or size >= thresholds().list_step_bytes:
             yield portion
             portion, size = [], 0
     if portion:

@@ -18,9 +18,10 @@ from quorate.lease.lessor import Lease, Lessor
 from quorate.sched.budget import Budget
 from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job
-from quorate.server.shared.encode import BATCH_SIZE, portions
+from quorate.sched.thresholds import thresholds
+from quorate.server.shared.encode import portions
 
-SORTED_BYTES: Final = 16 * BATCH_SIZE  # charged for each batch while it is sorted
+_SORTED_BYTES: Final = 16  # charged for each element of a batch while it is sorted
 
 _KEY: Final = 5  # of a LeaseTimeToLiveResponse
 _STATUS: Final = 2  # of a LeaseLeasesResponse
@@ -55,18 +56,18 @@ def status_fields(lessor: Lessor, refusal: Callable[[list[Lease]], RpcError | No
     unsorted = lessor.leases()
     runs: list[list[Lease]] = []
     while unsorted:
-        some = unsorted[-BATCH_SIZE:]
-        del unsorted[-BATCH_SIZE:]
+        some = unsorted[-thresholds().list_step_elements :]
+        del unsorted[-thresholds().list_step_elements :]
         error = refusal(some)
         if error is not None:
             raise error
         runs.append(sorted(some, key=_by_expiry))
         yield b""
     leases = merge(*runs, key=_by_expiry)
-    part = list(islice(leases, BATCH_SIZE))
+    part = list(islice(leases, thresholds().list_step_elements))
     while part:
         yield message_fields(_STATUS, [varint_field(_ID, lease.id) for lease in part])
-        part = list(islice(leases, BATCH_SIZE))
+        part = list(islice(leases, thresholds().list_step_elements))
 
 
 def _by_expiry(lease: Lease) -> tuple[int, int]:
@@ -92,7 +93,7 @@ class ListJob(Job):
             part = next(self._parts, None)
             if part is None:
                 return self._end(None)
-            self._charge(len(part) or SORTED_BYTES)
+            self._charge(len(part) or _SORTED_BYTES * thresholds().list_step_elements)
         except RpcError as error:
             error.__traceback__ = None
             self._made = []

@@ -17,16 +17,15 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.interfaces import LOCK_FLOCK, Disk, File
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.edit import Editor, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import BUCKET, BUCKET_FLAG, NO_FREELIST, Meta, Pages
-from quorate.storage.bolt.tree import NO_PAGE, PART_BYTES, Scan, Tree, open_bucket
+from quorate.storage.bolt.tree import NO_PAGE, Scan, Tree, open_bucket
 from quorate.storage.bolt.tx import ReadTx, write_images
 
 COMPACT_FILL: Final = 0.9
 
-_LEAF_BATCH: Final = 64 << 10  # bytes to buffer before splitting them into leaf pages
-_BRANCH_BATCH: Final = 1024  # entries to buffer before splitting them into branch pages
 _KEEP: Final = 5  # entries held back for the next page, so that it is not too small
 
 
@@ -57,7 +56,7 @@ class _Loader:
 
     def _gather(self, size: int) -> None:
         self.gathered += size
-        if self.gathered > _LEAF_BATCH:
+        if self.gathered > thresholds().copy_leaf_bytes:
             self.gathered = 0
             self._write_full(0)
 
@@ -71,7 +70,7 @@ class _Loader:
         while end > written:
             written, end = end, self.editor.cut_page(node, self.fill, above, end, _KEEP)
         del node.keys[:written], node.values[:written], node.flags[:written], node.children[:written]
-        if len(above.keys) > _BRANCH_BATCH:
+        if len(above.keys) > thresholds().copy_branch_entries:
             self._write_full(level + 1)
 
     def finish(self, sequence: int) -> bytes:
@@ -158,8 +157,8 @@ class DenseCopy:
         return frame.scan.keys[-1] if frame.name == bucket and frame.scan.keys else b""
 
     def step(self, entries: int) -> bool:
-        """Copy about `entries` more entries, or fewer that fill PART_BYTES. Return True if there are more."""
-        stop = self.size() + PART_BYTES
+        """Copy about `entries` more entries, or fewer that fill `db_part_bytes`. Return True if there are more."""
+        stop = self.size() + thresholds().db_part_bytes
         while self._frames and entries > 0 and self.size() < stop:
             frame = self._frames[-1]
             scan = frame.scan

@@ -15,13 +15,12 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.page import BUCKET_FLAG, Leaf
-from quorate.storage.bolt.tree import PART_BYTES, Leaves, Tree
+from quorate.storage.bolt.tree import Leaves, Tree
 
 TAIL_BYTES: Final = 16  # that are kept of an abridged value
 _HEAD_BYTES: Final = 400
-_ABRIDGED_BYTES: Final = 4096  # a shorter value is copied as fast as it is cut
-_DATA_BYTES: Final = 32 << 10  # a copy for each leaf spent a tenth of a compaction in malloc
 
 
 class Cursor:
@@ -92,7 +91,7 @@ class TreeCursor(Cursor):
         self._start = start
         self._end = end
         self._pairs_left = limit
-        self._bytes_left = PART_BYTES
+        self._bytes_left = thresholds().db_part_bytes
         self._runs: list[_Run] = []  # the unread part of `data`, last run first
 
     def next(self) -> bool:
@@ -122,7 +121,7 @@ class TreeCursor(Cursor):
         """Copy the pairs of the next pages into `data`, but of no page beyond the limits. Return False at the end."""
         parts: list[bytes | memoryview] = []
         size = pairs = skipped = 0
-        while pairs < self._pairs_left and size < min(_DATA_BYTES, self._bytes_left - skipped):
+        while pairs < self._pairs_left and size < min(thresholds().db_cursor_bytes, self._bytes_left - skipped):
             leaf = self._leaves.next()
             if leaf is None:
                 break
@@ -130,7 +129,7 @@ class TreeCursor(Cursor):
             if run.index >= run.stop:
                 continue
             pairs += run.stop - run.index
-            if self.abridges and leaf.size > _ABRIDGED_BYTES * leaf.count:
+            if self.abridges and leaf.size > thresholds().db_abridged_bytes * leaf.count:
                 for index in range(run.index, run.stop):
                     size += self._add_abridged(_Run(leaf, index, index + 1), parts, size)
                     skipped += self._runs[-1].skipped

@@ -28,6 +28,7 @@ from collections.abc import Iterator
 from quorate.base.gil import let_threads_run
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, Disk, File, Log
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.check import check_state
 from quorate.storage.bolt.freelist import USED, Freelist
 from quorate.storage.bolt.page import (
@@ -50,7 +51,6 @@ from quorate.storage.bolt.tx import Commit, Readers, ReadTx, WriteTx
 
 INITIAL_PAGES = 4
 BOTH_METAS_INVALID = "both meta pages are invalid"  # `ops.offline.files.explain` looks for this text
-_SEARCH_PAGES = 64  # per step at startup, when each page may have to be read from the disk
 _SOURCE = "storage/bolt"  # the caller field of log lines
 
 
@@ -104,7 +104,7 @@ class Db:
 
     def search_free(self, reach: Reach, log: Log) -> None:
         """Complete a traversal of the current state. Nothing can be written before that. Raises CorruptError."""
-        while reach.step(_SEARCH_PAGES):
+        while reach.step(thresholds().db_search_pages):
             let_threads_run()
         self.freelist = _freelist_of(reach.states, self.pages, self.meta, log)
 

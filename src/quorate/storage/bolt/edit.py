@@ -31,6 +31,7 @@ from typing import Final, TypeVar
 from librt.strings import BytesWriter, write_u16_le, write_u32_le, write_u64_le
 from mypy_extensions import mypyc_attr
 
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import (
     BRANCH,
@@ -52,10 +53,6 @@ DEFAULT_FILL: Final = 0.5
 
 _MIN_ENTRIES: Final = 2  # per page after a split
 _SINGLE_FILL: Final = 0.6  # a leaf with one entry is merged if its pages are less full
-_APPEND_STEP: Final = 4096  # entries
-_STEP_PAGES: Final = 4  # read or written between yields, each of which passes through every level of the tree
-_LINEAR_SEARCH: Final = 16  # changes
-_JOINED_BYTES: Final = 512  # a page with smaller entries is joined, because each part of a write has a fixed cost
 
 T = TypeVar("T")
 
@@ -132,7 +129,7 @@ class Editor:
 
     def ends_step(self) -> bool:
         """Return whether the current step has done enough work. If so, the next step begins."""
-        if self._step_pages < _STEP_PAGES:
+        if self._step_pages < thresholds().db_commit_step_pages:
             return False
         self._step_pages = 0
         return True
@@ -276,7 +273,7 @@ class Editor:
 
     def _add_image(self, pgid: int, pages: int, size: int, parts: list[bytes | memoryview], entries: int) -> None:
         parts.append(self._zeros[: pages * self.page_size - size])
-        if size < entries * _JOINED_BYTES:
+        if size < entries * thresholds().db_joined_entry_bytes:
             parts = [b"".join(parts)]
         self.images.append(Image(pgid, pages * self.page_size, parts))
 
@@ -374,7 +371,7 @@ class _Change:
 
     def leaf(self, leaf: Leaf, low: int, high: int) -> Generator[None, None, Node | None]:
         """Apply changes to a leaf page. Many changes after its last key are appended in steps."""
-        if high - low <= _APPEND_STEP or self.headers or leaf.has_flags():
+        if high - low <= thresholds().db_append_changes or self.headers or leaf.has_flags():
             return self._merge(leaf, low, high)
         middle = bisect_right(self.keys, leaf.key(leaf.count - 1), low, high) if leaf.count else low
         node = self._merge(leaf, low, middle)
@@ -383,7 +380,7 @@ class _Change:
             node = _node_of(leaf)
         before = len(node.keys)
         while middle < high:
-            end = min(middle + _APPEND_STEP, high)
+            end = min(middle + thresholds().db_append_changes, high)
             self._append(node, middle, end)
             middle = end
             yield
@@ -445,7 +442,7 @@ class _Change:
             index, end = self._next_child(keys, index, low, high)
             pgid = children[index]
             head = self.pages.head(pgid)
-            if is_branch(head) or end - low > _APPEND_STEP:
+            if is_branch(head) or end - low > thresholds().db_append_changes:
                 node = yield from self.page(pgid, head, low, end, depth + 1)
             else:
                 node = self._small_leaf(pgid, head, low, end)
@@ -484,7 +481,7 @@ class _Change:
             return index, high
         # A leaf has few changes, and a binary search would touch a dozen keys that are not in the CPU's cache.
         bound = keys[index + 1]
-        for end in range(low + 1, min(low + _LINEAR_SEARCH, high)):
+        for end in range(low + 1, min(low + thresholds().db_linear_search_changes, high)):
             if self.keys[end] >= bound:
                 return index, end
         return index, bisect_left(self.keys, bound, low + 1, high)

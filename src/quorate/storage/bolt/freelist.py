@@ -20,12 +20,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from quorate.sched.thresholds import thresholds
+
 USED: Final = 0
 FREE: Final = 1
 WAITING: Final = 2
 
-STRETCH_PAGES: Final = 4096
-RELEASE_RUNS_MAX: Final = 50_000  # runs of pages, about
 
 _FREE_BYTE: Final = b"\x01"
 
@@ -33,7 +33,8 @@ _FREE_BYTE: Final = b"\x01"
 class Freelist:
     """The state of every page below the high-water mark."""
 
-    def __init__(self, state: bytearray, stretch: int = STRETCH_PAGES) -> None:
+    def __init__(self, state: bytearray, stretch: int = 0) -> None:
+        stretch = stretch or thresholds().db_stretch_pages
         self.state = state
         self.stretch = stretch
         # For each stretch, an upper bound on the length of free runs that start in it. Used for runs up to `stretch`.
@@ -121,7 +122,9 @@ class Freelist:
             self._settle(txid, entry, max([reader for reader in readers if reader < txid], default=-1))
         self.freed = {}
         released = 0
-        while self.waiting and released < RELEASE_RUNS_MAX and (not readers or self.waiting[0][0] <= oldest):
+        while (
+            self.waiting and released < thresholds().db_release_runs and (not readers or self.waiting[0][0] <= oldest)
+        ):
             runs = self.waiting.popleft()[1]
             for at in range(0, len(runs), 2):
                 self._make_free(runs[at], runs[at + 1])

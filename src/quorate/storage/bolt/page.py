@@ -47,6 +47,7 @@ from librt.strings import read_u32_le, read_u64_be, read_u64_le
 from mypy_extensions import mypyc_attr
 
 from quorate.errors import CorruptError
+from quorate.sched.thresholds import thresholds
 
 PAGE_SIZE: Final = 4096
 PAGE_HEADER_SIZE: Final = 16
@@ -71,7 +72,6 @@ MIN_PAGE_SIZE: Final = 1024
 MAX_PAGE_SIZE: Final = 1 << 16
 
 HEAD_SIZE: Final = 272  # read first from a page: the header and 16 elements, enough for values of 256 bytes or more
-BRANCH_CACHE_BYTES: Final = 16 << 20  # the branch pages of about 400,000 leaves
 
 HEADER: Final = struct.Struct("<QHHI")
 BUCKET: Final = struct.Struct("<QQ")
@@ -189,7 +189,7 @@ class Pages:
         if page is None or pgid >= self.high_water:
             page = self.head(pgid)
             if page[8] == BRANCH and len(page) == self.page_size:
-                if len(branches) * self.page_size >= BRANCH_CACHE_BYTES:
+                if len(branches) * self.page_size >= thresholds().db_branch_cache_bytes:
                     branches.clear()
                 branches[pgid] = page
         return page

@@ -14,6 +14,7 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.page import (
     BUCKET,
     BUCKET_FLAG,
@@ -27,7 +28,6 @@ from quorate.storage.bolt.page import (
 from quorate.storage.bolt.residency import Misses, Residency
 
 NO_PAGE: Final = 0
-PART_BYTES: Final = 1 << 20
 
 
 class Tree:
@@ -94,7 +94,7 @@ class Tree:
     def part(self, start: bytes, end: bytes | None, limit: int) -> tuple[list[tuple[bytes, bytes]], bytes]:
         """Return the first pairs of a range, like `range`, and the key to resume at (b"" at the end).
 
-        It returns at most `limit` pairs, and stops after the leaf page at which the values reach PART_BYTES. This
+        It returns at most `limit` pairs, and stops after the leaf page at which the values reach `db_part_bytes`. This
         bounds the time and memory of each call, whatever the size of the values.
         """
         found: list[tuple[bytes, bytes]] = []
@@ -103,7 +103,7 @@ class Tree:
         while scan.next_leaf():
             scan.add_pairs(found)
             size += sum(map(len, scan.values))
-            if found and (len(found) >= limit or size >= PART_BYTES):
+            if found and (len(found) >= limit or size >= thresholds().db_part_bytes):
                 del found[limit:]
                 return found, found[-1][0] + b"\x00"
         return found, b""

@@ -16,6 +16,7 @@ from collections.abc import Generator, Iterator
 from typing import Final
 
 from quorate.interfaces import File
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.edit import DEFAULT_FILL, Editor, Image, Node, complete, inline_page
 from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.page import (
@@ -34,9 +35,6 @@ from quorate.storage.bolt.tree import NO_PAGE, Tree
 
 EMPTY_LEAF: Final = HEADER.pack(0, LEAF, 0, 0)
 GROWTH_STEP: Final = 16 << 20  # bytes that the file grows beyond what is needed (bbolt >= 1.3.7: AllocSize)
-# Bytes of adjacent pages in one write. Linux caches a write in folios of up to its size, and may map a whole folio when
-# one byte is read. After writes of 4 MiB, a read made 2 MiB resident; after writes of this size 64 KiB, as in etcd.
-_WRITE_LIMIT: Final = 128 << 10
 
 
 class Readers:
@@ -154,7 +152,7 @@ def write_images(file: File, images: list[Image], page_size: int) -> None:
     begin = 0
     for image in images:
         at = image.pgid * page_size
-        if length and (at != begin + length or length >= _WRITE_LIMIT):
+        if length and (at != begin + length or length >= thresholds().db_write_bytes):
             file.write_parts(run, length, begin)
             length = 0
             run = []

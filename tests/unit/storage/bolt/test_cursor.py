@@ -12,11 +12,10 @@ from functools import partial
 import pytest
 
 from quorate.errors import CorruptError
+from quorate.sched.thresholds import thresholds
 from quorate.sim.disk import SimDisk
 from quorate.storage.bolt import Tree
 from quorate.storage.bolt.cursor import Cursor, TreeCursor
-from quorate.storage.bolt.page import BRANCH_CACHE_BYTES
-from quorate.storage.bolt.tree import PART_BYTES
 from quorate.storage.schema import KEY
 from tests.unit.storage.bolt.memory import assert_clean, commit, fill_revisions, new_db, plain_db, revision, sample_db
 from tests.unit.storage.loop import FakeLoop
@@ -74,7 +73,7 @@ def test_lookups_and_cursors_match_a_model_while_pages_are_reused(seed: int) -> 
 def test_a_cursor_stops_at_the_byte_limit() -> None:
     _, db = new_db()
     tx = db.begin_write()
-    fill_revisions(tx.create_bucket(KEY), 2, 20, PART_BYTES // 8)
+    fill_revisions(tx.create_bucket(KEY), 2, 20, thresholds().db_part_bytes // 8)
     commit(db, tx)
     tree = db.begin_read().bucket(KEY)
     assert tree is not None
@@ -84,7 +83,7 @@ def test_a_cursor_stops_at_the_byte_limit() -> None:
 
 def test_the_cache_of_branch_pages_is_bounded() -> None:
     _, db = sample_db()
-    db.pages.branches.update({-number: b"" for number in range(BRANCH_CACHE_BYTES // 1024)})
+    db.pages.branches.update({-number: b"" for number in range(thresholds().db_branch_cache_bytes // 1024)})
     tree = db.begin_read().bucket(KEY)
     assert tree is not None
     assert tree.get(revision(150)) is not None
