@@ -97,9 +97,9 @@ helm: $(CACHE)/helm/bin/helm ## Install Helm for the tests of the chart; needs m
 
 ##@ Inject faults
 
-sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on; SCENARIO=disk-loss
+sim: build ## Simulate clusters: SEED=7, SEEDS=1..4000 or MINUTES=10; AUTOPILOT=on; AUTH=on; SCENARIO=disk-loss
 	$(BIN)/python -m quorate.sim $(if $(SEEDS),--seeds $(SEEDS),--seed $(or $(SEED),1)) $(if $(MINUTES),--minutes $(MINUTES)) \
-	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(SCENARIO),--scenario $(SCENARIO))
+	  $(if $(AUTOPILOT),--autopilot $(AUTOPILOT)) $(if $(AUTH),--auth $(AUTH)) $(if $(SCENARIO),--scenario $(SCENARIO))
 
 sim-archive: .venv/.dev ## Simulate a year of a backup archive for each seed: SEED=7 or SEEDS=1..2000
 	PYTHONPATH=src:. $(BIN)/python -m tests.sim.archive --seeds $(or $(SEEDS),$(SEED),1..100)

@@ -135,6 +135,10 @@ class AuthStore:
         """Increment the auth revision, and clear the caches."""
         self.revision += 1
         self._backend.put(AUTH, _REVISION_KEY, encode_u64(self.revision))
+        self.drop_caches()
+
+    def drop_caches(self) -> None:
+        """Forget everything that is derived from users and roles."""
         self._infos = {}
         for account in self._accounts.values():
             account.readable = account.writable = None

@@ -16,13 +16,13 @@ A run has three phases:
 Reading order:
 
 - `clock`, `durable_image`, `disk`, `network`: virtual time, storage and links
-- `plan`: the settings derived from the seed
-- `history`, `model`, `membership`: what clients saw, and reference models of etcd's rules
+- `plan`, `tuning`: the settings derived from the seed, and each process's thresholds
+- `history`, `model`, `auth_model`, `membership`: what clients saw, and reference models of etcd's rules
 - `environment`: the state that all of the above share
-- `node`, `observer`, `world`: a member's process, the Raft invariant checks, and the set of all members
+- `node`, `state`, `observer`, `world`: a member's process, the checks of its state, and the set of all members
 - `calls`, `wires`, `messages`: client RPCs, peer connections, and lossy delivery of single Raft messages
 - `boot`: starting a member in a process
-- `clients`, `watchers`, `admin`: the workload
+- `clients`, `workload`: clients, and what they do
 - `faults`, `operators`, `convergence`: fault injection, membership changes, and convergence checks
 - `check_kv`, `check_watch`, `check_lease`, `check_end`: the checks of a finished run
 - `run`, `__main__`: the phases of one seed, and the command line

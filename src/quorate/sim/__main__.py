@@ -22,6 +22,7 @@ from quorate.sim.run import Run, describe
 _LAST_LINES = 60
 _PROGRESS_S = 30.0
 _AUTOPILOT_EVERY = 4
+_NO_AUTH_EVERY = 3
 _SEEDS_A_PROCESS = 50  # a worker process is then replaced, which frees whatever the runs have leaked
 
 
@@ -44,6 +45,7 @@ class Runner:
     without: list[str]
     autopilot: str = "mixed"
     scenario: str = "general"
+    auth: str = "mixed"
 
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
@@ -56,6 +58,10 @@ class Runner:
         mixed = self.autopilot == "mixed" and self.scenario == "general"
         if self.autopilot == "on" or (mixed and seed % _AUTOPILOT_EVERY == 0):
             plan.use_autopilot()
+        if self.scenario == "general":
+            plan.use_small_thresholds()
+            if self.auth == "on" or (self.auth == "mixed" and seed % _NO_AUTH_EVERY != 0):
+                plan.use_auth()
         return plan
 
     def __call__(self, seed: int) -> Outcome:
@@ -82,6 +88,7 @@ class Runner:
         options += f" --members {self.members}" if self.members else ""
         options += f" --faults {','.join(self.faults)}" if self.faults else ""
         options += f" --autopilot {self.autopilot}" if self.autopilot != "mixed" else ""
+        options += f" --auth {self.auth}" if self.auth != "mixed" else ""
         return options + (f" --without {','.join(self.without)}" if self.without else "")
 
 
@@ -128,10 +135,16 @@ def main(arguments: list[str] | None = None) -> int:
         default="mixed",
         help="run the members with autopilot and small quotas (default: mixed, in every fourth seed)",
     )
+    parser.add_argument(
+        "--auth",
+        choices=("on", "off", "mixed"),
+        default="mixed",
+        help="enable authentication, and change users and roles under load (default: mixed, in two of three seeds)",
+    )
     parser.add_argument("--keep-going", action="store_true", help="continue after a seed fails")
     options = parser.parse_args(arguments)
     faults, without = ([name for name in text.split(",") if name] for text in (options.faults, options.without))
-    runner = Runner(options.members, faults, without, options.autopilot, options.scenario)
+    runner = Runner(options.members, faults, without, options.autopilot, options.scenario, options.auth)
     if not options.seeds and not options.minutes:
         outcome = runner(options.seed or 1)
         print(outcome.text)

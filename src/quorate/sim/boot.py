@@ -12,6 +12,7 @@ from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.core import Server
 from quorate.sim.messages import PeerNet
 from quorate.sim.node import Node
+from quorate.sim.tuning import draw_settings
 from quorate.sim.wires import WireTransport
 from quorate.sim.world import World
 from quorate.storage.wal import WalOptions
@@ -58,6 +59,19 @@ class RemoteMembers(PeerProbe):
 
 def boot(world: World, node: Node) -> None:
     """Start a member on the process's event loop. The process may exit immediately."""
+    try:
+        _start(world, node)
+    except StartError as error:
+        # For example, the queried member has not applied the addition yet. Nemesis.supervise restarts the process.
+        world.log_line(node.name, "error", str(error), {})
+        node.kill()
+    except OSError as error:
+        if not node.disk.failed:
+            raise
+        node.loop.fatal(error)
+
+
+def _start(world: World, node: Node) -> None:
     plan = world.plan
     config = plan.server_config(node.name)
     config.snapshot_count = plan.snapshot_count_at(node.starts, node.rng)
@@ -71,22 +85,13 @@ def boot(world: World, node: Node) -> None:
         backend=plan.backend_options(),
         store=plan.store_options(),
     )
+    if plan.small_share:
+        draw_settings(config, options, node.rng, plan.small_share)
     bootstrap = SimBootstrap(node.loop, node.disk, node.lines, config, options, RemoteMembers(world, node))
     bootstrap.segment_bytes = plan.segment_bytes
     node.components = None
     node.server = None
-    try:
-        components = bootstrap.run()
-    except StartError as error:
-        # For example, the queried member has not applied the addition yet. Nemesis.supervise restarts the process.
-        world.log_line(node.name, "error", str(error), {})
-        node.kill()
-        return
-    except OSError as error:
-        if node.disk.failed:
-            node.loop.fatal(error)
-            return
-        raise
+    components = bootstrap.run()
     transport = (
         WireTransport(world, node, components) if plan.raft_over_connections else PeerNet(world, node, components)
     )

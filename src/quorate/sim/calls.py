@@ -41,6 +41,7 @@ class Rpc:
         self.done = False
         self.broken = False  # the connection is gone; the client does not know yet
         self.headers: dict[bytes, bytes] = {}
+        self.common_name: str | None = None  # of the client's certificate
         self.slow = False
         self.error: RpcError | None = None
         self.response: bytes | None = None
@@ -197,6 +198,9 @@ class ServerEnd(ServerCall):
 
     def metadata(self, name: bytes) -> bytes | None:
         return self.rpc.headers.get(name)
+
+    def common_name(self) -> str | None:
+        return self.rpc.common_name
 
     def peer(self) -> str:
         return f"{self.rpc.client}:1"

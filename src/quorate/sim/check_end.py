@@ -6,12 +6,10 @@ from functools import partial
 
 from quorate.base.units import SECOND
 from quorate.interfaces import NullLog
-from quorate.mvcc.watch.watcher import FROM_KEY
-from quorate.proto.kv_pb2 import KeyValue
-from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
 from quorate.sim.disk import SimDisk
 from quorate.sim.node import Node
+from quorate.sim.state import difference
 from quorate.sim.world import World
 from quorate.storage.bolt.db import Db
 
@@ -38,16 +36,9 @@ def check_end(world: World) -> list[str]:
 
 
 def _check_state(world: World, node: Node) -> list[str]:
-    components, model = node.member()[1], world.model
-    problems = []
-    found = [KeyValue.FromString(kv) for kv in components.store.range(b"\0", FROM_KEY, 0, 0, False).kvs]
-    expected = list(model.range(RangeRequest(key=b"\0", range_end=b"\0"), model.rev).kvs)
-    if found != expected:
-        problems.append(f"{node.name}: keys differ from the model ({len(found)} found, {len(expected)} expected)")
-    leases = {lease.id: (lease.ttl_s, sorted(lease.keys)) for lease in components.lessor.leases()}
-    wanted = {lease_id: (ttl_s, sorted(keys)) for lease_id, (ttl_s, keys) in model.leases.items()}
-    if leases != wanted:
-        problems.append(f"{node.name}: leases are {leases}, expected {wanted}")
+    server, components = node.member()
+    problem = difference(world.model, server)
+    problems = [f"{node.name}: {problem}"] if problem else []
     counted = components.node.raft.tracker.config.voters
     voters = [member.id for member in components.cluster.voters()]
     if counted != voters:

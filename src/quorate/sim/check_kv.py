@@ -19,20 +19,33 @@ from itertools import accumulate
 
 from google.protobuf.message import Message
 
-from quorate.errors import COMPACTED, FUTURE_REV, LEASE_EXIST, LEASE_NOT_FOUND, NO_SPACE
+from quorate.errors import (
+    AUTH_OLD_REVISION,
+    COMPACTED,
+    FUTURE_REV,
+    KEY_NOT_FOUND,
+    LEASE_NOT_FOUND,
+    NO_SPACE,
+    PERMISSION_DENIED_ERROR,
+    USER_EMPTY,
+)
 from quorate.proto.rpc_pb2 import (
     DeleteRangeRequest,
+    DeleteRangeResponse,
     LeaseGrantRequest,
     PutRequest,
+    PutResponse,
     RangeRequest,
+    RequestOp,
     ResponseOp,
     TxnRequest,
     TxnResponse,
 )
 from quorate.sim.history import History, Op
-from quorate.sim.model import Model, holds
+from quorate.sim.model import Applied, Model, operations
 
 _KINDS = (PutRequest, DeleteRangeRequest, TxnRequest, RangeRequest)
+_REFUSALS = (LEASE_NOT_FOUND, KEY_NOT_FOUND, NO_SPACE, PERMISSION_DENIED_ERROR, AUTH_OLD_REVISION, USER_EMPTY)
 
 
 def check_kv(model: Model, history: History, small_quota: bool = False) -> list[str]:
@@ -40,8 +53,12 @@ def check_kv(model: Model, history: History, small_quota: bool = False) -> list[
     ops = [op for op in history.ops if isinstance(op.request, _KINDS) and op.done]
     problems = _check_log(model, history)
     claimed: dict[int, Op] = {}
+    logged = {_key(entry.request): entry for entry in model.entries if _is_unique(entry.request)}
     for op in ops:
-        problem = _check_answer(model, op, claimed) if op.response is not None else _check_error(model, op, small_quota)
+        if op.response is not None:
+            problem = _check_answer(model, op, claimed)
+        else:
+            problem = _check_error(model, op, logged, small_quota)
         if problem:
             problems.append(f"{problem}: {op!r}")
     return problems + _check_order(model, ops)
@@ -50,21 +67,25 @@ def check_kv(model: Model, history: History, small_quota: bool = False) -> list[
 def _check_log(model: Model, history: History) -> list[str]:
     """Check that no request was executed twice, and that a client sent every request in the log."""
     problems = []
-    unique = (PutRequest, LeaseGrantRequest, TxnRequest)
-    asked = {_key(op.request) for op in history.ops if isinstance(op.request, unique)}
+    asked = {_key(op.request) for op in history.ops if _is_unique(op.request)}
     seen: dict[bytes, int] = {}
     for entry in model.entries:
-        if not isinstance(entry.request, unique):
+        if not _is_unique(entry.request):
             continue
         key = _key(entry.request)
-        if isinstance(entry.request, TxnRequest) and b"." not in key:
-            continue  # it writes no unique value that would identify it
         if key in seen:
             problems.append(f"entry {entry.index} repeats entry {seen[key]}: {key!r}")
         if key not in asked:
             problems.append(f"entry {entry.index} was not sent by any client: {key!r}")
         seen[key] = entry.index
     return problems
+
+
+def _is_unique(request: object) -> bool:
+    """Return whether a request has a value or lease ID that identifies it."""
+    if isinstance(request, TxnRequest):
+        return any(op.request_put.value for op in operations(request))
+    return isinstance(request, LeaseGrantRequest) or (isinstance(request, PutRequest) and bool(request.value))
 
 
 def _key(request: object) -> bytes:
@@ -84,50 +105,39 @@ def _check_answer(model: Model, op: Op, claimed: dict[int, Op]) -> str:
         if answer == _plain(entry.response) and rev not in claimed:
             claimed[rev] = op
             return ""
-        if rev in claimed and _changes(op):
+        if rev in claimed and _changes(op.response):
             return f"revision {rev} was returned for two writes"
         if not isinstance(op.request, DeleteRangeRequest | TxnRequest):
             return f"the response should be {_plain(entry.response)}"
-    if _changes(op):
+    if _changes(op.response):
         return f"revision {rev} does not belong to this write"
     return _check_nothing(model, op, rev)
 
 
-def _changes(op: Op) -> bool:
-    """Return whether an answer says that something was written."""
-    if isinstance(op.request, PutRequest):
-        return True
-    if isinstance(op.request, DeleteRangeRequest):
-        return bool(op.response.deleted)  # type: ignore[union-attr]
-    assert isinstance(op.response, TxnResponse)
-    for one in op.response.responses:
-        if one.HasField("response_put"):
-            return True
-        if one.HasField("response_delete_range") and one.response_delete_range.deleted:
-            return True
-    return False
+def _changes(response: object) -> bool:
+    """Return whether a response says that something was written."""
+    if isinstance(response, TxnResponse):
+        return any(map(_changes, _inner(response)))
+    return isinstance(response, PutResponse) or (isinstance(response, DeleteRangeResponse) and response.deleted > 0)
 
 
 def _check_nothing(model: Model, op: Op, rev: int) -> str:
     """Check a write that changed nothing: its answer must follow from the state at its revision."""
-    request = op.request
-    if isinstance(request, DeleteRangeRequest):
-        found = model.range(RangeRequest(key=request.key, range_end=request.range_end), rev)
-        return "" if not found.count else "the delete removed no keys although some matched"
-    assert isinstance(request, TxnRequest)
-    assert isinstance(op.response, TxnResponse)
-    succeeded = all(holds(compare, model.get(compare.key, rev)) for compare in request.compare)
-    if succeeded != op.response.succeeded:
-        return f"the result of the comparisons should be {succeeded}"
-    expected = TxnResponse(succeeded=succeeded)
-    for one in request.success if succeeded else request.failure:
+
+    def execute(one: RequestOp) -> ResponseOp:
         if one.HasField("request_range"):
-            expected.responses.append(ResponseOp(response_range=model.range(one.request_range, rev)))
-        else:
-            expected.responses.add().response_delete_range.SetInParent()
-    if _plain(op.response) != _plain(expected):
-        return f"the response should be {_plain(expected)}"
-    return ""
+            return ResponseOp(response_range=model.range(one.request_range, rev))
+        if one.HasField("request_put"):
+            return ResponseOp(response_put=PutResponse())
+        found = model.select(one.request_delete_range.key, one.request_delete_range.range_end, rev)
+        return ResponseOp(response_delete_range=DeleteRangeResponse(deleted=len(found)))
+
+    if isinstance(op.request, DeleteRangeRequest):
+        expected: Message = execute(RequestOp(request_delete_range=op.request)).response_delete_range
+    else:
+        assert isinstance(op.request, TxnRequest)
+        expected = model.walk(op.request, rev, execute)
+    return "" if _plain(op.response) == expected else f"the response should be {expected}"
 
 
 def _check_range(model: Model, request: RangeRequest, response: Message | None, rev: int) -> str:
@@ -140,7 +150,7 @@ def _check_range(model: Model, request: RangeRequest, response: Message | None, 
     return ""
 
 
-def _check_error(model: Model, op: Op, small_quota: bool) -> str:
+def _check_error(model: Model, op: Op, logged: dict[bytes, Applied], small_quota: bool) -> str:
     """Check errors that make a claim about the state."""
     error = op.error
     if isinstance(op.request, RangeRequest):
@@ -149,15 +159,14 @@ def _check_error(model: Model, op: Op, small_quota: bool) -> str:
         if error is COMPACTED and not (compacted and min(compacted) <= op.returned_ns):
             return "the requested revision had not been compacted"
         return ""
-    if error in (LEASE_NOT_FOUND, NO_SPACE, LEASE_EXIST) and isinstance(op.request, PutRequest):
-        key = _key(op.request)
-        for entry in model.entries:
-            if isinstance(entry.request, PutRequest) and _key(entry.request) == key:
-                # As in etcd, a put in the log is executed even if it exceeds the quota, and its client gets NO_SPACE.
-                executed = small_quota and error is NO_SPACE and entry.error is None
-                return "" if entry.error is error or executed else f"entry {entry.index} had a different outcome"
-        return "" if error is NO_SPACE else "the request is not in the Raft log"
-    return ""
+    if error not in _REFUSALS or not _is_unique(op.request):
+        return ""
+    entry = logged.get(_key(op.request))
+    if entry is None:
+        return "the request is not in the Raft log" if error in (LEASE_NOT_FOUND, KEY_NOT_FOUND) else ""
+    # As in etcd, a write in the log is executed even if it exceeds the quota, and its client gets NO_SPACE.
+    executed = small_quota and error is NO_SPACE and entry.error is None
+    return "" if entry.error is error or executed else f"entry {entry.index} had a different outcome: {entry.error}"
 
 
 def _check_order(model: Model, ops: list[Op]) -> list[str]:
@@ -171,7 +180,7 @@ def _check_order(model: Model, ops: list[Op]) -> list[str]:
     for op in ops:
         place = bisect_left(times, op.invoked_ns)
         floor = highest[place - 1] if place else 1
-        serializable = isinstance(op.request, RangeRequest) and op.request.serializable
+        serializable = _is_serializable(op.request)
         if op.response is None:
             late = op.error is FUTURE_REV and isinstance(op.request, RangeRequest) and not serializable
             if late and op.request.revision <= floor:  # type: ignore[attr-defined]
@@ -185,15 +194,26 @@ def _check_order(model: Model, ops: list[Op]) -> list[str]:
     return problems
 
 
+def _is_serializable(request: Message) -> bool:
+    """As in etcd, a transaction is serializable if all its operations are, so also if it has none."""
+    if isinstance(request, TxnRequest):
+        return all(op.request_range.serializable for op in operations(request))
+    return isinstance(request, RangeRequest) and request.serializable
+
+
 def _plain(message: object) -> Message:
     """Return a response without headers."""
     assert isinstance(message, Message)
     copy = type(message)()
     copy.CopyFrom(message)
-    copy.ClearField("header")
-    if isinstance(copy, TxnResponse):
-        for one in copy.responses:
-            which = one.WhichOneof("response")
-            if which is not None:
-                getattr(one, which).ClearField("header")
+    rest = [copy]
+    while rest:
+        response = rest.pop()
+        response.ClearField("header")
+        rest += _inner(response) if isinstance(response, TxnResponse) else []
     return copy
+
+
+def _inner(response: TxnResponse) -> list[Message]:
+    """Return the responses to a transaction's operations."""
+    return [inner for op in response.responses for _, inner in op.ListFields()]

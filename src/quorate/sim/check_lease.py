@@ -3,6 +3,8 @@
 If no client requested a revocation, the lease expired. The leader must then have proposed the revocation in its own
 term, and at least one TTL after both the grant was applied and each acknowledged renewal was sent. The member renews
 after the client has sent the request, so the member's own deadline is later.
+
+The lists that LeaseLeases and LeaseTimeToLive return are checked here too.
 """
 
 from __future__ import annotations
@@ -13,7 +15,9 @@ from quorate.proto.rpc_pb2 import (
     LeaseGrantResponse,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
+    LeaseLeasesResponse,
     LeaseRevokeRequest,
+    LeaseTimeToLiveResponse,
 )
 from quorate.sim.history import Op
 from quorate.sim.model import Applied
@@ -44,9 +48,27 @@ def check_leases(world: World) -> list[str]:
             if asked.ID not in revoked_by_client:
                 problems += _check_expiry(world, entry, asked.ID, granted[asked.ID], mine)
             problems += _check_after(world, entry, mine)
+    problems += _check_lists(world)
     if model.leases:
         problems.append(f"leases that never expired: {', '.join(f'{lease_id:x}' for lease_id in model.leases)}")
     return problems
+
+
+def _check_lists(world: World) -> list[str]:
+    """Check that each list of leases, and each list of a lease's keys, shows the state after some entry."""
+    states = world.model.states
+    lease_lists = {tuple(sorted(state.leases)) for state in states}
+    key_sets = {(lease_id, keys) for state in states for lease_id, (_, keys) in state.leases.items()}
+    key_lists = {(lease_id, *sorted(keys)) for lease_id, keys in key_sets}
+
+    def existed(response: object) -> bool:
+        if isinstance(response, LeaseLeasesResponse):
+            return tuple(sorted(lease.ID for lease in response.leases)) in lease_lists
+        if isinstance(response, LeaseTimeToLiveResponse) and response.grantedTTL:
+            return (response.ID, *response.keys) in key_lists
+        return True
+
+    return [f"this list never existed: {op!r}" for op in world.history.ops if not existed(op.response)]
 
 
 def _check_expiry(
@@ -55,7 +77,7 @@ def _check_expiry(
     problems = []
     proposed_ns = world.observer.appended.get((entry.index, entry.term), entry.when_ns)
     leader = world.observer.leaders.get(entry.term, "")
-    proposer = entry.request_id >> 48
+    proposer = entry.header.ID >> 48
     if leader and world.nodes[leader].member_id & 0xFFFF != proposer:
         problems.append(f"lease {lease_id:x} was expired (entry {entry.index}) by a member other than leader {leader}")
     granted_ns, ttl_s = granted

@@ -13,9 +13,10 @@ from itertools import groupby
 
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import WatchCreateRequest
+from quorate.sim.auth_model import within
 from quorate.sim.history import History, Received, Watched
-from quorate.sim.model import Model, within
-from quorate.sim.watchers import Stream
+from quorate.sim.model import Model
+from quorate.sim.workload.watchers import Stream
 
 
 def check_watches(model: Model, history: History, streams: list[Stream], members: list[str]) -> list[str]:

@@ -5,32 +5,29 @@
 
 Values are unique, so a value identifies its write. A call that times out has an unknown outcome. Calls are never
 retried, because a retry would be another write.
+
+A client is root by its certificate, unless it is given another user. If a client with a password finds its token
+refused, it logs in again at any member, and all clients of that user continue with the new token.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from quorate.base.units import MILLISECOND, SECOND
+from quorate.base.units import MILLISECOND
+from quorate.errors import AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, USER_EMPTY
 from quorate.proto import rpc_pb2
 from quorate.proto.rpc_pb2 import (
-    CompactionRequest,
-    Compare,
+    AuthenticateRequest,
+    AuthenticateResponse,
     DeleteRangeRequest,
-    LeaseGrantRequest,
-    LeaseKeepAliveRequest,
-    LeaseRevokeRequest,
-    LeaseTimeToLiveRequest,
     PutRequest,
-    RangeRequest,
-    RangeResponse,
-    RequestOp,
-    TxnRequest,
 )
+from quorate.sim.auth_model import ROOT
 from quorate.sim.calls import Rpc
 from quorate.sim.history import Op
 from quorate.sim.node import Node
@@ -39,9 +36,13 @@ from quorate.sim.world import World
 Script = Generator["int | Op", None, None]
 
 _REST_NS = 200 * MILLISECOND
+_LOGIN_NS = 300 * MILLISECOND
 PREFIX = b"k"
 PREFIX_END = b"l"
 LEASED = b"z"
+LEASED_END = b"{"
+PASSWORD = "secret"
+_TOKEN_ERRORS = (USER_EMPTY, INVALID_AUTH_TOKEN, AUTH_OLD_REVISION)
 
 _METHODS = {
     method.input_type.name: (f"/{service.full_name}/{method.name}".encode(), GetMessageClass(method.output_type))
@@ -89,6 +90,9 @@ class Client:
         self.pinned = pinned
         self.serial = 0
         self.seen_rev = 1
+        self.user = ROOT
+        self.has_certificate = True  # otherwise it has a password
+        self._login: Op | None = None
 
     def node(self) -> Node:
         """Choose the member to call."""
@@ -97,7 +101,24 @@ class Client:
             return pinned
         nodes = [node for node in self.world.nodes.values() if not node.gone]
         living = [node for node in nodes if node.alive and node.server is not None]
+        if living and self.rng.random() < self.world.plan.lagging_share:
+            return min(living, key=lambda node: node.member()[0].applier.applied_index)
         return self.rng.choice(living or nodes)
+
+    def rpc(self, path: bytes) -> Rpc:
+        """Return a call with this client's credentials."""
+        rpc = Rpc(self.world, self.name, path)
+        if self.has_certificate:
+            rpc.common_name = self.user
+        elif self.user in self.world.tokens:
+            rpc.headers[b"token"] = self.world.tokens[self.user]
+        return rpc
+
+    def _log_in(self) -> None:
+        if self._login is None or self._login.done:
+            nodes = [node for node in self.world.nodes.values() if not node.gone]
+            request = AuthenticateRequest(name=self.user, password=PASSWORD)
+            self._login = self.call(request, self.rng.choice(nodes), _LOGIN_NS)
 
     def value(self) -> bytes:
         """Return a unique value."""
@@ -118,7 +139,7 @@ class Client:
         op = Op(self.name, node.name, request, world.clock.now_ns)
         world.history.ops.append(op)
         path, answer = _METHODS[request.DESCRIPTOR.name]
-        rpc = Rpc(world, self.name, path)
+        rpc = self.rpc(path)
         rpc.headers.update(headers or {})
 
         def end() -> None:
@@ -127,6 +148,10 @@ class Client:
             if rpc.error is None and rpc.response is not None:
                 op.response = answer.FromString(rpc.response)
                 self.seen_rev = max(self.seen_rev, op.rev)
+            if isinstance(op.response, AuthenticateResponse):
+                world.tokens[self.user] = op.response.token.encode()
+            elif op.error in _TOKEN_ERRORS and not self.has_certificate:
+                self._log_in()
             if op.then is not None:
                 op.then()
 
@@ -140,125 +165,3 @@ class Client:
 
     def delete(self, key: bytes, end: bytes = b"") -> DeleteRangeRequest:
         return DeleteRangeRequest(key=key, range_end=end, prev_kv=self.rng.random() < 0.3)
-
-
-def put_op(key: bytes, value: bytes, lease: int = 0) -> RequestOp:
-    """Return a put within a transaction."""
-    return RequestOp(request_put=PutRequest(key=key, value=value, lease=lease))
-
-
-def get_op(key: bytes, end: bytes = b"") -> RequestOp:
-    """Return a read within a transaction."""
-    return RequestOp(request_range=RangeRequest(key=key, range_end=end))
-
-
-def kv_script(client: Client) -> Script:
-    """Put, read, list, delete, compare and swap, for ever."""
-    rng, world = client.rng, client.world
-    mods: dict[bytes, int] = {}
-    requests: list[tuple[int, Callable[[], Message]]] = [
-        (rng.randrange(1, 40), lambda: client.put(client.key())),
-        (rng.randrange(0, 12), lambda: client.delete(client.key())),
-        (rng.randrange(0, 3), lambda: client.delete(PREFIX, PREFIX_END)),
-        (rng.randrange(1, 20), lambda: _one(client)),
-        (rng.randrange(0, 10), lambda: _list(client)),
-        (rng.randrange(0, 4), lambda: _old(client)),
-        (rng.randrange(0, 15), lambda: _swap(client, mods)),
-        (rng.randrange(0, 8), lambda: _several(client)),
-        (rng.randrange(0, 4), lambda: _look(client)),
-    ]
-    weights = [weight for weight, _ in requests]
-    while world.active:
-        op = client.call(rng.choices(requests, weights)[0][1]())
-        yield op
-        if isinstance(op.response, RangeResponse):
-            mods.update((kv.key, kv.mod_revision) for kv in op.response.kvs)
-        yield 1 + int(rng.expovariate(1 / world.plan.think_ns))
-
-
-def _one(client: Client) -> RangeRequest:
-    return RangeRequest(key=client.key(), serializable=client.rng.random() < 0.3)
-
-
-def _list(client: Client) -> RangeRequest:
-    rng = client.rng
-    form = rng.randrange(4)
-    return RangeRequest(
-        key=PREFIX,
-        range_end=PREFIX_END,
-        serializable=rng.random() < 0.3,
-        limit=rng.randrange(1, 5) if form == 1 else 0,
-        keys_only=form == 2,
-        count_only=form == 3,
-    )
-
-
-def _old(client: Client) -> RangeRequest:
-    rev = max(1, client.seen_rev - client.rng.randrange(-2, 60))
-    return RangeRequest(key=PREFIX, range_end=PREFIX_END, revision=rev, limit=5, serializable=client.rng.random() < 0.5)
-
-
-def _swap(client: Client, mods: dict[bytes, int]) -> TxnRequest:
-    key = client.key()
-    compare = Compare(key=key, target=Compare.MOD, result=Compare.EQUAL, mod_revision=mods.get(key, 0))
-    return TxnRequest(compare=[compare], success=[put_op(key, client.value())], failure=[get_op(key)])
-
-
-def _several(client: Client) -> TxnRequest:
-    rng = client.rng
-    keys = sorted({client.key() for _ in range(4)})
-    ops = [put_op(key, client.value()) for key in keys]
-    extra = RequestOp(request_delete_range=DeleteRangeRequest(key=PREFIX + b"~", range_end=PREFIX_END))
-    compare = Compare(key=client.key(), target=Compare.VERSION, result=Compare.GREATER, version=rng.randrange(3))
-    other = RequestOp(request_delete_range=DeleteRangeRequest(key=client.key(), prev_kv=True))
-    return TxnRequest(
-        compare=[compare],
-        success=[*ops, get_op(PREFIX, PREFIX_END), extra],
-        failure=[get_op(client.key()), other, put_op(PREFIX + b"~", client.value())],
-    )
-
-
-def _look(client: Client) -> TxnRequest:
-    compare = Compare(key=client.key(), target=Compare.CREATE, result=Compare.LESS, create_revision=client.seen_rev)
-    return TxnRequest(compare=[compare], success=[get_op(client.key())], failure=[get_op(PREFIX, PREFIX_END)])
-
-
-def compact_script(client: Client) -> Script:
-    """Compact at random intervals, sometimes at a compacted or future revision."""
-    rng, world = client.rng, client.world
-    last = 1
-    while world.active:
-        yield int(rng.uniform(0.2, 2.0) * SECOND)
-        yield client.call(RangeRequest(key=PREFIX, count_only=True))
-        rev = rng.randrange(last, max(last + 1, client.seen_rev + 3))
-        op = client.call(CompactionRequest(revision=rev, physical=rng.random() < 0.3))
-        yield op
-        if op.response is not None:
-            last = rev
-
-
-def lease_script(client: Client) -> Script:
-    """Grant, attach, keep alive, and then revoke or abandon."""
-    rng, world = client.rng, client.world
-    while world.active:
-        lease_id = rng.getrandbits(62) + 1
-        grant = client.call(LeaseGrantRequest(ID=lease_id, TTL=rng.randrange(1, 5)))
-        yield grant
-        if grant.response is None:
-            yield 100 * MILLISECOND
-            continue
-        ttl_s = int(grant.response.TTL)  # type: ignore[attr-defined]
-        for number in range(rng.randrange(3)):
-            yield client.call(client.put(b"%s%x.%d" % (LEASED, lease_id, number), lease_id))
-        if rng.random() < 0.4:
-            yield client.call(client.put(client.key(), lease_id))
-        for _ in range(rng.randrange(6)):
-            yield int(ttl_s * rng.uniform(0.2, 0.9) * SECOND)
-            yield client.call(LeaseKeepAliveRequest(ID=lease_id))
-            if rng.random() < 0.2:
-                yield client.call(LeaseTimeToLiveRequest(ID=lease_id, keys=True))
-        if rng.random() < 0.4:
-            yield client.call(LeaseRevokeRequest(ID=lease_id))
-            if rng.random() < 0.5:
-                yield client.call(LeaseKeepAliveRequest(ID=lease_id))
-        yield int(rng.uniform(0.05, 1.0) * SECOND)

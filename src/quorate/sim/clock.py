@@ -22,6 +22,7 @@ from typing import Final
 
 from quorate.base.units import MICROSECOND, SECOND
 from quorate.interfaces import Loop, Timer
+from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import PowerCut
 
 EPOCH_NS: Final = 1_700_000_000 * SECOND
@@ -95,6 +96,7 @@ class NodeLoop(Loop):
         self.wall_offset_ns = 0
         self.event_ns = 20 * MICROSECOND
         self.job_wait_ns: Callable[[], int] = int  # nothing
+        self.thresholds = Thresholds()
         self.dead = False
         self.paused = False
         self.after_event: Callable[[], None] | None = None
@@ -202,6 +204,7 @@ class NodeLoop(Loop):
         self._plan_wake()
 
     def _run(self, call: Callable[[], None]) -> None:
+        outer = use_thresholds(self.thresholds)
         try:
             call()
             if self.after_event is not None and not self.dead:
@@ -210,6 +213,8 @@ class NodeLoop(Loop):
             # As in the production runtime, an unhandled exception ends the process.
             self.die()
             self._on_stop(error)
+        finally:
+            use_thresholds(outer)
 
     def _run_soon(self) -> None:
         calls = self._soon
@@ -234,12 +239,14 @@ class NodeLoop(Loop):
         """Run a job as a worker does."""
         self._in_worker = True
         self._worker_ns = 0
+        outer = use_thresholds(self.thresholds)
         try:
             return job(), None
         except Exception as error:
             return None, error
         finally:
             self._in_worker = False
+            use_thresholds(outer)
 
 
 class Worker:

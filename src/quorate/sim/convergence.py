@@ -1,10 +1,10 @@
 """Convergence checks: with all faults healed and the clients paused, all members must reach the same state.
 
     heal -> wait until all members are running, have the same applied index, and have finished all long reads
-         -> compare their data, leases, alarms and versions
+         -> compare their hashes and versions, and their state with the model
 
-A run checks this between faults and at its end. `observer` compares membership after every event-loop iteration; this
-module compares what requires reading all the data.
+A run checks this between faults and at its end. `observer` compares members with the model while they run; this module
+compares what requires reading their whole history.
 """
 
 from __future__ import annotations
@@ -52,11 +52,8 @@ def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
     def answered(node: Node, found: int, rev: int, compact_rev: int) -> None:
         """Take a member's hash, and with it the rest of its state."""
         if (components := node.components) is not None:
-            leases = tuple(
-                sorted((each.id, each.ttl_s, tuple(sorted(each.keys))) for each in components.lessor.leases())
-            )
-            alarms = tuple(components.alarms.list())
-            states[node.name] = (f"{found:08x}", rev, compact_rev, str(components.cluster.version), alarms, leases)
+            world.observer.compare_state(node)
+            states[node.name] = (f"{found:08x}", rev, compact_rev, str(components.cluster.version))
 
     for node in members:
         assert node.components is not None

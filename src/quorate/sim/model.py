@@ -4,17 +4,22 @@ A run has one model. It applies committed entries in order and keeps every versi
 revision, and all responses. The checkers use it to find what a client should have seen. It shares no logic with the
 server.
 
-Not modeled: auth, nested transactions, ignore_value, ignore_lease, and reads at old revisions inside transactions.
+Not modeled: compares of values, leases or ranges, and reads at old revisions inside transactions.
+Users and roles are in `auth_model`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from operator import eq, gt, lt, ne
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from operator import attrgetter, eq, gt, lt, ne
 
-from quorate.errors import COMPACTED, FUTURE_REV, LEASE_EXIST, LEASE_NOT_FOUND, NO_SPACE, RpcError
+from quorate.errors import COMPACTED, FUTURE_REV, KEY_NOT_FOUND, LEASE_EXIST, LEASE_NOT_FOUND, NO_SPACE, RpcError
+from quorate.proto.auth_pb2 import Permission
 from quorate.proto.kv_pb2 import Event, KeyValue
-from quorate.proto.raft_internal_pb2 import InternalRaftRequest
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.proto.rpc_pb2 import (
     AlarmRequest,
     CompactionRequest,
@@ -30,22 +35,28 @@ from quorate.proto.rpc_pb2 import (
     PutResponse,
     RangeRequest,
     RangeResponse,
+    RequestOp,
     ResponseOp,
     TxnRequest,
     TxnResponse,
 )
+from quorate.sim.auth_model import CHANGES, Auth, Refused, require, within
 
 _NOSPACE = 1
 _FIELDS = {Compare.VERSION: "version", Compare.CREATE: "create_revision", Compare.MOD: "mod_revision"}
+_SORT_FIELDS = {RangeRequest.KEY: "key", RangeRequest.MOD: "mod_revision", RangeRequest.VALUE: "value"}
 _RESULTS = {Compare.EQUAL: eq, Compare.NOT_EQUAL: ne, Compare.GREATER: gt, Compare.LESS: lt}
 
 
-class Refused(Exception):  # noqa: N818
-    """The entry had no effect; its answer is this error."""
+@dataclass(frozen=True)
+class State:
+    """The replicated state after one entry. The keys are those of the model at `rev`."""
 
-    def __init__(self, error: RpcError) -> None:
-        super().__init__(error.text)
-        self.error = error
+    rev: int
+    compact_rev: int
+    leases: dict[int, tuple[int, frozenset[bytes]]]  # by ID: TTL and keys
+    alarms: frozenset[tuple[int, int]]
+    auth: Auth
 
 
 class Applied:
@@ -55,7 +66,7 @@ class Applied:
         self.index = index
         self.term = term
         self.when_ns = when_ns  # when any member first applied it
-        self.request_id = internal.header.ID
+        self.header = internal.header
         requests = [message for field, message in internal.ListFields() if field.name != "header"]
         self.request: object = requests[0] if requests else None  # None: a new leader's entry, or a change of members
         self.response: object = None
@@ -77,7 +88,9 @@ class Model:
         self.lease_of: dict[bytes, int] = {}
         self.alarms: dict[tuple[int, int], None] = {}
         self.compactions: list[tuple[int, int]] = []  # (revision, when it was first applied)
-        self.states: dict[int, tuple[int, int, int]] = {0: (1, -1, 0)}  # by index: rev, compact_rev, number of leases
+        self.auth = Auth()
+        self.states = [self._state()]  # by index
+        self._caller = RequestHeader()
         self._min_ttl_s = min_ttl_s
         self._events: list[Event] = []
 
@@ -88,6 +101,7 @@ class Model:
         applied = Applied(index, term, InternalRaftRequest.FromString(data if normal else b""), when_ns)
         self.index = index
         self._events = []
+        self._caller = applied.header
         try:
             applied.response = self._execute(applied.request, when_ns)
         except Refused as refused:
@@ -97,13 +111,18 @@ class Model:
             self.events[self.rev] = self._events
             self.by_rev[self.rev] = applied
         self.entries.append(applied)
-        self.states[index] = (self.rev, self.compact_rev, len(self.leases))
+        self.states.append(self._state())
         return applied
+
+    def _state(self) -> State:
+        leases = {lease_id: (ttl_s, frozenset(keys)) for lease_id, (ttl_s, keys) in self.leases.items()}
+        return State(self.rev, self.compact_rev, leases, frozenset(self.alarms), self.auth)
 
     def _execute(self, request: object, when_ns: int) -> object:
         if isinstance(request, PutRequest):
             return self._put_alone(request)
         if isinstance(request, DeleteRangeRequest):
+            self._permit(RequestOp(request_delete_range=request))
             return self._delete(request)
         if isinstance(request, TxnRequest):
             return self._txn(request)
@@ -115,6 +134,8 @@ class Model:
             return self._compact(request, when_ns)
         if isinstance(request, AlarmRequest):
             self._alarm(request)
+        if isinstance(request, CHANGES):
+            self.auth = self.auth.after(self._caller, request)
         return None
 
     def _check_space(self) -> None:
@@ -123,9 +144,14 @@ class Model:
 
     def _put_alone(self, request: PutRequest) -> PutResponse:
         self._check_space()
-        if request.lease and request.lease not in self.leases:
-            raise Refused(LEASE_NOT_FOUND)
+        self._permit(RequestOp(request_put=request))
+        self._check_put(request)
         return self._put(request)
+
+    def _check_put(self, request: PutRequest) -> None:
+        require(not request.lease or request.lease in self.leases, LEASE_NOT_FOUND)
+        if request.ignore_value or request.ignore_lease:
+            require(self.get(request.key, self.rev) is not None, KEY_NOT_FOUND)
 
     def _put(self, request: PutRequest) -> PutResponse:
         now = self.rev + 1
@@ -135,23 +161,23 @@ class Model:
             response.prev_kv.CopyFrom(before)
         kv = KeyValue(
             key=request.key,
-            value=request.value,
+            value=before.value if before and request.ignore_value else request.value,
             mod_revision=now,
             create_revision=now if before is None else before.create_revision,
             version=1 if before is None else before.version + 1,
-            lease=request.lease,
+            lease=before.lease if before and request.ignore_lease else request.lease,
         )
         self._detach(request.key)
-        if request.lease:
-            self.leases[request.lease][1][request.key] = None
-            self.lease_of[request.key] = request.lease
+        if kv.lease:
+            self.leases[kv.lease][1][kv.key] = None
+            self.lease_of[kv.key] = kv.lease
         self._set(request.key, kv)
         self._events.append(Event(type=Event.PUT, kv=kv, prev_kv=before))
         return response
 
     def _delete(self, request: DeleteRangeRequest) -> DeleteRangeResponse:
         now = self.rev + 1
-        found = self._select(request.key, request.range_end, now)
+        found = self.select(request.key, request.range_end, now)
         response = DeleteRangeResponse(deleted=len(found), prev_kvs=found if request.prev_kv else [])
         for kv in found:
             self._detach(kv.key)
@@ -171,23 +197,47 @@ class Model:
         versions.append((self.rev + 1, kv))
 
     def _txn(self, request: TxnRequest) -> TxnResponse:
-        if any(op.HasField("request_put") for op in [*request.success, *request.failure]):
+        ops = list(operations(request))
+        if any(op.HasField("request_put") for op in ops):
             self._check_space()
-        succeeded = all(holds(compare, self.get(compare.key, self.rev)) for compare in request.compare)
-        ops = request.success if succeeded else request.failure
-        for op in ops:
-            if op.HasField("request_put") and op.request_put.lease and op.request_put.lease not in self.leases:
-                raise Refused(LEASE_NOT_FOUND)
-        response = TxnResponse(succeeded=succeeded)
-        for op in ops:
-            if op.HasField("request_put"):
-                response.responses.append(ResponseOp(response_put=self._put(op.request_put)))
-            elif op.HasField("request_delete_range"):
-                response.responses.append(ResponseOp(response_delete_range=self._delete(op.request_delete_range)))
-            else:
-                answer = self.range(op.request_range, self.rev + 1)
-                response.responses.append(ResponseOp(response_range=answer))
-        return response
+        for op in [RequestOp(request_txn=request), *ops]:
+            self._permit(op)
+        self.walk(request, self.rev, self._check_op)
+        return self.walk(request, self.rev, self._execute_op)
+
+    def _check_op(self, op: RequestOp) -> ResponseOp:
+        if op.HasField("request_put"):
+            self._check_put(op.request_put)
+        return ResponseOp()
+
+    def _execute_op(self, op: RequestOp) -> ResponseOp:
+        if op.HasField("request_put"):
+            return ResponseOp(response_put=self._put(op.request_put))
+        if op.HasField("request_delete_range"):
+            return ResponseOp(response_delete_range=self._delete(op.request_delete_range))
+        return ResponseOp(response_range=self.range(op.request_range, self.rev + 1))
+
+    def _permit(self, op: RequestOp) -> None:
+        """Check the caller's permissions for one operation, but not for the operations nested in it."""
+        check = partial(self.auth.check, self._caller)
+        if op.HasField("request_put"):
+            check(Permission.WRITE, op.request_put.key)
+            self._permit_lease(op.request_put.lease)
+            if op.request_put.prev_kv:
+                check(Permission.READ, op.request_put.key)
+        elif op.HasField("request_delete_range"):
+            delete = op.request_delete_range
+            for kind in (Permission.WRITE, Permission.READ) if delete.prev_kv else (Permission.WRITE,):
+                check(kind, delete.key, delete.range_end)
+        elif op.HasField("request_range"):
+            check(Permission.READ, op.request_range.key, op.request_range.range_end)
+        for compare in op.request_txn.compare:
+            check(Permission.READ, compare.key)
+
+    def _permit_lease(self, lease_id: int) -> None:
+        if lease_id in self.leases and not self.auth.is_admin(self._caller):
+            for key in self.leases[lease_id][1]:
+                self.auth.check(self._caller, Permission.WRITE, key)
 
     def _grant(self, request: LeaseGrantRequest) -> LeaseGrantResponse:
         self._check_space()
@@ -198,6 +248,7 @@ class Model:
         return LeaseGrantResponse(ID=request.ID, TTL=ttl_s)
 
     def _revoke(self, request: LeaseRevokeRequest) -> LeaseRevokeResponse:
+        self._permit_lease(request.ID)
         if request.ID not in self.leases:
             raise Refused(LEASE_NOT_FOUND)
         for key in sorted(self.leases[request.ID][1]):
@@ -230,16 +281,27 @@ class Model:
         place = bisect_right(versions, rev, key=lambda version: version[0])
         return versions[place - 1][1] if place else None
 
-    def _select(self, key: bytes, end: bytes, rev: int) -> list[KeyValue]:
+    def select(self, key: bytes, end: bytes, rev: int) -> list[KeyValue]:
         found = (self.get(one, rev) for one in sorted(self.versions) if within(one, key, end))
         return [kv for kv in found if kv is not None]
 
+    def walk(self, request: TxnRequest, rev: int, execute: Callable[[RequestOp], ResponseOp]) -> TxnResponse:
+        """Evaluate a transaction's compares at `rev`, nested ones too, and execute the operations that they choose."""
+        response = TxnResponse(succeeded=all(_holds(each, self.get(each.key, rev)) for each in request.compare))
+        for op in request.success if response.succeeded else request.failure:
+            if op.HasField("request_txn"):
+                response.responses.append(ResponseOp(response_txn=self.walk(op.request_txn, rev, execute)))
+            else:
+                response.responses.append(execute(op))
+        return response
+
     def range(self, request: RangeRequest, rev: int) -> RangeResponse:
-        """Return a range's response at a revision. The supported options are limit, keys_only and count_only."""
-        found = self._select(request.key, request.range_end, rev)
+        """Return a range's response at a revision. Revision filters are not supported."""
+        found = self.select(request.key, request.range_end, rev)
         response = RangeResponse(count=len(found))
         if request.count_only:
             return response
+        found.sort(key=attrgetter(_SORT_FIELDS[request.sort_target]), reverse=request.sort_order == request.DESCEND)
         if request.limit and len(found) > request.limit:
             response.more = True
             found = found[: request.limit]
@@ -251,14 +313,14 @@ class Model:
         return response
 
 
-def holds(compare: Compare, kv: KeyValue | None) -> bool:
+def _holds(compare: Compare, kv: KeyValue | None) -> bool:
     """Return whether a compare of one key is true."""
     field = _FIELDS[compare.target]
     return bool(_RESULTS[compare.result](getattr(kv or KeyValue(), field), getattr(compare, field)))
 
 
-def within(key: bytes, start: bytes, end: bytes) -> bool:
-    """Return whether a key lies in a range."""
-    if not end:
-        return key == start
-    return start <= key and (end == b"\0" or key < end)
+def operations(request: TxnRequest) -> Iterator[RequestOp]:
+    """Yield the operations of both branches, each nested transaction followed by its own."""
+    for op in [*request.success, *request.failure]:
+        yield op
+        yield from operations(op.request_txn) if op.HasField("request_txn") else ()

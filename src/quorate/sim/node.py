@@ -18,6 +18,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.sim.clock import NodeLoop
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.sim.environment import Environment, Violation
+from quorate.sim.tuning import draw_thresholds
 from quorate.wire.rpc import Router
 
 _STOP_NS: Final = 20_000 * MILLISECOND  # a stop that takes longer has failed
@@ -114,6 +115,8 @@ class Node:
         self.booted_ns = environment.clock.now_ns
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
         self.loop.event_ns = environment.plan.event_ns
+        if environment.plan.small_share:
+            self.loop.thresholds = draw_thresholds(self.rng, environment.plan.small_share)
         self.loop.job_wait_ns = self._job_wait_ns
         self.loop.after_event = self._look
         self.disk.loop = self.loop

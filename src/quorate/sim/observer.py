@@ -9,8 +9,9 @@
 - Raft's configuration and the cluster's member list both match the applied entries.
 - Autopilot never defragments two members at once. Clients' own defragmentations may overlap with anything.
 
-The first member to apply an entry feeds it to the model and the membership. Each member's revision, compacted revision,
-lease count and members are compared with these, which detects entries that were applied twice or skipped.
+The first member to apply an entry feeds it to the model and the membership. Each member's revisions, lease count and
+members are compared with these after every batch of entries. Its whole state is compared after a start, after a
+snapshot, and after a sample of the batches.
 """
 
 from __future__ import annotations
@@ -27,11 +28,13 @@ from quorate.sim.disk import SimDisk
 from quorate.sim.environment import Environment, Violation
 from quorate.sim.membership import Configuration
 from quorate.sim.node import Node
+from quorate.sim.state import difference, quick_difference
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
 
 _DURABLE_GAP_NS: Final = 2 * SECOND
+_THOROUGH_SHARE: Final = 0.05
 _WAL_DIR: Final = "d/member/wal"
 
 
@@ -76,6 +79,7 @@ class Observer:
         self.committed: list[tuple[int, int]] = [(0, 0)]  # by index: (term, CRC)
         self.commit = 0
         self.durable_checks = 0
+        self.state_checks = 0
         self._durable_next_ns = 0
         self.snapshots_installed = 0
         self._journals: list[Journal] = []  # of every process
@@ -103,11 +107,8 @@ class Observer:
             raise Violation(
                 f"{node.name} acknowledged entry {acked} in term {state.term} but restarted with {storage.last_index()}"
             )
-        index = server.applier.consistent_index
-        expected = self.model.states.get(index)
-        rev = components.store.current_rev
-        if expected is not None and rev != expected[0]:
-            raise Violation(f"{node.name} restarted at index {index} with revision {rev}, not {expected[0]}")
+        if server.applier.consistent_index <= self.model.index:
+            self.compare_state(node)
         seen.applied = storage.snapshot().index
         self._check_members(node, seen.applied)
         self.look(node)
@@ -222,7 +223,8 @@ class Observer:
             raise Violation(f"{node.name}: applied index went from {seen.applied} to {applied}")
         storage = components.raft_storage
         low = seen.applied + 1
-        if low < storage.first_index():
+        installed = low < storage.first_index()
+        if installed:
             low = storage.first_index()
             self.snapshots_installed += 1
         seen.applied = applied
@@ -235,7 +237,7 @@ class Observer:
         seen.consistent = consistent
         self._check_members(node, applied)
         if applied == consistent:  # otherwise it is replaying entries that its database already has
-            self._compare_state(node, applied)
+            self.compare_state(node, installed or self.rng.random() < _THOROUGH_SHARE)
 
     def _check_members(self, node: Node, applied: int) -> None:
         """Compare raft's configuration, and the members that the state names, with what the log says."""
@@ -271,12 +273,17 @@ class Observer:
         elif self.committed[index] != (entry.term, crc):
             raise Violation(f"{node.name} applied a different entry {index} (term {entry.term}) than other members")
 
-    def _compare_state(self, node: Node, index: int) -> None:
-        components = node.member()[1]
-        state = (components.store.current_rev, components.store.compact_rev, len(components.lessor.leases()))
-        expected = self.model.states[index]
-        if state != expected:
-            raise Violation(f"{node.name} at index {index}: revision, compaction, leases {state}, should be {expected}")
+    def compare_state(self, node: Node, thorough: bool = True) -> None:
+        """Compare a member with the model at the last entry that its database has."""
+        server = node.member()[0]
+        index = server.applier.consistent_index
+        if thorough and server.applier.machine.unfinished is None:
+            self.state_checks += 1
+            problem = difference(self.model, server)
+        else:
+            problem = quick_difference(self.model, server)
+        if problem:
+            raise Violation(f"{node.name} at index {index}: {problem}")
 
     def _note_commit(self, node: Node, commit: int) -> None:
         self.commit = commit

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from quorate.auth.password import MIN_COST
 from quorate.base.units import MICROSECOND, MILLISECOND, SECOND
 from quorate.mvcc.store import StoreOptions
 from quorate.server.shared.config import ServerConfig
@@ -23,6 +24,7 @@ _FAILOVER: Final = ("kill-leader", "refuse", "reset")
 NEMESES: Final = (*_GENERAL, *_FAILOVER)
 """The kinds of faults, which `faults` implements."""
 
+JWT_KEY_FILE: Final = "jwt.key"
 MAX_LEARNERS: Final = 2
 RANGE_PART_ROWS: Final = 3  # small, so that range reads take many time slices
 WRITE_PART_KEYS: Final = 2  # likewise for range deletes and transactions
@@ -84,6 +86,22 @@ class Plan:
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
+        self.lagging_share = rng.choice((0.0, 0.1, 0.4))  # of the calls that seek the member that is furthest behind
+        self.small_share = 0.0  # of each process's thresholds; see `tuning`
+        self.tokens = ""  # "simple" or "jwt"; "" leaves authentication disabled
+        self.token_ttl_s = 300
+        self.auth_gap_ns = 0  # the average time between changes of users and roles
+
+    def use_small_thresholds(self) -> None:
+        """Give each process its own thresholds, and empty its caches at random."""
+        self.small_share = random.Random(f"{self.seed}/thresholds").choice((0.1, 0.3, 0.7))
+
+    def use_auth(self) -> None:
+        """Enable authentication, with users and roles that keep changing."""
+        rng = random.Random(f"{self.seed}/auth")
+        self.tokens = rng.choice(("simple", "jwt", "jwt"))
+        self.token_ttl_s = rng.choice((3, 300))
+        self.auth_gap_ns = rng.choice((200, 500, 2_000)) * MILLISECOND
 
     def use_autopilot(self) -> None:
         """Turn autopilot on, with quotas that the workload fills within seconds, and slow defragmentations."""
@@ -96,6 +114,7 @@ class Plan:
         self.compacting = self.compacting and rng.random() < 0.4
 
     def server_config(self, name: str) -> ServerConfig:
+        jwt = f"jwt,sign-method=HS256,priv-key={JWT_KEY_FILE},ttl={self.token_ttl_s}s"
         return ServerConfig(
             name=name,
             data_dir="d",
@@ -116,6 +135,10 @@ class Plan:
             range_part_rows=RANGE_PART_ROWS,
             write_part_keys=WRITE_PART_KEYS,
             watch_step_cost=WATCH_STEP_COST,
+            auth_token=jwt if self.tokens == "jwt" else "simple",
+            auth_token_ttl_s=self.token_ttl_s,
+            bcrypt_cost=MIN_COST,
+            client_cert_auth=True,
             autopilot=self.autopilot,
             autopilot_keep_ns=AUTOPILOT_KEEP_NS,
         )
@@ -149,6 +172,8 @@ class Plan:
             f"tick {self.tick_ns // MILLISECOND} ms, "
             f"snapshot {self.snapshot_count}{'~' if self.snapshot_counts_vary else ''}/{self.catchup_entries}, "
             f"{links}, sync {self.sync_ns // MICROSECOND} us"
+            f"{f', {self.tokens} tokens' if self.tokens else ''}"
+            f"{f', {self.small_share:.0%} small thresholds' if self.small_share else ''}"
             f"{f', autopilot with quotas {self.quotas}' if self.autopilot else ''}"
         )
 

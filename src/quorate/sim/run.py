@@ -5,26 +5,32 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import PERMISSION_DENIED_ERROR
 from quorate.membership.cluster import Cluster
-from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, LeaseKeepAliveRequest, PutRequest
+from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthenticateResponse, LeaseKeepAliveRequest, PutRequest
 from quorate.server.shared.config import DEFAULT_QUOTA_BYTES
-from quorate.sim.admin import admin_script, hash_script
 from quorate.sim.boot import boot
 from quorate.sim.check_end import check_end
 from quorate.sim.check_kv import check_kv
 from quorate.sim.check_lease import check_leases
 from quorate.sim.check_watch import check_watches
-from quorate.sim.clients import Client, Task, compact_script, kv_script, lease_script
+from quorate.sim.clients import Client, Script, Task
 from quorate.sim.convergence import become_equal
 from quorate.sim.environment import Violation
 from quorate.sim.faults import Nemesis
 from quorate.sim.network import LinkFaults
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
-from quorate.sim.watchers import Stream, watch_script
+from quorate.sim.tuning import empty_a_cache
+from quorate.sim.workload.admin import admin_script, hash_script
+from quorate.sim.workload.auth import USERS, auth_script, set_up_script
+from quorate.sim.workload.keys import compact_script, kv_script
+from quorate.sim.workload.leases import lease_script
+from quorate.sim.workload.watchers import Stream, watch_script
 from quorate.sim.world import World
 
 _CONVERGE_NS: Final = 60 * SECOND
+_CACHE_GAP_NS: Final = 500 * MILLISECOND
 _DRAIN_NS: Final = 2 * SECOND  # time for messages in flight to arrive
 _EXPIRY_NS: Final = 30 * SECOND  # time for abandoned leases to expire
 
@@ -43,6 +49,11 @@ class Run(World):
         self.say(f"seed {plan.seed}: {plan.describe()}")
         self.start_members()
         self.clock.run_until(self.clock.now_ns + 2 * SECOND)
+        if plan.tokens:
+            Task(self, set_up_script(Client(self, "installer", None)))
+            self.wait(_CONVERGE_NS, lambda: self.model.auth.enabled)
+        if plan.small_share:
+            Task(self, self._empty_caches())
         self._start_clients()
         Task(self, self.nemesis.script(), rests=False)
         Task(self, self.nemesis.supervise(), rests=False)
@@ -71,15 +82,31 @@ class Run(World):
             self.client_names.append(name)
             return made
 
+        def user(name: str) -> Client:
+            made = client(name)
+            if plan.tokens:
+                made.user, made.has_certificate = rng.choice((*USERS, *USERS, made.user)), rng.random() < 0.25
+            return made
+
         for number in range(plan.kv_clients):
-            Task(self, kv_script(client(f"kv{number}")))
+            Task(self, kv_script(user(f"kv{number}")))
         for number in range(plan.lease_clients):
-            Task(self, lease_script(client(f"lease{number}")))
+            Task(self, lease_script(user(f"lease{number}")))
         for number in range(plan.watch_clients):
             Task(self, watch_script(client(f"watch{number}"), self.streams))
         if plan.compacting:
             Task(self, compact_script(client("compactor")))
         Task(self, admin_script(client("admin")))
+        if plan.tokens:
+            Task(self, auth_script(Client(self, "security", None), user("intruder")))
+
+    def _empty_caches(self) -> Script:
+        rng = self.stream("caches")
+        while self.active:
+            yield 1 + int(rng.expovariate(1 / _CACHE_GAP_NS))
+            server = rng.choice(list(self.nodes.values())).server
+            if server is not None:
+                empty_a_cache(server, rng)
 
     # -- Liveness
 
@@ -189,6 +216,11 @@ class Run(World):
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,
             "quiet periods": self.nemesis.quiet_periods,
+            "auth changes": self.model.auth.revision - 1,
+            "logins": sum(isinstance(op.response, AuthenticateResponse) for op in history.ops),
+            "writes of ordinary users": sum(entry.header.username in USERS for entry in self.model.by_rev.values()),
+            "forbidden entries": sum(entry.error is PERMISSION_DENIED_ERROR for entry in self.model.entries),
+            "state checks": observer.state_checks,
             "durability checks": observer.durable_checks,
             "faults": sum(self.nemesis.counts.values()),
             **observer.autopilot_counts(),

@@ -8,7 +8,7 @@ from quorate.base.units import MILLISECOND
 from quorate.sim.environment import Environment
 from quorate.sim.node import Node
 from quorate.sim.observer import Observer
-from quorate.sim.plan import Plan
+from quorate.sim.plan import JWT_KEY_FILE, Plan
 
 
 class World(Environment):
@@ -21,6 +21,7 @@ class World(Environment):
         self.member_names: dict[int, str] = {}
         self.observer = Observer(self, self.nodes, self.member_names)
         self.client_names: list[str] = []
+        self.tokens: dict[str, bytes] = {}  # the newest of each user
         self.initial: dict[str, list[str]] = {}
         self.active = True  # the workload is running
         self.resting = False  # clients start no new operations
@@ -35,6 +36,7 @@ class World(Environment):
         node.disk.sync_ns = self.plan.sync_ns
         node.disk.stall, node.disk.stall_ns = self.plan.stall, self.plan.stall_ns
         node.disk.make_dirs("d/member/snap")
+        node.disk.write(JWT_KEY_FILE, b"a secret that all members share.")
         for path in ("", "d", "d/member"):
             node.disk.sync_dir(path)
         self.nodes[name] = node

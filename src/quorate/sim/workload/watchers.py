@@ -10,7 +10,6 @@ from quorate.proto.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
-from quorate.sim.calls import Rpc
 from quorate.sim.clients import LEASED, PREFIX, PREFIX_END, Client, Script
 from quorate.sim.history import Received, Watched
 from quorate.sim.node import Node
@@ -25,7 +24,7 @@ class Stream:
         self.node = node
         self.watched: dict[int, Watched] = {}
         self._creating: list[Watched] = []  # in the order of their requests
-        self.rpc = Rpc(client.world, client.name, b"/etcdserverpb.Watch/Watch")
+        self.rpc = client.rpc(b"/etcdserverpb.Watch/Watch")
         self.rpc.on_message = self._message
         self.rpc.on_end = self._ended
         if client.rng.random() < 0.3:

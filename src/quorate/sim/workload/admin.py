@@ -15,7 +15,6 @@ from quorate.proto.rpc_pb2 import (
     SnapshotResponse,
     StatusRequest,
 )
-from quorate.sim.calls import Rpc
 from quorate.sim.clients import Client, Script
 
 _SNAPSHOT_NS = 10 * SECOND
@@ -62,7 +61,7 @@ def _save(client: Client) -> Script:
     world = client.world
     node = client.node()
     blobs: list[bytes] = []
-    rpc = Rpc(world, client.name, b"/etcdserverpb.Maintenance/Snapshot")
+    rpc = client.rpc(b"/etcdserverpb.Maintenance/Snapshot")
     rpc.on_message = lambda raw: blobs.append(SnapshotResponse.FromString(raw).blob)
     rpc.start(node, SnapshotRequest().SerializeToString(), _SNAPSHOT_NS)
     while not rpc.done:
