@@ -27,6 +27,7 @@ from quorate import errors
 from quorate.auth.password import MAX_BYTES, hash_password
 from quorate.auth.ranges import FROM_KEY, RangeSet, valid_grant
 from quorate.auth.tokens import Tokens
+from quorate.base.gosort import go_sorted
 from quorate.base.protowire import bytes_field, message_field, text_of, varint_field
 from quorate.errors import UNKNOWN, CorruptError, RpcError
 from quorate.interfaces import Log, Loop
@@ -332,7 +333,8 @@ class AuthStore:
         if first is not None and first.key == perm.key and first.range_end == perm.range_end:
             first.permType = perm.permType
         else:
-            perms = sorted([*role.keyPermission, perm], key=_key_of)
+            # Go's order among equal keys decides which permission a later grant finds first.
+            perms = go_sorted([*role.keyPermission, perm], _has_lower_key)
             role = Role(name=role.name, keyPermission=perms)
         self._put_role(role)
         kind = _type_name(perm.permType)
@@ -441,8 +443,8 @@ def _without_role(user: User, role: str) -> User:
     return other
 
 
-def _key_of(perm: Permission) -> bytes:
-    return perm.key
+def _has_lower_key(one: Permission, other: Permission) -> bool:
+    return one.key < other.key
 
 
 def _type_name(kind: int) -> str:

@@ -14,9 +14,9 @@ from quorate.auth.tokens import SimpleTokens
 from quorate.errors import CorruptError, RpcError
 from quorate.interfaces import NullLog
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.auth_pb2 import Permission, User
+from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.storage.backend import Backend
-from quorate.storage.schema import AUTH_USERS, BUCKETS
+from quorate.storage.schema import AUTH_ROLES, AUTH_USERS, BUCKETS
 from tests.unit.server.harness import FakeLoop, new_disk
 
 HASH = b"$2a$04$......................w74bL5gU7LSJClZClCa.Pkz14aTv/XO"
@@ -212,6 +212,23 @@ def test_role_add_grant_revoke_and_delete_return_etcd_errors(harness: AuthHarnes
     assert store.user_roles("u") == ["root"]
     assert error_of(lambda: store.role_delete("r")) is errors.ROLE_NOT_FOUND
     assert error_of(lambda: store.role_permissions("r")) is errors.ROLE_NOT_FOUND
+
+
+def test_permissions_with_equal_keys_are_ordered_as_in_etcd(harness: AuthHarness) -> None:
+    harness.store.role_add("r")
+    for number in range(16):
+        harness.grant("r", Permission.READ, b"a" if number % 2 else b"b", b"z%d" % number)
+    numbers = [int(perm.range_end[1:]) for perm in harness.store.role_permissions("r")]
+    assert numbers == [13, 3, 5, 7, 9, 11, 1, 15, 4, 6, 8, 10, 12, 2, 14, 0]  # from etcd 3.7.4
+
+
+def test_role_stored_in_another_order_keeps_it_and_a_grant_updates_its_first_match(harness: AuthHarness) -> None:
+    perms = [Permission(key=b"a", range_end=b"z%d" % number) for number in range(20)]
+    harness.backend.put(AUTH_ROLES, b"r", Role(name=b"r", keyPermission=perms).SerializeToString())
+    harness.store.recover()
+    harness.grant("r", Permission.WRITE, b"a", b"z0")
+    perms[0].permType = Permission.WRITE
+    assert harness.store.role_permissions("r") == perms
 
 
 def test_root_cannot_be_deleted_while_authentication_is_enabled(harness: AuthHarness) -> None:
