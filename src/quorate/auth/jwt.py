@@ -21,6 +21,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.auth.tokens import Claim, Tokens
+from quorate.base.gobase64 import decode_raw_url
 from quorate.base.units import SECOND
 from quorate.errors import UNKNOWN, RpcError
 from quorate.interfaces import Loop
@@ -98,13 +99,13 @@ class JwtTokens(Tokens):
         if len(parts) != 3 or len(token) > _TOKEN_BYTES_MAX:
             return None
         try:
-            header = json.loads(_decode(parts[0]))
-            signature = _decode(parts[2])
+            header = json.loads(decode_raw_url(parts[0]))
+            signature = decode_raw_url(parts[2])
             if not isinstance(header, dict) or header.get("alg") != self._method:
                 return None
             if not self._algorithm.verify(parts[0] + b"." + parts[1], self._verifier, signature):
                 return None
-            return _read_claims(json.loads(_decode(parts[1])))
+            return _read_claims(json.loads(decode_raw_url(parts[1])))
         except (ValueError, RecursionError):
             return None
 
@@ -136,11 +137,6 @@ def _is_number(value: Any) -> bool:
 
 def _encode(data: bytes) -> bytes:
     return base64.urlsafe_b64encode(data).rstrip(b"=")
-
-
-def _decode(text: bytes) -> bytes:
-    """Return the bytes of unpadded base64url. ValueError for anything else."""
-    return base64.b64decode(text + b"=" * (-len(text) % 4), altchars=b"-_", validate=True)
 
 
 # -- Keys

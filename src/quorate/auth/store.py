@@ -17,8 +17,6 @@ Source of the format and the rules: etcd's server/auth/store.go, server/storage/
 
 from __future__ import annotations
 
-import base64
-import binascii
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -27,6 +25,7 @@ from quorate import errors
 from quorate.auth.password import MAX_BYTES, hash_password
 from quorate.auth.ranges import FROM_KEY, RangeSet, valid_grant
 from quorate.auth.tokens import Tokens
+from quorate.base.gobase64 import decode_standard
 from quorate.base.gosort import go_sorted
 from quorate.base.protowire import bytes_field, message_field, text_of, varint_field
 from quorate.errors import UNKNOWN, CorruptError, RpcError
@@ -229,8 +228,8 @@ class AuthStore:
             salt = self._loop.random_bits(128).to_bytes(16, "big")
             return hash_password(password.encode()[:MAX_BYTES], self._bcrypt_cost, salt)
         try:
-            return base64.b64decode(hashed.replace("\n", "").replace("\r", ""), validate=True)
-        except (binascii.Error, ValueError):
+            return decode_standard(hashed.encode())
+        except ValueError:
             raise NO_PASSWORD_USER from None
 
     def user_delete(self, name: str) -> None:

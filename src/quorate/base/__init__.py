@@ -1,7 +1,8 @@
 """Small modules that every package may use.
 
 - Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding),
-  `promotion_mark` (in member IDs), `gosort` (the order that Go's sort gives to equal items).
+  `promotion_mark` (in member IDs).
+- Go's exact results, where they become replicated state: `gobase64`, `gosort`.
 - Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -180,6 +181,25 @@ def test_passwords_are_stored_hashed_and_no_password_users_cannot_log_in(harness
     store.disable()
     assert error_of(lambda: store.password_of("u")) is errors.AUTH_NOT_ENABLED
     assert error_of(lambda: store.authenticate("u", "p", 1)) is errors.AUTH_NOT_ENABLED
+
+
+@pytest.mark.parametrize(
+    ("hashed", "stored"), [("", b""), ("QQ==", b"A"), ("QR==", b"A"), ("QUI=", b"AB"), ("Q\nQ=\r\n=\n", b"A")]
+)
+def test_password_hash_in_base64_that_go_accepts_is_stored(harness: AuthHarness, hashed: str, stored: bytes) -> None:
+    harness.enable()
+    harness.store.user_change_password(pb.AuthUserChangePasswordRequest(name="root", hashedPassword=hashed))
+    assert harness.store.password_of("root") == stored
+
+
+def test_password_hash_in_base64_that_go_rejects_changes_nothing(harness: AuthHarness) -> None:
+    harness.enable()
+    revision = harness.store.revision
+    wrong_padding = ("QUJD=", "QUJD==", "QUJD====", "QUI==", "QQ===", "QQ=", "QQ", "=", "====", "Q===", "QQ==QQ==")
+    for hashed in (*wrong_padding, "QQ ==", "-_-_", "é"):
+        request = pb.AuthUserChangePasswordRequest(name="root", hashedPassword=hashed)
+        assert error_of(partial(harness.store.user_change_password, request)) is NO_PASSWORD_USER, hashed
+    assert (harness.store.revision, harness.store.password_of("root")) == (revision, HASH)
 
 
 def test_password_hashes_use_the_format_of_go_bcrypt() -> None:

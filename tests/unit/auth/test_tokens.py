@@ -169,6 +169,16 @@ def test_malformed_jwt_or_invalid_claims_are_rejected() -> None:
     assert tokens.claim(nested + b".e30.e30") is None
 
 
+def test_jwt_signature_must_be_unpadded_base64url() -> None:
+    tokens = JwtTokens(Loop(), "HS256", b"secret", b"", 0)
+    candidates = (signed({"username": "u", "revision": revision}) for revision in range(1, 100))
+    token = next(each for each in candidates if b"-" in each.rpartition(b".")[2])
+    assert tokens.claim(token) is not None
+    text, _, signature = token.rpartition(b".")
+    assert tokens.claim(token + b"=") is None
+    assert tokens.claim(text + b"." + signature.replace(b"-", b"+")) is None
+
+
 @pytest.mark.parametrize("revision", [1e25, 2**64 + 5, 2**64 - 1, -1, 0.5])
 def test_any_jwt_revision_claim_fits_into_a_raft_entry(revision: float) -> None:
     tokens = JwtTokens(Loop(), "HS256", b"secret", b"", 0)
