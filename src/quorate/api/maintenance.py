@@ -56,7 +56,7 @@ class MaintenanceService:
         error = self._server.authorizer.call_error(need, call, request)
         if error is not None:
             call.fail(error)
-        elif request.action not in pb.AlarmRequest.AlarmAction.values() or request.alarm not in pb.AlarmType.values():
+        elif not _is_valid_alarm(request):
             call.fail(_BAD_ALARM)
         else:
             self._server.proposer.submit(ALARM, request, raw, call)
@@ -154,3 +154,10 @@ class MaintenanceService:
         # The storage version in the database. Below 3.6 there is none.
         stored = self._server.backend.get(META, STORAGE_VERSION) or b""
         SnapshotCall(self._server, call, stored.decode("utf-8", "replace"), self._pieces)
+
+
+def _is_valid_alarm(request: pb.AlarmRequest) -> bool:
+    """An undefined type cannot be raised here. It can be listed and disarmed, because upstream members raise it."""
+    if request.action == pb.AlarmRequest.ACTIVATE:
+        return request.alarm in pb.AlarmType.values()
+    return request.action in pb.AlarmRequest.AlarmAction.values()

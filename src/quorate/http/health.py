@@ -119,12 +119,12 @@ class Health:
             then(server.history.refusal.text)
             return
         for alarm, member_id in server.alarms.list():
-            name = ALARM_NAMES.get(alarm, "UNKNOWN")
+            name = ALARM_NAMES.get(alarm, str(alarm))
             if name in excluded:
                 continue
             what = f"memberID:{member_id} alarm:{name}"
             self.log.warn(_CALLER, "serving /health false due to an alarm", alarm=what)
-            then(f"ALARM {name}")
+            then("ALARM " + ALARM_NAMES.get(alarm, "UNKNOWN"))
             return
         if not serializable and server.raft.leader == 0:
             self.log.warn(_CALLER, "serving /health false; no leader")

@@ -138,5 +138,5 @@ def decode_alarm(key: bytes) -> tuple[int, int]:
         if fields.number == 1:
             member_id = fields.unsigned()
         elif fields.number == 2:
-            alarm = fields.unsigned()
+            alarm = signed(fields.unsigned())
     return member_id, alarm

@@ -83,6 +83,8 @@ def ask(server: FakeServer, target: str, method: str = "GET") -> Response:
         (FakeServer(alarms=Alarms([(1, 5)])), "?exclude=nospace", 503, "ALARM NOSPACE"),
         (FakeServer(alarms=Alarms([(1, 5), (2, 5)])), "?exclude=NOSPACE", 503, "ALARM CORRUPT"),
         (FakeServer(alarms=Alarms([(1, 5), (2, 5)])), "?exclude=NOSPACE&exclude=CORRUPT", 200, ""),
+        (FakeServer(alarms=Alarms([(3, 5)])), "?exclude=UNKNOWN", 503, "ALARM UNKNOWN"),
+        (FakeServer(alarms=Alarms([(-1, 5), (3, 5)])), "?exclude=3&exclude=-1", 200, ""),
         (FakeServer(leader=False), "", 503, "RAFT NO LEADER"),
         (FakeServer(leader=False), "?serializable=true", 200, ""),
         (FakeServer(quorum=TIMEOUT), "", 503, "RANGE ERROR:etcdserver: request timed out"),

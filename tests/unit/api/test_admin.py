@@ -115,6 +115,12 @@ def test_alarm_is_activated_and_invalid_alarm_requests_are_rejected(api):
     assert len(api.server.logged) == 1
 
 
+def test_alarm_of_an_undefined_type_can_be_listed_and_disarmed(api):
+    for action in (pb.AlarmRequest.GET, pb.AlarmRequest.DEACTIVATE):
+        api.answer(MAINTENANCE + "Alarm", pb.AlarmRequest(action=action, memberID=77, alarm=9), pb.AlarmResponse)
+    assert len(api.server.logged) == 2
+
+
 def test_hash_and_hashkv_return_hash_and_revision(api):
     call = api.call(MAINTENANCE + "Hash", pb.HashRequest())
     api.turns()

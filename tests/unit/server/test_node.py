@@ -14,6 +14,8 @@ from quorate.base.start_error import StartError
 from quorate.errors import RpcError
 from quorate.interfaces import Completion, File, NullLog
 from quorate.membership.version import V3_7
+from quorate.ops.offline.database import check_database
+from quorate.ops.offline.findings import Report
 from quorate.proto.membership_pb2 import ClusterVersionSetRequest
 from quorate.proto.rpc_pb2 import (
     AlarmRequest,
@@ -280,6 +282,21 @@ def test_corrupt_alarm_stops_writes() -> None:
     assert alarm(node, 1, 0) == []
     assert alarm(node, 2, 2, 77) == [(77, 2)]
     node.put(b"k", b"v")
+
+
+@pytest.mark.parametrize("kind", [3, -1, 2**31 - 1, -(2**31)])
+def test_alarm_of_an_undefined_type_is_stored_blocks_nothing_and_can_be_disarmed_after_a_restart(kind: int) -> None:
+    node = Node().start()
+    assert alarm(node, 1, kind, 77) == [(77, kind)]
+    node.put(b"k", b"v")
+    node.stop()
+    report = Report(node.disk)
+    check_database(report, "d/member/snap/db", "")
+    assert report.findings == []
+    again = Node(disk=node.disk, loop=node.loop).start()
+    assert alarm(again, 0, 0) == alarm(again, 0, kind) == [(77, kind)]
+    assert alarm(again, 2, kind, 77) == [(77, kind)]
+    assert alarm(again, 0, 0) == []
 
 
 def test_lease_lives_while_renewed_and_deletes_its_keys_on_expiry() -> None:

@@ -22,7 +22,7 @@ from quorate.storage.bolt.db import Db
 from quorate.storage.bolt.tree import Tree
 from quorate.storage.bolt.tx import ReadTx
 
-_ALARM_TYPES: Final = (1, 2)
+_INT32: Final = range(-(1 << 31), 1 << 31)  # etcd also stores alarm types that its API does not define
 _PAGE_PROBLEMS_MAX: Final = 20
 Rule = Callable[[bytes, bytes], None]
 
@@ -175,7 +175,7 @@ def _lease(key: bytes, value: bytes) -> None:
 
 def _alarm(key: bytes, value: bytes) -> None:
     member_id, alarm = schema.decode_alarm(key)
-    if alarm not in _ALARM_TYPES or value or schema.encode_alarm(member_id, alarm) != key:
+    if alarm == 0 or alarm not in _INT32 or value or schema.encode_alarm(member_id, alarm) != key:
         raise ValueError("invalid alarm record")
 
 

@@ -276,7 +276,7 @@ class StateMachine:
         found: list[tuple[int, int]] = []
         if action == 0:
             found = self._alarms.list(alarm)
-        elif action == 1 and alarm in (1, 2):
+        elif action == 1 and alarm != NONE:
             self._alarms.activate(alarm, request.memberID)
             found = [(alarm, request.memberID)]
         elif action == 2 and alarm != NONE and self._alarms.deactivate(alarm, request.memberID):

@@ -1,7 +1,8 @@
 """Cluster-wide alarms, stored in the bucket `alarm` (key: AlarmMember, value: empty).
 
 Contract: only Raft entries change them. NOSPACE refuses writes that need space, and CORRUPT refuses all writes.
-`no_space` and `corrupt` are plain attributes, because every entry checks them.
+`no_space` and `corrupt` are plain attributes, because every entry checks them. Upstream members also accept
+types that the API does not define. Such an alarm is stored and listed like the others, and refuses nothing.
 
 Source: etcd server/etcdserver/api/v3alarm.
 """
