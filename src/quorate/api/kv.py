@@ -105,6 +105,13 @@ class KVService:
     def txn(self, done: Completion, request: pb.TxnRequest, raw: bytes) -> None:
         """Serve Txn, for a client or for a service here that is built on transactions."""
         form = self._validator.examine_txn(request)
+        if form.is_deep:  # unknown fields must not reach the Raft log, where they could crash upstream members
+            canonical = request.SerializeToString()
+            error = None if canonical == raw else strict_error(pb.TxnRequest, raw)
+            if error is not None:
+                done.fail(error)
+                return
+            raw = canonical
         if form.left >= 0 and not self._server.proposer.has_capacity_for_txn(request, len(raw)):
             self._server.proposer.refuse_no_space(done)
         elif form.error is not None:

@@ -27,6 +27,7 @@ _SORT_ORDERS: Final = 3
 _SORT_TARGETS: Final = 5
 _BRANCHES: Final = (TxnRequest.SUCCESS_FIELD_NUMBER, TxnRequest.FAILURE_FIELD_NUMBER)
 _NESTED: Final = RequestOp.REQUEST_TXN_FIELD_NUMBER
+_DISCARD_LEVELS: Final = 16  # DiscardUnknownFields silently stops at 64 messages, and a level is two
 
 # etcd's client does not define these two, so they are not in `quorate.errors`.
 NO_STREAM_SORTED: Final = RpcError(UNIMPLEMENTED, "RangeStream does not support custom sort orders")
@@ -98,6 +99,8 @@ class Validator:
 
         Only one branch of a nested transaction runs, so both may put the same key. As in etcd, a nested put conflicts
         with the deletes of the enclosing levels and of earlier nested transactions.
+
+        This also removes unknown fields from the levels that `api.check` does not reach, and then sets `is_deep`.
         """
         check = TxnCheck()
         check.left = self._operations_max
@@ -111,6 +114,9 @@ class Validator:
         if ops > max_ops or levels == 0 or check.left < 0:
             check.error = errors.TOO_MANY_OPS
             return _NO_TXN
+        if levels < MAX_TXN_LEVELS and (MAX_TXN_LEVELS - levels) % _DISCARD_LEVELS == 0:
+            request.DiscardUnknownFields()
+            check.is_deep = True
         for compare in compares:
             if not compare.key:
                 check.error = errors.EMPTY_KEY
@@ -187,6 +193,7 @@ class TxnCheck:
         self.error: RpcError | None = None  # the first structural error
         self.left = 0  # operations and compares that are still allowed
         self.duplicate = False  # a key is put twice, or put and deleted; valid only if there is no error
+        self.is_deep = False  # the request may have lost unknown fields, which its received bytes still have
 
 
 class _Branch:

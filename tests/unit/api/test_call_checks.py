@@ -8,6 +8,7 @@ import pytest
 
 from quorate import errors
 from quorate.api.callstats import count
+from quorate.base.protowire import message_field
 from quorate.proto import rpc_pb2 as pb
 from tests.unit.api.fakes import NO_LEADER, ApiHarness, text_of
 
@@ -126,6 +127,22 @@ def test_requests_are_canonically_encoded_in_the_raft_log():
         api.call(PUT, raw)
     assert api.server.logged == [request] * 5
     assert api.get(b"k").version == 5
+
+
+@pytest.mark.parametrize("levels", [1, 16, 17, 31, 32, 33, 49])
+def test_unknown_fields_of_a_deeply_nested_transaction_stay_out_of_the_raft_log(levels):
+    def nested(extra):
+        raw = message_field(2, message_field(2, b"\x0a\x01k" + extra))
+        for _ in range(levels - 1):
+            raw = message_field(2, message_field(4, raw))
+        return raw
+
+    api = ApiHarness()
+    # Both would crash upstream members: 3.7 cannot decode a varint beyond 64 bits, and 3.6 a wrong wire type.
+    api.call(TXN, nested(b"\xf8\x01" + b"\xff" * 9 + b"\x7f"))
+    refused = api.call(TXN, nested(b"\x08\x01"))
+    assert api.server.logged == [nested(b"")]
+    assert refused.error.text.endswith("wrong wireType = 0 for field Key")
 
 
 def test_streams_fail_on_malformed_messages():
