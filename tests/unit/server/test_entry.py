@@ -163,6 +163,15 @@ def test_deeply_nested_unknown_fields_are_accepted() -> None:
     assert txn.success[0].HasField("request_txn")
 
 
+@pytest.mark.parametrize("number", [3, 4, 99])
+def test_field_that_upstream_logs_as_unknown_is_ignored_even_if_its_length_is_padded(number: int) -> None:
+    # Go takes a wrong wire type for an unknown field. The protobuf library refuses a length of more than five bytes.
+    put = PutRequest(key=b"k", value=b"v", lease=7)
+    padded = varint(number << 3 | BYTES) + b"\x81\x80\x80\x80\x80\x80\x00x"
+    raw = put.SerializeToString() + padded + b"\x08\x01"
+    assert parse_entry(entry_data(entry.PUT, raw, RequestIds(1, DAY_NS).next_suffix()), 5).request == put
+
+
 def test_user_names_from_older_leaders_may_be_invalid_utf8() -> None:
     suffix = RequestIds(1, DAY_NS).next_suffix()
     asked = parse_entry(entry_data(entry.AUTH_USER_GET, message_field(1, b"\xff"), suffix), 5)

@@ -23,9 +23,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
-from quorate.base.protowire import BYTES, CONTINUED, GROUP, FieldScanner, text_of, varint, varint_size
+from quorate.base.protowire import BYTES, CONTINUED, VARINT, FieldScanner, text_of, varint, varint_size
 from quorate.errors import CorruptError
 from quorate.proto.etcdserver_pb2 import Request
 from quorate.proto.fields import is_repeated
@@ -76,6 +77,8 @@ Each level is two messages. With the innermost request and the enclosing entry t
 """
 
 _V2_METHODS: Final = frozenset(("PUT", "POST", "DELETE", "QGET", "SYNC"))
+# Every other field of a request is a single varint.
+_BYTES_TYPES: Final = (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_MESSAGE)
 _HEADER_FIELD: Final = 100
 _COUNTER_BITS: Final = 48
 _COUNTER_MASK: Final = (1 << _COUNTER_BITS) - 1
@@ -173,8 +176,10 @@ def _parse_deep(data: bytes) -> InternalRaftRequest:
     """Parse a request that upstream etcd accepts but the protobuf library refuses.
 
     The request may nest deeper than the library allows (Go's limit is 10,000 messages), even inside unknown fields,
-    which etcd logs too and which are dropped here. Or it may contain a name that is not UTF-8, which etcd up to 3.6
-    allows. Raises DecodeError or ValueError for any other defect.
+    which etcd logs too and which are dropped here. Their lengths may be padded to more bytes than the library reads. Or
+    the request may contain a name that is not UTF-8, which etcd up to 3.6 allows.
+
+    Raises DecodeError or ValueError for any other defect.
     """
     internal = InternalRaftRequest()
     messages: list[tuple[Message, int, int]] = [(internal, 0, len(data))]  # each with the span of its bytes
@@ -186,16 +191,16 @@ def _parse_deep(data: bytes) -> InternalRaftRequest:
         fields = FieldScanner(data, start, end)
         while fields.next():
             field = known.get(fields.number)
-            if field is None or fields.wire == GROUP:
-                continue
-            if field.type == field.TYPE_STRING and fields.wire == BYTES:
+            if field is None or fields.wire != (BYTES if field.type in _BYTES_TYPES else VARINT):
+                continue  # Go takes a field with the wrong wire type for an unknown one
+            if field.type == field.TYPE_STRING:
                 text = text_of(data[fields.start : fields.end])
                 if is_repeated(field):
                     getattr(message, field.name).append(text)
                 else:
                     setattr(message, field.name, text)
                 continue
-            if field.message_type is None or fields.wire != BYTES:
+            if field.message_type is None:
                 message.MergeFromString(data[fields.tag_at : fields.end])
                 continue
             inner = getattr(message, field.name)
