@@ -323,7 +323,8 @@ class AuthStore:
         """
         if not request.HasField("perm"):
             raise errors.PERMISSION_NOT_GIVEN
-        perm = request.perm
+        given = request.perm  # an entry from upstream etcd may have unknown fields here, which etcd does not store
+        perm = Permission(permType=given.permType, key=given.key, range_end=given.range_end)
         if not valid_grant(perm.key, perm.range_end):
             raise errors.INVALID_AUTH_MGMT
         role = self._role(request.name)

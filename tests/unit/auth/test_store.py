@@ -251,6 +251,13 @@ def test_role_stored_in_another_order_keeps_it_and_a_grant_updates_its_first_mat
     assert harness.store.role_permissions("r") == perms
 
 
+def test_unknown_fields_of_a_granted_permission_are_not_stored(harness: AuthHarness) -> None:
+    harness.store.role_add("r")
+    perm = Permission.FromString(b"\x12\x01a\xf8\x01\x05")
+    harness.store.role_grant(pb.AuthRoleGrantPermissionRequest(name="r", perm=perm))
+    assert harness.backend.get(AUTH_ROLES, b"r") == b"\n\x01r\x12\x03\x12\x01a"  # from etcd 3.7.4
+
+
 def test_root_cannot_be_deleted_while_authentication_is_enabled(harness: AuthHarness) -> None:
     store = harness.store
     assert error_of(store.enable) is errors.ROOT_USER_NOT_EXIST
