@@ -18,6 +18,7 @@ from quorate import errors
 from quorate.api.audit import audited, record_member_call
 from quorate.api.check import Guard, add_unary, answer
 from quorate.auth.access import NEEDS_ROOT, NEEDS_USER, token_of
+from quorate.base.urls import check_replicated
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.membership.member import Member, parse_urls
@@ -31,6 +32,8 @@ def _checked_urls(request: pb.MemberAddRequest | pb.MemberUpdateRequest) -> list
     """Return the URLs as `parse_urls` does; ValueError when they are not acceptable."""
     if request.ByteSize() > MEMBER_REQUEST_BYTES:
         raise ValueError("too many or too long URLs")
+    for url in request.peerURLs:
+        check_replicated(url)
     return parse_urls(list(request.peerURLs))
 
 

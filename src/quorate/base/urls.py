@@ -11,12 +11,14 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from quorate.base.gotext import quote
+from quorate.base.gotext import SPACES, quote
 
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # a host may escape only non-ASCII bytes
 _NOT_IN_HOST = re.compile(r"[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"\x80-\U0010ffff-]")
 _USER = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
+_BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_IPV6_HOST = re.compile(r"\[([0-9A-Fa-f:.]+)(%25[^%\[\]]+)?\](:[0-9]*)?")
 
 
 class UrlError(ValueError):
@@ -125,6 +127,24 @@ def parse_url(text: str) -> Url:
     if path:
         raise UrlError(f"URL must not contain a path: {text}")
     return Url(f"{scheme}://{host}", scheme, host)
+
+
+def check_replicated(text: str) -> None:
+    """Raise UrlError unless every etcd version can parse this peer URL. A member that cannot crashes on its Raft entry.
+
+    This is stricter than `parse_url`, which must still accept the URLs that older versions have stored.
+    """
+    host = parse_url(text).host.partition("/")[0]
+    if text.strip() != text.strip(SPACES):
+        raise UrlError(f"parse {quote(text)}: net/url: invalid control character in URL")
+    if _BAD_ESCAPE.search(text):
+        raise UrlError(f"parse {quote(text)}: invalid URL escape")
+    if "[" in host or "]" in host:
+        match = _IPV6_HOST.fullmatch(host)
+        try:
+            ipaddress.IPv6Address(match[1] if match else "")
+        except ValueError:
+            raise UrlError(f"parse {quote(text)}: invalid IP-literal") from None
 
 
 def parse_urls(texts: Sequence[str]) -> list[Url]:

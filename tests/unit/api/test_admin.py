@@ -57,6 +57,26 @@ def test_member_add_and_update_reject_invalid_peer_urls(api, urls):
 
 
 @pytest.mark.parametrize(
+    "url",
+    [
+        "http://[10.0.0.1]:2380", "http://[host]:2380", "http://[]:2380", "http://[::1%25]:2380", "http://a[b:2380",
+        "http://a]:2380", "http://u%zz@a:2380", "http://a:2380#%", "unix:///run/100%", "\x1chttp://a:2380",
+    ],
+)  # fmt: skip
+def test_peer_url_that_would_crash_upstream_members_is_rejected(api, url):
+    assert api.error(CLUSTER + "MemberAdd", pb.MemberAddRequest(peerURLs=[url])) == text_of(errors.MEMBER_BAD_URLS)
+    update = pb.MemberUpdateRequest(ID=7, peerURLs=["http://b:1", url])
+    assert api.error(CLUSTER + "MemberUpdate", update) == text_of(errors.MEMBER_BAD_URLS)
+    assert api.server.cluster_requests == []
+
+
+def test_peer_urls_with_ipv6_addresses_or_socket_paths_are_accepted(api):
+    urls = ["http://[::1]:1", "http://[::ffff:10.0.0.1]:1", "https://[fe80::1%25eth0.7]:1", "unix:///run/a[1]%20b"]
+    api.answer(CLUSTER + "MemberAdd", pb.MemberAddRequest(peerURLs=urls), pb.MemberAddResponse)
+    assert api.server.cluster_requests == [("add", urls, False)]
+
+
+@pytest.mark.parametrize(
     ("name", "request_", "expected"),
     [
         ("MemberRemove", pb.MemberRemoveRequest(ID=7), ("remove", 7)),
