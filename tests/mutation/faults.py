@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
@@ -607,4 +608,4 @@ AUTOPILOT: Final = (
     ),
 )
 
-FAULTS: Final = (*ARCHIVE, *AUTOPILOT, *CLUSTER, *DISK, *DISK_LOSS, *UNTRUSTED_INPUT, *HISTORY)
+FAULTS: Final = (*AGREEMENT, *ARCHIVE, *AUTOPILOT, *CLUSTER, *DISK, *DISK_LOSS, *UNTRUSTED_INPUT, *HISTORY)

@@ -1,0 +1,22 @@
+"""Mutations that make members reach different states from the same log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutation.fault import Edit, Fault, Seeds, Suite
+
+AGREEMENT: Final = (
+    Fault(
+        "check-cached-under-newer-revision",
+        "A lagging member caches its check of a lease's keys under the auth revision of the caller's token.",
+        Seeds(1),
+        (Edit("server/kv/permissions.py", "KeyCheck(self._auth.revision,", "KeyCheck(info.revision,"),),
+    ),
+    Fault(
+        "replaced-keys-count-as-kept",
+        "HashKV differs from etcd's after a transaction has deleted all keys and put them again.",
+        Suite("tests/compat/storage/test_mvcc.py -k deletes_all_keys"),
+        (Edit("mvcc/key_index.py", "isinstance(entry, int) or entry.before(main, sub)[0] != rev", "True"),),
+    ),
+)
