@@ -450,6 +450,34 @@ def test_revisions_are_compared_at_the_same_applied_index(
     assert 2 not in missing_revisions([each.status for each in state.members])
 
 
+@pytest.mark.parametrize(
+    ("revisions", "missing"), [([8, 8, 8, 8], {2: 1}), ([8, 9], {}), ([8, 8, 9], {})], ids=["skipped", "lags", "late"]
+)
+def test_skipped_write_is_found_although_the_applied_indexes_are_never_equal(
+    revisions: list[int], missing: dict[int, int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Logins and lease grants are Raft log entries that create no revision, so the hashes stay equal too."""
+    state = healthy()
+    following = iter(revisions)
+
+    async def ask_together(*_: object) -> None:
+        for member, revision in zip(state.members, (9, next(following), 9), strict=True):
+            status = pb.StatusResponse(raftAppliedIndex=member.status.raftAppliedIndex + 100)
+            status.header.member_id, status.header.revision = member.id, revision
+            member.status = status
+
+    async def compare() -> None:
+        await ask_together()
+        await cluster_module._compare_revisions(cluster_module._Clients(Access([])), state)
+
+    state.members[1].status.raftAppliedIndex -= 1
+    monkeypatch.setattr(cluster_module, "_ask_together", ask_together)
+    monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
+    asyncio.run(compare())
+    assert state.missing == missing
+    assert next(following, None) is None
+
+
 def test_upgrade_advice_starts_with_the_latest_3_5_release() -> None:
     state = healthy()
     for member in state.members:

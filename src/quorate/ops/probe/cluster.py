@@ -492,13 +492,22 @@ async def _look_for_hot_key(client: Client, state: ClusterState) -> None:
 
 async def _compare_revisions(clients: _Clients, state: ClusterState) -> None:
     """Find members that have skipped writes. This works without hashing their data."""
-    state.missing = missing_revisions([each.status for each in state.answering()])
+
+    def statuses() -> list[pb.StatusResponse]:
+        return [each.status for each in state.answering()]
+
+    async def sample() -> dict[int, int]:
+        earlier = statuses()
+        await asyncio.sleep(WATCHED_S)
+        await _ask_together(clients, state.answering())
+        return missing_revisions(statuses(), earlier)
+
+    state.missing = missing_revisions(statuses())
+    if not state.missing and len({each.header.revision for each in statuses()}) > 1:
+        state.missing = await sample()  # the applied indexes differ too, so a member may only be lagging
     for _ in range(REVISION_SAMPLES - 1):
         if state.missing:
-            await asyncio.sleep(WATCHED_S)
-            await _ask_together(clients, state.answering())
-            again = missing_revisions([each.status for each in state.answering()])
-            state.missing = dict(state.missing.items() & again.items())
+            state.missing = dict(state.missing.items() & (await sample()).items())
 
 
 async def _compare_hashes(clients: _Clients, state: ClusterState) -> None:

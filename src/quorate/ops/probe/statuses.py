@@ -17,10 +17,17 @@ def alarms_of(statuses: Sequence[pb.StatusResponse]) -> list[pb.AlarmMember]:
     return [pb.AlarmMember(memberID=member, alarm=alarm) for member, alarm in sorted(named)]
 
 
-def missing_revisions(statuses: Sequence[pb.StatusResponse]) -> dict[int, int]:
-    """Return, by member ID, how many revisions a member is behind others that have the same applied index."""
-    highest: dict[int, int] = {}
+def missing_revisions(
+    statuses: Sequence[pb.StatusResponse], earlier: Sequence[pb.StatusResponse] = ()
+) -> dict[int, int]:
+    """Return, by member ID, how many revisions a member is behind others that have the same applied index.
+
+    Logins and lease grants advance that index, so it may never be equal in one sample. A member is therefore also
+    compared with the `earlier` statuses whose applied index it has reached.
+    """
+    lacks = {}
     for each in statuses:
-        highest[each.raftAppliedIndex] = max(each.header.revision, highest.get(each.raftAppliedIndex, 0))
-    lacks = {each.header.member_id: highest[each.raftAppliedIndex] - each.header.revision for each in statuses}
+        others = [other for other in statuses if other.raftAppliedIndex == each.raftAppliedIndex]
+        others += [other for other in earlier if other.raftAppliedIndex <= each.raftAppliedIndex]
+        lacks[each.header.member_id] = max(other.header.revision for other in others) - each.header.revision
     return {member: count for member, count in lacks.items() if count}
