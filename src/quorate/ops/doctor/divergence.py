@@ -1,19 +1,38 @@
-"""Detect members whose data has diverged.
+"""Detect members whose keys, users or roles have diverged.
 
 Doctor cannot know which member is correct, so no advice may destroy a copy of the data while divergence is suspected.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Hashable, Iterator, Mapping
+from functools import reduce
+from operator import and_
+from typing import TypeVar
+
+from quorate.base.gotext import quote
 from quorate.ops.doctor.finding import ERROR, Found
 from quorate.ops.doctor.split_brain import leaders_of, lists_differ, names_of, split_members
+from quorate.ops.probe.auth import USER, AuthComparison, Difference, Grant
+from quorate.ops.probe.clients import range_text
 from quorate.ops.probe.cluster import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
+
+T = TypeVar("T", bound=Hashable)
+
+NAMED_MAX = 2  # roles of a user, or permissions of a role, that are named for each group of members
+TEXT_MAX = 120  # characters of a name or a permission
+_ACCESS = {0: "read", 1: "write", 2: "readwrite"}
 
 DECIDE = "Do not remove any member yet. Save a snapshot of each member, then decide which data to keep."
 COMPARE = (
     "Do not remove any member yet. Members that joined later copied the corruption, so the correct member may be in "
     "the minority. Stop all writes, save a snapshot of each member, and compare them as the runbook describes."
+)
+RESOLVE = (
+    "Do not remove any member yet, because the correct one may be in the minority. Stop all writes, and follow "
+    '"Resolve diverged data" in the runbook. Until then, members may disagree about which writes to apply.'
 )
 TWO_CLUSTERS = f"The cluster may have split in two. {DECIDE}"
 
@@ -51,9 +70,20 @@ def histories_differ(state: ClusterState) -> Found:
 def corrupt(state: ClusterState) -> Found:
     """Corrupt or diverged data. Neither the alarm nor the majority identifies the correct member.
 
-    A member that joined through a snapshot is a copy of the leader, not independent evidence. Learners do not serve
-    HashKV; members compare a learner's hash themselves and raise the alarm.
+    A member that joined through a snapshot is a copy of the leader, not independent evidence.
     """
+    yield from _keys_differ(state)
+    if state.auth.differs():
+        text = f"members have different users or roles: {'; '.join(_auth_texts(state.auth))}"
+        yield ERROR, text, TWO_CLUSTERS if _is_split(state) else RESOLVE
+
+
+def _is_split(state: ClusterState) -> bool:
+    return lists_differ(state) or len(leaders_of(state)) > 1
+
+
+def _keys_differ(state: ClusterState) -> Found:
+    """The alarm, and different keys. Learners do not serve HashKV; members compare a learner's hash themselves."""
     alarmed = any(alarm.alarm == pb.CORRUPT for alarm in state.alarms)
     most, *others = _by_hash(state) or [[]]
     behind = [
@@ -71,8 +101,10 @@ def corrupt(state: ClusterState) -> Found:
     texts += behind
     voters = len(state.started_voters())
     one_revision = len({member.status.header.revision for member in most}) == 1
-    if lists_differ(state) or len(leaders_of(state)) > 1:
+    if _is_split(state):
         advice = TWO_CLUSTERS
+    elif state.auth.differs():
+        advice = COMPARE
     elif not differ and not state.started_learners() and (voters == 1 or (len(most) == voters > 0 and one_revision)):
         advice = "All members now hold the same data. Save a snapshot, then run `etcdctl alarm disarm`."
     else:
@@ -89,3 +121,56 @@ def _by_hash(state: ClusterState) -> list[list[MemberState]]:
             hashes.setdefault(of, {}).setdefault(member.hashed.hash, []).append(member)
     compared = max(hashes.values(), key=lambda groups: sum(map(len, groups.values())), default={})
     return sorted(compared.values(), key=len, reverse=True)
+
+
+def _groups(values: Mapping[str, T]) -> dict[T, str]:
+    """Return each distinct value with the endpoints that have it."""
+    return {
+        value: ", ".join([endpoint for endpoint, own in values.items() if own == value]) for value in values.values()
+    }
+
+
+def _auth_texts(auth: AuthComparison) -> Iterator[str]:
+    enabled = _groups({endpoint: each.enabled for endpoint, each in auth.statuses.items()})
+    if len(enabled) > 1:
+        yield f"authentication is enabled on {enabled[True]}, but disabled on {enabled[False]}"
+    revisions = _groups({endpoint: each.revision for endpoint, each in auth.statuses.items()})
+    if len(revisions) > 1:
+        yield "the auth revision is " + ", but ".join([f"{each} on {where}" for each, where in revisions.items()])
+    for each in auth.differences:
+        if auth.has_names:
+            yield f"{each.name.kind} {_short(quote(each.name.text))} {_difference_text(each)}"
+        else:
+            yield f"a {each.name.kind} differs: {' | '.join(_groups(each.contents).values())}"
+    if auth.differences and auth.unconfirmed:
+        yield f"{auth.unconfirmed} more may differ"
+
+
+def _difference_text(difference: Difference) -> str:
+    """Return what each group of members has beyond the roles or permissions that all have."""
+    existing = {endpoint: each for endpoint, each in difference.contents.items() if each is not None}
+    if len(existing) < len(difference.contents):
+        return f"exists only on {', '.join(existing)}"
+    item = "role" if difference.name.kind == USER else "permission"
+    groups = _groups(existing)
+    common = reduce(and_, map(Counter, groups))
+    extras = {where: list((Counter(content) - common).elements()) for content, where in groups.items()}
+    if not any(extras.values()):
+        return f"has the same {item}s in different orders: {' | '.join(extras)}"
+    ordered = sorted(extras.items(), key=lambda each: not each[1])
+    return "has " + ", but ".join([f"{_items_text(own) or f'no such {item}'} on {where}" for where, own in ordered])
+
+
+def _items_text(items: list[str | Grant]) -> str:
+    texts = [_short(_item_text(each)) for each in items[:NAMED_MAX]]
+    return " and ".join(texts) + (f" (and {len(items) - NAMED_MAX} more)" if len(items) > NAMED_MAX else "")
+
+
+def _item_text(item: str | Grant) -> str:
+    if isinstance(item, str):
+        return f"role {quote(item)}"
+    return f"{_ACCESS.get(item.access, f'type {item.access}')} access to {range_text(item.key, item.range_end)}"
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= TEXT_MAX else f"{text[:TEXT_MAX]}..."

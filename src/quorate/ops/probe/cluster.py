@@ -14,10 +14,11 @@ from typing import Any
 from quorate.base.units import human_bytes
 from quorate.client import methods
 from quorate.client.aio import Client
-from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
+from quorate.client.errors import CompactedError, DeadlineError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_targets
-from quorate.errors import AUTH_NOT_ENABLED, NOT_READY, UNAVAILABLE, WAITING
+from quorate.errors import AUTH_NOT_ENABLED, AUTH_OLD_REVISION, NOT_READY, UNAVAILABLE, WAITING
 from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.auth import SUBJECT, AuthComparison, compare_auth, supports_auth_status
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad, measure_clients
 from quorate.ops.probe.history import ask_history
@@ -25,13 +26,14 @@ from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
 from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down, has_started, quorum_lost, spare_voters
 from quorate.ops.probe.scrape import scrape
-from quorate.ops.probe.statuses import alarms_of, missing_revisions
+from quorate.ops.probe.statuses import alarms_of, missing_revisions, undefined_alarms
 from quorate.proto import rpc_pb2 as pb
 
 WATCHED_S = 0.5  # how long to watch for a hot key, and the pause between repeated samples
 MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little
 REVISION_SAMPLES = 3  # a single sample may fall between a write and the update of the applied index
 MIN_RECENT_SAMPLES = 5  # fewer WAL fsyncs say nothing about the disk
+AUTH_REVISION = "etcd_debugging_auth_revision"  # 1 until the first user or role is added
 
 
 @dataclass
@@ -89,6 +91,7 @@ class ClusterState:
     hot_key: bytes = b""  # the most frequently written key
     hot_writes_s: float = 0.0
     auth_enabled: bool | None = None  # None if unknown
+    auth: AuthComparison = field(default_factory=AuthComparison)
     client_certificate: Validity | None = None
     authorities: dict[str, Validity] = field(default_factory=dict)  # the CAs that signed the certificates, by name
     archive: ArchiveListing | None = None  # set by a caller that knows the archive's URL
@@ -179,8 +182,8 @@ class _Clients:
 async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
     """Query all members of a cluster. Raises EtcdError if no endpoint responds.
 
-    `compare` enables the intrusive probes: hashing each member's data, which keeps it busy for a moment; watching
-    current writes; and connecting without a certificate, which members may log.
+    `compare` enables the intrusive probes: hashing each member's data, which keeps it busy for a moment; reading
+    all users and roles; watching current writes; and connecting without a certificate, which members may log.
     """
     async with _Clients(access) as clients:
         state = await _find(clients)
@@ -199,13 +202,28 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
             await _measure_again(access, state)
             await _compare_hashes(clients, state)
         await _ask_for_clients(clients, state)
+        await _compare_auth(clients, state, compare)
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
         shown = [one for each in state.answering() for one in (each.certificate, each.peer_port.certificate)]
         state.authorities = authorities(access.tls.ca_file, [*shown, state.client_certificate])
-    state.alarms = alarms_of([each.status for each in state.answering()])
+    _note_alarms(state)
     return state
+
+
+def _note_alarms(state: ClusterState) -> None:
+    """Record the active alarms. No check can judge one of an undefined type, so it goes to `unknown`."""
+    state.alarms = alarms_of([each.status for each in state.answering()])
+    listing: dict[int, list[str]] = {}
+    for member in state.answering():
+        for kind in undefined_alarms(member.status):
+            listing.setdefault(kind, []).append(member.endpoint)
+    state.unknown += [
+        f"alarm of the undefined type {kind} on {', '.join(endpoints)}: it blocks no writes, but fails `etcdctl "
+        "endpoint health`; if no other alarm is active, run `etcdctl alarm disarm` against one of these members"
+        for kind, endpoints in listing.items()
+    ]
 
 
 async def _find(clients: _Clients) -> ClusterState:
@@ -435,7 +453,7 @@ async def _ask_once(clients: _Clients, voters: list[MemberState], state: Cluster
                 state.auth_enabled = True
 
     async def ask_voter(voter: MemberState) -> None:
-        voter.agrees = await agrees(clients.of(voter.endpoint))
+        voter.agrees = await _agrees_at(clients, voter.endpoint)
 
     async def ask_quorum() -> None:
         # Test every voter, because a partitioned one says nothing about the others.
@@ -461,6 +479,26 @@ async def agrees(client: Client, timeout_s: float | None = None) -> bool:
     except EtcdError:
         return False
     return True
+
+
+async def _agrees_at(clients: _Clients, endpoint: str) -> bool:
+    """Like `agrees`, but also succeed if the member finds a given JWT too old, which it checks after reaching quorum.
+
+    If the auth revisions have diverged, only some members do. The client would retry that error until it times out,
+    unless the call names its endpoint.
+    """
+    client = clients.of(endpoint)
+    if clients.access.token:
+        try:
+            await client.channel.unary(
+                methods.RANGE, pb.RangeRequest(key=b"health", count_only=True), endpoint=endpoint
+            )
+        except DeadlineError:
+            return False
+        except EtcdError as error:
+            if error.text == AUTH_OLD_REVISION.text:
+                return True
+    return await agrees(client)
 
 
 async def asks_for_users(client: Client) -> bool:
@@ -543,3 +581,31 @@ async def _compare_hashes(clients: _Clients, state: ClusterState) -> None:
         if len(compared) == 1:
             return
     state.unknown.append("data consistency: the members hashed different revisions; run doctor again")
+
+
+async def _compare_auth(clients: _Clients, state: ClusterState, scan: bool) -> None:
+    """Compare the voters' users and roles. Learners do not serve the Auth RPCs.
+
+    The metrics decide whether any call is needed, because calls are Raft log entries on upstream etcd. Without `scan`,
+    calls are made only to confirm that the auth revisions differ.
+    """
+    voters = [each for each in state.answering() if not each.status.isLearner]
+    revisions = {each.metrics.value(AUTH_REVISION) if each.metrics else 0 for each in voters}  # 0 if unknown
+    is_unused = revisions <= {1} and not state.auth_enabled
+    if is_unused or max(len(voters), len(state.voters())) < 2 or not (scan or len(revisions - {0}) > 1):
+        return
+    serving = [each for each in voters if each.agrees]
+    if not state.has_quorum:
+        state.unknown.append(f"{SUBJECT}: reading them requires quorum")
+    elif len(serving) < 2:
+        state.unknown.append(f"{SUBJECT}: only one voter serves requests from here")
+    elif not supports_auth_status([each.status.version for each in state.answering()], len(state.listed())):
+        state.unknown.append(f"{SUBJECT}: the comparison would crash etcd 3.4, which a member runs or may run")
+    else:
+        state.auth = await compare_auth(
+            {each.endpoint: (each.id, clients.of(each.endpoint)) for each in serving}, scan=scan
+        )
+        state.unknown += state.auth.unknown
+        state.unknown += [
+            f"{SUBJECT} of {each.endpoint}: it fails linearizable reads" for each in voters if not each.agrees
+        ]

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from quorate.proto import rpc_pb2 as pb
 
 _ALARM = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")  # a cluster-wide alarm has no member ID
+_UNDEFINED_ALARM = re.compile(r"\balarm:(-?\d+)")
 
 
 def alarms_of(statuses: Sequence[pb.StatusResponse]) -> list[pb.AlarmMember]:
@@ -15,6 +16,11 @@ def alarms_of(statuses: Sequence[pb.StatusResponse]) -> list[pb.AlarmMember]:
     found = [match for each in statuses for error in each.errors for match in _ALARM.finditer(error)]
     named = {(int(match[1] or 0), match[2]) for match in found}
     return [pb.AlarmMember(memberID=member, alarm=alarm) for member, alarm in sorted(named)]
+
+
+def undefined_alarms(status: pb.StatusResponse) -> list[int]:
+    """Return the types of a member's alarms that etcd's API does not define. etcd stores any number as a type."""
+    return sorted({int(number) for error in status.errors for number in _UNDEFINED_ALARM.findall(error)})
 
 
 def missing_revisions(

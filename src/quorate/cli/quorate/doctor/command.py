@@ -41,6 +41,7 @@ TOPICS = {
     "quorum": "members-down",
     "replace-member": "members-down",
     "divergence": "corrupt",
+    "auth-revision": "corrupt",
     "split-brain": "clusters-differ",
     "fsync": "slow-sync",
     "defrag": "fragmented",
@@ -160,7 +161,7 @@ def unknown(state: ClusterState) -> list[str]:
 def _without_keys(state: ClusterState) -> ClusterState:
     """Return a copy of the state without the names of keys and users."""
     members = [replace(each, clients=each.clients and each.clients.anonymous()) for each in state.members]
-    return replace(state, hot_key=b"(key name omitted)", members=members)
+    return replace(state, hot_key=b"(key name omitted)", members=members, auth=state.auth.anonymous())
 
 
 def pack(path: str, state: ClusterState) -> None:

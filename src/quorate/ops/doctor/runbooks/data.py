@@ -11,18 +11,26 @@ RUNBOOKS = {
         "Members have diverged, or the CORRUPT alarm is active",
         meaning="""
             The CORRUPT alarm is active, members have different hashes at the same revision, or members have different
-            revisions at the same applied index. This is an error. Neither the alarm nor the majority identifies the
-            correct member.
+            revisions at the same applied index. Or they differ in their users, their roles, the order of a role's
+            permissions, the auth revision, or whether authentication is enabled. No hash covers these, and comparing
+            them requires the root role. This is an error. Neither the alarm nor the majority identifies the correct
+            member.
         """,
         impact="""
             Clients get different data from different members. While the alarm is active, the cluster rejects writes.
-            Replacing a member now can destroy the only correct copy.
+            Members with different users, roles or auth revisions disagree about which writes are permitted, so their
+            keys diverge too. The order of permissions decides which one a later grant replaces. Replacing a member now
+            can destroy the only correct copy.
         """,
         confirm="""
             - List the alarms, and compare the hashes of all voters. Hashes are comparable only at the same revision, so
               stop the clients first.
               $ etcdctl alarm list
               $ etcdctl endpoint hashkv --cluster -w table
+            - If doctor names a user or role, read it from each member. To compare all users and roles, follow steps 3
+              and 4 of "Resolve diverged data", which change nothing.
+              $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl user get USER
+              $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl role get ROLE -w json
         """,
         fix="""
             - If doctor reports that all members now hold the same data, take a backup and clear the alarm. Nothing else

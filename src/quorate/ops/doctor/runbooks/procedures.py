@@ -150,22 +150,35 @@ RESOLVE_DIVERGENCE = Procedure(
         - Stop the clients. Do not remove a member, empty a data directory, compact, or disarm an alarm.
         - If a member is down, copy its data directory before you start it, because the leader may overwrite its data.
           $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
-        - On one machine, save the snapshot and the keys of each member. `$ETCDCTL_ENDPOINTS` must list all members, and
-          the files are numbered in its order.
+        - On one machine, save the snapshot, the keys, the users and the roles of each member. `$ETCDCTL_ENDPOINTS` must
+          list all members, and the files are numbered in its order. With authentication, use the root role, and a
+          certificate or `ETCDCTL_USER=root:PASSWORD`. A member may refuse a JWT that another member has issued.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
           >     ETCDCTL_ENDPOINTS=$url etcdctl snapshot save member$n.db
           >     ETCDCTL_ENDPOINTS=$url etcdctl get "" --prefix --consistency=s > member$n.txt
+          >     for kind in user role; do
+          >         ETCDCTL_ENDPOINTS=$url etcdctl $kind list | while IFS= read -r name; do
+          >             ETCDCTL_ENDPOINTS=$url etcdctl $kind get -- "$name"
+          >         done
+          >     done > member$n.auth
           > done
-        - Compare the keys, and decide from the values which member is correct. Only the owner of the data can tell. Do
-          not trust the majority: a member that joined later copied the leader's data, including any corruption.
+        - Compare the files, and decide from their contents which member is correct. Only the owner of the data can
+          tell. Do not trust the majority: a member that joined later copied the leader's data, including any
+          corruption. If only the auth revisions or the order of permissions differ, you can choose any member.
           $ diff -a member1.txt member2.txt
           $ diff -a member2.txt member3.txt
+          $ diff -a -U2 -F '^Role ' member1.auth member2.auth
+          $ diff -a -U2 -F '^Role ' member2.auth member3.auth
         - Copy the correct member's snapshot to `backup.db`, and follow "Restore a snapshot". Keep the other files.
-        - Clear the alarms that the snapshot contained, and check that the members agree. Then start the clients.
+          The snapshot also has that member's users, passwords and roles.
+        - Clear the alarms that the snapshot contained, and check that the members agree.
           $ etcdctl alarm disarm
           $ quorate doctor
+        - If another member had the correct version of a key, user or role, make that change again. If the auth
+          revisions differed, also set the recently changed passwords again, because passwords cannot be compared. Then
+          start the clients, which must log in again.
     """),
 )
 
