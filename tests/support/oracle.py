@@ -27,6 +27,7 @@ from typing import IO, Any
 
 import pytest
 
+import quorate
 from tests.support.forking import SOURCE, Run, start_forked
 from tests.support.waiting import until
 
@@ -84,9 +85,11 @@ def quorate_command() -> list[str]:
 def quorate_path() -> str:
     """Return the PYTHONPATH for a Quorate member process.
 
-    $QUORATE_PATH takes precedence. The default is this source tree, or "" if $QUORATE_ETCD selects an installed build.
+    $QUORATE_PATH takes precedence. The default is "" if $QUORATE_ETCD selects an installed build. Otherwise it is the
+    source that this process has imported: this source tree, or a mutation test's copy of it.
     """
-    return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else SOURCE)
+    imported = str(Path(quorate.__file__).resolve().parents[1])
+    return os.environ.get("QUORATE_PATH", "" if os.environ.get("QUORATE_ETCD") else imported)
 
 
 def environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
