@@ -3,18 +3,6 @@
 A seeded random walk manages users and roles, enables and disables authentication, and accesses keys as root, as other
 users, without a token and with invalid tokens.
 
-The walk avoids cases that etcd 3.5.1 allows and 3.7.4 restricts. Quorate follows 3.7.4, and
-tests/unit/auth/test_permissions.py covers them:
-
-- nested transactions, and puts with prev_kv or a lease in a transaction, by ordinary users;
-- watches from a key onward;
-- Compact, leases, Status, MemberList and Alarm without a user;
-- grants of empty ranges, and RoleGet of root;
-- tokens while authentication is disabled.
-
-It also requests no empty range (one whose end is not after its key), because upstream permits or denies that depending
-on the shape of its interval tree.
-
 The default run is short. QUORATE_AUTH_OPERATIONS=20000 runs the long form, and QUORATE_AUTH_SEED selects another walk.
 """
 
@@ -30,6 +18,7 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
+from tests.compat.differential.requests import avoid_upstream_crash
 from tests.compat.members import running_single
 from tests.support.oracle import Member
 from tests.support.rpc import unary
@@ -142,12 +131,6 @@ class RandomWalk:
         self.enabled = False
         self.root: Identity = None
         self.identities: list[Identity] = []
-        # Use one range end per role and key, because upstream's order of permissions with equal keys is unspecified.
-        self.ends = {(role, key): self.range_end(key) for role in ROLES for key in KEYS}
-
-    def range_end(self, key: bytes) -> bytes:
-        end = self.rng.choice(ENDS)
-        return end if end in (b"", b"\0") or end > key else b""
 
     # Methods that choose the caller of a request
 
@@ -157,7 +140,7 @@ class RandomWalk:
 
     def any_caller(self) -> Identity:
         """Return a random identity: root, another user, no token, or an invalid token."""
-        if not self.enabled:
+        if not self.enabled and self.rng.random() < 0.8:
             return None
         pick = self.rng.random()
         if pick < 0.55:
@@ -184,17 +167,14 @@ class RandomWalk:
         self.rng.choices([run for _, run in steps], [weight for weight, _ in steps])[0]()
 
     def key_range(self) -> tuple[bytes, bytes]:
-        key = self.rng.choice(KEYS)
-        return key, self.range_end(key)
+        return self.rng.choice(KEYS), self.rng.choice(ENDS)
 
-    def put_request(self, plain_only: bool = False) -> pb.PutRequest:
-        request = pb.PutRequest(key=self.rng.choice(KEYS), value=b"v")
-        if not plain_only:
-            request.prev_kv = self.rng.random() < 0.3
-            if self.rng.random() < 0.2:
-                request.lease = self.rng.choice([*LEASES, 99])
-            if self.rng.random() < 0.1:
-                request.ignore_value, request.value = True, b""
+    def put_request(self) -> pb.PutRequest:
+        request = pb.PutRequest(key=self.rng.choice(KEYS), value=b"v", prev_kv=self.rng.random() < 0.3)
+        if self.rng.random() < 0.2:
+            request.lease = self.rng.choice([*LEASES, 99])
+        if self.rng.random() < 0.1:
+            request.ignore_value, request.value = True, b""
         return request
 
     def put(self) -> None:
@@ -217,7 +197,6 @@ class RandomWalk:
 
     def txn(self) -> None:
         caller = self.any_caller()
-        unrestricted = not self.enabled or caller == self.root
         request = pb.TxnRequest()
         for _ in range(self.rng.randrange(3)):
             key, end = self.key_range()
@@ -227,44 +206,41 @@ class RandomWalk:
         read_only = self.rng.random() < 0.3
         for branch in (request.success, request.failure):
             for _ in range(self.rng.randrange(3)):
-                branch.append(self.op(unrestricted, read_only, 0))
-        self.pair.call(KV + "Txn", request, pb.TxnResponse, caller)
+                branch.append(self.op(read_only, 0))
+        self.pair.call(KV + "Txn", avoid_upstream_crash(request), pb.TxnResponse, caller)
 
-    def op(self, unrestricted: bool, read_only: bool, depth: int) -> pb.RequestOp:
+    def op(self, read_only: bool, depth: int) -> pb.RequestOp:
         pick = 0.0 if read_only else self.rng.random()
         if pick < 0.35:
             request = self.range_request()
             request.revision = 0
             return pb.RequestOp(request_range=request)
         if pick < 0.65:
-            return pb.RequestOp(request_put=self.put_request(plain_only=not unrestricted))
-        if pick < 0.9 or not unrestricted or depth > 1:
+            return pb.RequestOp(request_put=self.put_request())
+        if pick < 0.9 or depth > 1:
             key, end = self.key_range()
             return pb.RequestOp(
                 request_delete_range=pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=self.rng.random() < 0.3)
             )
-        return pb.RequestOp(request_txn=pb.TxnRequest(success=[self.op(unrestricted, False, depth + 1)]))
+        return pb.RequestOp(request_txn=pb.TxnRequest(success=[self.op(False, depth + 1)]))
 
     def watch(self) -> None:
         key, end = self.key_range()
         caller = self.any_caller()
-        if end == b"\0" and self.enabled and caller != self.root:
-            end = b""
         self.pair.watch(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=end)), caller)
 
     def lease(self) -> None:
-        caller = self.root if self.enabled else None
+        caller = self.any_caller()
         lease = self.rng.choice(LEASES)
         if self.rng.random() < 0.6:
             self.pair.call(
                 LEASE + "LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=9999), pb.LeaseGrantResponse, caller
             )
             return
-        # Only root revokes leases here, because etcd versions differ in their permission checks for leases.
         self.pair.call(LEASE + "LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse, caller)
 
     def maintain(self) -> None:
-        caller = self.root if self.enabled else None
+        caller = self.any_caller()
         self.pair.call(LEASE + "LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, caller)
         self.pair.call(MAINTENANCE + "Alarm", pb.AlarmRequest(), pb.AlarmResponse, caller)
 
@@ -302,13 +278,19 @@ class RandomWalk:
     def manage_role(self) -> None:
         rng, caller = self.rng, self.admin_caller()
         name = rng.choice([*ROLES, *ROLES, "", "root"])
-        key = rng.choice(KEYS)
-        end = self.ends.get((name, key), b"")
+        key, end = self.key_range()
         pick = rng.random()
         if pick < 0.15:
             self.pair.call(AUTH + "RoleAdd", pb.AuthRoleAddRequest(name=name), pb.AuthRoleAddResponse, caller)
         elif pick < 0.2:
             self.pair.call(AUTH + "RoleDelete", pb.AuthRoleDeleteRequest(role=name), pb.AuthRoleDeleteResponse, caller)
+        elif pick < 0.25:
+            for _ in range(30):  # Go's sort reorders permissions with equal keys in a role that has more than 12
+                key, end = self.key_range()
+                perm = Permission(permType=rng.randrange(3), key=key, range_end=end)
+                grant = pb.AuthRoleGrantPermissionRequest(name=name, perm=perm)
+                self.pair.call(AUTH + "RoleGrantPermission", grant, pb.AuthRoleGrantPermissionResponse, caller)
+            self.pair.call(AUTH + "RoleGet", pb.AuthRoleGetRequest(role=name), pb.AuthRoleGetResponse, self.root)
         elif pick < 0.7:
             grant = pb.AuthRoleGrantPermissionRequest(name=name)
             if rng.random() < 0.97:
@@ -320,7 +302,7 @@ class RandomWalk:
 
     def query_auth(self) -> None:
         rng, caller = self.rng, self.any_caller()
-        user, role = pb.AuthUserGetRequest(name=rng.choice([*USERS, ""])), rng.choice(ROLES)
+        user, role = pb.AuthUserGetRequest(name=rng.choice([*USERS, ""])), rng.choice([*ROLES, "root"])
         queries: list[tuple[str, object, type]] = [
             ("UserGet", user, pb.AuthUserGetResponse),
             ("RoleGet", pb.AuthRoleGetRequest(role=role), pb.AuthRoleGetResponse),
@@ -329,9 +311,6 @@ class RandomWalk:
             ("AuthStatus", pb.AuthStatusRequest(), pb.AuthStatusResponse),
         ]
         name, request, response = rng.choice(queries)
-        # Only root calls AuthStatus, because etcd versions differ in whether other users may call it.
-        if name == "AuthStatus":
-            caller = self.root
         self.pair.call(AUTH + name, request, response, caller)
 
     def toggle_auth(self) -> None:

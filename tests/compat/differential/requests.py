@@ -1,19 +1,14 @@
 """Hypothesis strategies for random valid and invalid requests.
 
 A request is a function of the run's `State` (the current revision and the granted leases), so a strategy yields
-sensible revisions wherever it is used. These cases are not generated, because etcd 3.5.1 crashes on them or differs
-from the later versions that Quorate follows:
+sensible revisions wherever it is used. These cases are not generated, because upstream crashes on them, loses
+data, or accepts what Quorate refuses (see docs/compatibility.md):
 
-- Unknown sort targets: 3.5.1 crashes. 3.6 rejects them, and unknown sort orders too.
-- Unknown alarm types and actions: 3.5.1 crashes, and again on every start. Quorate rejects them.
-- A put that ignores the value or lease, after a delete of its key: 3.5.1 and 3.6 crash. The duplicate key check lets
-  this through if the delete's range_end is "\\0".
-- A negative watch start revision: 3.5.1 watches from the current revision. 3.6.6 cancels the watch.
-- Compaction at the revision of a delete: 3.5.1 drops that tombstone. 3.5.16 and 3.6 keep it.
-- HashKV at the revision of a compaction: 3.5.1 reports it as compacted. 3.5.10 and 3.6 return the earlier hash for the
-  last ten compactions.
-- A range_end that is present but empty: 3.5.1 treats it as "\\0" in reads that bypass the Raft log. 3.7 treats it as
-  absent.
+- Undefined alarm types and actions.
+- A put that ignores the value or lease, after a delete of its key. The duplicate key check lets this through if the
+  delete's range_end is "\\0".
+- Compaction at the revision of a transaction, which may have deleted a key and put it again.
+- HashKV at the revision of a compaction, which returns the hash that the compaction has computed.
 """
 
 from __future__ import annotations
@@ -39,7 +34,7 @@ class State:
     base: int = 1
     revision: int = 1
     compacted: set[int] = field(default_factory=set)
-    deletions: set[int] = field(default_factory=set)
+    transactions: set[int] = field(default_factory=set)
 
     def rev(self, pick: int) -> int:
         """Convert a small generated number to a revision for a request.
@@ -94,8 +89,8 @@ def ranges() -> st.SearchStrategy[Build]:
         ends,
         limits,
         rev_picks,
-        st.sampled_from([0, 0, 0, 1, 2]),
-        st.sampled_from([0, 0, 0, 1, 2, 3, 4]),
+        st.sampled_from([0, 0, 0, 1, 2] * 4 + [3, -1]),
+        st.sampled_from([0, 0, 0, 1, 2, 3, 4] * 4 + [5, -1]),
         flags,
         flags,
         flags,
@@ -198,9 +193,7 @@ def txns(depth: int = 3) -> st.SearchStrategy[Build]:
             txn = pb.TxnRequest(
                 compare=[x(s) for x in compare], success=[x(s) for x in success], failure=[x(s) for x in failure]
             )
-            if _deletes_from_key(txn):
-                _ignore_nothing(txn)
-            return txn
+            return avoid_upstream_crash(txn)
 
         return make
 
@@ -232,14 +225,13 @@ def _inner_ops(txn: pb.TxnRequest) -> Iterator[pb.RequestOp]:
             yield from _inner_ops(op.request_txn)
 
 
-def _deletes_from_key(txn: pb.TxnRequest) -> bool:
-    return any(op.request_delete_range.range_end == b"\0" for op in _inner_ops(txn))
-
-
-def _ignore_nothing(txn: pb.TxnRequest) -> None:
-    for op in _inner_ops(txn):
-        if op.HasField("request_put"):
-            op.request_put.ignore_value = op.request_put.ignore_lease = False
+def avoid_upstream_crash(txn: pb.TxnRequest) -> pb.TxnRequest:
+    """Clear `ignore_value` and `ignore_lease` in a transaction that has an open-ended deletion, and return it."""
+    if any(op.request_delete_range.range_end == b"\0" for op in _inner_ops(txn)):
+        for op in _inner_ops(txn):
+            if op.HasField("request_put"):
+                op.request_put.ignore_value = op.request_put.ignore_lease = False
+    return txn
 
 
 def oversized_txns() -> st.SearchStrategy[Build]:
@@ -259,17 +251,34 @@ def oversized_txns() -> st.SearchStrategy[Build]:
     return st.sampled_from(sizes).map(lambda size: build(*size))
 
 
+def large_txns() -> st.SearchStrategy[Build]:
+    """Generate Txn requests that put hundreds or thousands of keys, which later requests read, delete or revoke."""
+
+    def build(groups: int, lease: int) -> Build:
+        def make(s: State) -> pb.TxnRequest:
+            txn, size = pb.TxnRequest(), MAX_TXN_OPS // 2
+            for group in range(groups):
+                inner = txn.success.add().request_txn
+                for number in range(size):
+                    inner.success.add(request_put=pb.PutRequest(key=b"b/%d/%d" % (group, number), lease=lease))
+            return txn
+
+        return make
+
+    return st.builds(build, st.sampled_from([2, 5, 17, 33]), st.sampled_from([0, 1, 2]))
+
+
 def _put_number(prefix: bytes, number: int) -> pb.RequestOp:
     return pb.RequestOp(request_put=pb.PutRequest(key=prefix + b"%d" % number, value=b"v"))
 
 
 def compactions() -> st.SearchStrategy[Build]:
-    """Generate Compact requests, avoiding revisions that contain a deletion."""
+    """Generate Compact requests, avoiding the revisions of transactions."""
 
     def build(pick: int, physical: bool) -> Build:
         def make(s: State) -> pb.CompactionRequest:
             rev = s.rev(pick)
-            while rev in s.deletions:
+            while rev in s.transactions:
                 rev -= 1
             return pb.CompactionRequest(revision=rev, physical=physical)
 
@@ -289,7 +298,7 @@ def watch_creates() -> st.SearchStrategy[Build]:
                 create_request=pb.WatchCreateRequest(
                     key=span[0],
                     range_end=span[1],
-                    start_revision=max(0, s.rev(pick)),
+                    start_revision=s.rev(pick),
                     prev_kv=prev,
                     filters=filters,
                     watch_id=wid,

@@ -229,8 +229,8 @@ class Runner:
 
     def report_difference(self, upstream: object, quorate: object) -> NoReturn:
         """Raise DifferenceError with both responses and the last requests of this example."""
-        steps = "\n".join(f"{path} {_short(request)}" for path, request in self.trace[-60:])
-        self.difference = f"{steps}\nupstream: {_short(upstream, 1500)}\nQuorate: {_short(quorate, 1500)}"
+        steps = "\n".join(f"{path} {short(request)}" for path, request in self.trace[-60:])
+        self.difference = f"{steps}\nupstream: {short(upstream, 1500)}\nQuorate: {short(quorate, 1500)}"
         raise DifferenceError(self.difference)
 
     def track_revisions(self, path: str, request: object, outcome: object) -> None:
@@ -243,8 +243,8 @@ class Runner:
             self.state.compacted.add(request.revision)
         if revision > before:
             self.state.revision = revision
-            if path != KV + "Put":
-                self.state.deletions.add(revision)  # Any write other than a Put may have deleted a key.
+            if path == KV + "Txn":
+                self.state.transactions.add(revision)
 
     def reset(self) -> None:
         """Reset both servers for a new Hypothesis example, so that each has one key, two leases and new watch streams.
@@ -434,7 +434,8 @@ def _encode(request: object) -> bytes:
     return request if isinstance(request, bytes) else request.SerializeToString()
 
 
-def _short(thing: object, size: int = 250) -> str:
+def short(thing: object, size: int = 250) -> str:
+    """Return a message as one line of limited length."""
     text = " ".join(str(thing).split())
     return text if len(text) <= size else text[:size] + "..."
 

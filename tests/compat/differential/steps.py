@@ -159,6 +159,7 @@ rare = st.one_of(
     composite(lease_without_id),
     composite(bad_members),
     composite(large_puts),
+    unary(KV + "Txn", r.large_txns()),
     st.sampled_from([0, 1, -1, -(10**9), r.INT64_MIN]).map(short_lease),
     st.tuples(st.integers(2, 4), st.booleans()).map(
         lambda x: Step("fragments", lambda run: run.fragments(x[0], x[1])),
