@@ -133,7 +133,10 @@ client-faults: build .venv/.dev ## Run each Python client of etcd through outage
 upstream: $(ETCD) $(CACHE)/etcd-3.6.17 $(RAFT) ## Build etcd 3.7 and 3.6 into the cache; without them, comparisons skip
 
 EXAMPLES ?= 1000
-differential: build .venv/.dev $(ETCD) ## Send the same random requests to both servers: EXAMPLES=n
+REQUESTS ?= 100000
+differential: build .venv/.dev $(ETCD) ## Send random requests to both servers and to mixed clusters: EXAMPLES=n, REQUESTS=n, SEED=n
+	QUORATE_WALK_REQUESTS=$(REQUESTS) QUORATE_WALK_SEED=$(or $(SEED),1) $(PYTEST) -n2 -rP -o faulthandler_timeout=0 \
+	  tests/compat/mixed/test_walk.py
 	QUORATE_DIFFERENTIAL_EXAMPLES=$(EXAMPLES) $(PYTEST) -s -o faulthandler_timeout=0 tests/compat/differential
 	QUORATE_AUTH_OPERATIONS=20000 $(PYTEST) -s tests/compat/auth/test_differential.py
 
