@@ -29,6 +29,7 @@ JOBS_MAX: Final = 1024
 
 TOO_LONG: Final = RpcError(UNKNOWN, "bcrypt: password length exceeds 72 bytes")
 
+_HASH_BYTES: Final = 60  # Go ignores what follows, such as a newline that a script encoded with the hash
 _STANDARD: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 _BCRYPT: Final = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 _TO_BCRYPT: Final = bytes.maketrans(_STANDARD, _BCRYPT)
@@ -47,7 +48,7 @@ def matches(password: bytes, hashed: bytes) -> bool:
     import bcrypt
 
     try:
-        return bcrypt.checkpw(password[:MAX_BYTES], hashed)
+        return bcrypt.checkpw(password[:MAX_BYTES], hashed[:_HASH_BYTES])
     except ValueError:
         return False
 

@@ -5,7 +5,7 @@ from typing import Any
 import bcrypt
 
 from quorate import errors
-from quorate.auth.password import JOBS_MAX, MAX_BYTES, Passwords
+from quorate.auth.password import JOBS_MAX, MAX_BYTES, Passwords, hash_password, matches
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.unit.api.fakes import FakeCall, WorkLoop
@@ -128,3 +128,10 @@ def test_long_password_is_truncated_to_bcrypt_limit_before_queueing() -> None:
     long = pb.AuthenticateRequest(name="root", password="r" * 100_000)
     assert member.error(AUTH + "Authenticate", long) is None
     assert kept == ["r" * MAX_BYTES]
+
+
+def test_bytes_after_a_hash_are_ignored_as_in_go() -> None:
+    hashed = hash_password(b"pw", 4, bytes(16))
+    for rest in (b"", b"\n", b"\xff"):
+        assert matches(b"pw", hashed + rest)
+        assert not matches(b"other", hashed + rest)
