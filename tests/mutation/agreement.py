@@ -10,8 +10,20 @@ AGREEMENT: Final = (
     Fault(
         "check-cached-under-newer-revision",
         "A lagging member caches its check of a lease's keys under the auth revision of the caller's token.",
-        Seeds(1),
+        Seeds(107, last=200),
         (Edit("server/kv/permissions.py", "KeyCheck(self._auth.revision,", "KeyCheck(info.revision,"),),
+    ),
+    Fault(
+        "permissions-sorted-stably",
+        "Permissions of a role that start at the same key are in another order than in etcd.",
+        Suite("tests/compat/mixed/test_walk.py"),
+        (
+            Edit(
+                "auth/store.py",
+                "go_sorted([*role.keyPermission, perm], _has_lower_key)",
+                "sorted([*role.keyPermission, perm], key=lambda one: one.key)",
+            ),
+        ),
     ),
     Fault(
         "replaced-keys-count-as-kept",

@@ -32,17 +32,18 @@ class Edit:
 
 @dataclass(frozen=True)
 class Seeds:
-    """Specifies that the simulator must detect a mutation with one of the seeds 1..MAX_SEEDS.
+    """Specifies that the simulator must detect a mutation with one of the seeds 1..`last`.
 
     `found` is the first seed that detected the mutation when it was last measured.
     """
 
     found: int
     options: str = ""
+    last: int = MAX_SEEDS
 
     def arguments(self) -> list[str]:
         """Return the Python arguments that run the simulator."""
-        seeds = f"1..{MAX_SEEDS}"
+        seeds = f"1..{self.last}"
         return ["-m", "quorate.sim", "--jobs", "1", "--seeds", seeds, "--autopilot", "off", *self.options.split()]
 
 
@@ -52,7 +53,7 @@ class ArchiveSeeds(Seeds):
 
     def arguments(self) -> list[str]:
         """Return the Python arguments that run the model."""
-        return ["-m", "tests.sim.archive", "--fail-fast", "--seeds", f"1..{MAX_SEEDS}", *self.options.split()]
+        return ["-m", "tests.sim.archive", "--fail-fast", "--seeds", f"1..{self.last}", *self.options.split()]
 
 
 @dataclass(frozen=True)

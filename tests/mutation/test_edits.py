@@ -12,7 +12,7 @@ import pytest
 
 from tests.mutation.__main__ import run_mutation
 from tests.mutation.archive import ARCHIVE
-from tests.mutation.fault import MAX_SEEDS, Fault, compiled_source
+from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
 # One mutation for each kind of check in the simulator. The simulator detects each of them within its first few seeds.
@@ -37,6 +37,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault.name in QUICK], ids=lambda fault: fault.name)
 def test_simulator_detects_the_mutation(fault: Fault, source: Path) -> None:
-    from_known_seed = replace(fault.finder, options=f"{fault.finder.options} --seeds {fault.finder.found}..{MAX_SEEDS}")
+    finder = fault.finder
+    from_known_seed = replace(finder, options=f"{finder.options} --seeds {finder.found}..{finder.last}")
     outcome = run_mutation(replace(fault, finder=from_known_seed), source)
     assert outcome.found, outcome.output

@@ -99,7 +99,7 @@ def run_seeds(runner: Runner, seeds: Iterator[int], jobs: int) -> Iterator[Outco
         return
     with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=_SEEDS_A_PROCESS) as pool:
         # Submit in batches, because imap would try to consume an endless range at once.
-        while batch := list(islice(seeds, 4 * jobs)):
+        while batch := list(islice(seeds, _SEEDS_A_PROCESS * jobs)):
             yield from pool.imap_unordered(runner, batch)
 
 

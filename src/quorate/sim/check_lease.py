@@ -9,6 +9,9 @@ The lists that LeaseLeases and LeaseTimeToLive return are checked here too.
 
 from __future__ import annotations
 
+from collections import defaultdict
+from itertools import pairwise
+
 from quorate.base.units import SECOND
 from quorate.proto.rpc_pb2 import (
     LeaseGrantRequest,
@@ -55,17 +58,24 @@ def check_leases(world: World) -> list[str]:
 
 
 def _check_lists(world: World) -> list[str]:
-    """Check that each list of leases, and each list of a lease's keys, shows the state after some entry."""
+    """Check that each list of leases, and each list of a lease's keys, shows a state that existed.
+
+    As in etcd, a list of keys may show a partly applied entry.
+    """
     states = world.model.states
     lease_lists = {tuple(sorted(state.leases)) for state in states}
-    key_sets = {(lease_id, keys) for state in states for lease_id, (_, keys) in state.leases.items()}
-    key_lists = {(lease_id, *sorted(keys)) for lease_id, keys in key_sets}
+    changes = defaultdict[int, set[tuple[frozenset[bytes], frozenset[bytes]]]](set)  # by lease: keys before and after
+    for state, following in pairwise(states):
+        for lease_id, (_, keys) in state.leases.items():
+            changes[lease_id].add((keys, following.leases.get(lease_id, (0, frozenset()))[1]))
 
     def existed(response: object) -> bool:
         if isinstance(response, LeaseLeasesResponse):
             return tuple(sorted(lease.ID for lease in response.leases)) in lease_lists
         if isinstance(response, LeaseTimeToLiveResponse) and response.grantedTTL:
-            return (response.ID, *response.keys) in key_lists
+            keys = set(response.keys)
+            possible = any(before & after <= keys <= before | after for before, after in changes[response.ID])
+            return possible and list(response.keys) == sorted(keys)
         return True
 
     return [f"this list never existed: {op!r}" for op in world.history.ops if not existed(op.response)]

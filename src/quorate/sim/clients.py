@@ -18,7 +18,7 @@ from collections.abc import Generator
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from quorate.base.units import MILLISECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, USER_EMPTY
 from quorate.proto import rpc_pb2
 from quorate.proto.rpc_pb2 import (
@@ -36,7 +36,7 @@ from quorate.sim.world import World
 Script = Generator["int | Op", None, None]
 
 _REST_NS = 200 * MILLISECOND
-_LOGIN_NS = 300 * MILLISECOND
+_LOGIN_GAP_NS = 100 * MILLISECOND
 PREFIX = b"k"
 PREFIX_END = b"l"
 LEASED = b"z"
@@ -92,7 +92,7 @@ class Client:
         self.seen_rev = 1
         self.user = ROOT
         self.has_certificate = True  # otherwise it has a password
-        self._login: Op | None = None
+        self._login_ns = 0
 
     def node(self) -> Node:
         """Choose the member to call."""
@@ -114,11 +114,13 @@ class Client:
             rpc.headers[b"token"] = self.world.tokens[self.user]
         return rpc
 
-    def _log_in(self) -> None:
-        if self._login is None or self._login.done:
+    def log_in(self) -> None:
+        """Request a new token, unless this client has a certificate or has just done so."""
+        if not self.has_certificate and self.world.clock.now_ns > self._login_ns + _LOGIN_GAP_NS:
+            self._login_ns = self.world.clock.now_ns
             nodes = [node for node in self.world.nodes.values() if not node.gone]
             request = AuthenticateRequest(name=self.user, password=PASSWORD)
-            self._login = self.call(request, self.rng.choice(nodes), _LOGIN_NS)
+            self.call(request, self.rng.choice(nodes), SECOND)
 
     def value(self) -> bytes:
         """Return a unique value."""
@@ -150,8 +152,8 @@ class Client:
                 self.seen_rev = max(self.seen_rev, op.rev)
             if isinstance(op.response, AuthenticateResponse):
                 world.tokens[self.user] = op.response.token.encode()
-            elif op.error in _TOKEN_ERRORS and not self.has_certificate:
-                self._log_in()
+            elif op.error in _TOKEN_ERRORS:
+                self.log_in()
             if op.then is not None:
                 op.then()
 

@@ -174,6 +174,16 @@ class Nemesis:
         world.say(f"cut {','.join(side)} {'in' if inward else ''}{'out' if outward else ''}")
         self._later(300 * MILLISECOND, 6 * SECOND, lambda: self._restore_links(mine))
 
+    def delay_members(self) -> Script:
+        """Keep one follower after another behind, by delaying what its peers send to it."""
+        world = self.world
+        while world.faulty:
+            names = [node.name for node in self._living()]
+            followers = [node.name for node in self._living() if node not in self._leaders()]
+            late = self.rng.choice(followers) if len(followers) > 1 else ""
+            world.network.latency_ns = {(name, late): world.plan.lag_ns for name in names}
+            yield self.rng.randrange(SECOND, 3 * SECOND)
+
     def _refuse(self, node: Node) -> None:
         """Make a member refuse most or all of its peers, while its clients still reach it."""
         others = [name for name in self.world.nodes if name != node.name and self.rng.random() < 0.85]

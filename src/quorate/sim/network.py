@@ -45,6 +45,7 @@ class Network:
         self.faults = LinkFaults()
         self.cut: dict[Link, None] = {}  # the links that drop everything
         self.refusing: set[Link] = set()  # while these are cut, a dial is refused instead of timing out
+        self.latency_ns: dict[Link, int] = {}  # added to the delay of these links
         self._last: dict[Link, int] = {}  # when the newest message of a link arrives: they keep their order
 
     def linked(self, one: str, other: str) -> bool:
@@ -82,7 +83,7 @@ class Network:
         delay_ns = faults.delay_ns + int(rng.random() * faults.jitter_ns)
         if faults.slow and rng.random() < faults.slow:
             delay_ns *= 1 + rng.randrange(10)
-        arrival_ns = when_ns + delay_ns
+        arrival_ns = when_ns + delay_ns + self.latency_ns.get(link, 0)
         if faults.reorder and lost is None and rng.random() < faults.reorder:
             arrival_ns += rng.randrange(_REORDER_NS)
         else:

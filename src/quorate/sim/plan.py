@@ -86,11 +86,12 @@ class Plan:
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
-        self.lagging_share = rng.choice((0.0, 0.1, 0.4))  # of the calls that seek the member that is furthest behind
         self.small_share = 0.0  # of each process's thresholds; see `tuning`
         self.tokens = ""  # "simple" or "jwt"; "" leaves authentication disabled
         self.token_ttl_s = 300
         self.auth_gap_ns = 0  # the average time between changes of users and roles
+        self.lag_ns = 0  # how late one follower receives its peers' messages, besides the other faults
+        self.lagging_share = 0.0  # of the calls that seek the member that is furthest behind
 
     def use_small_thresholds(self) -> None:
         """Give each process its own thresholds, and empty its caches at random."""
@@ -100,8 +101,12 @@ class Plan:
         """Enable authentication, with users and roles that keep changing."""
         rng = random.Random(f"{self.seed}/auth")
         self.tokens = rng.choice(("simple", "jwt", "jwt"))
-        self.token_ttl_s = rng.choice((3, 300))
-        self.auth_gap_ns = rng.choice((200, 500, 2_000)) * MILLISECOND
+        self.token_ttl_s = rng.choice((5, 300, 300))
+        self.lease_clients += 1
+        self.duration_ns = self.duration_ns * 2 // 3  # the additional clients make each second more expensive
+        self.auth_gap_ns = rng.choice((200, 400, 800)) * MILLISECOND
+        self.lagging_share = rng.choice((0.2, 0.5))
+        self.lag_ns = rng.choice((0, 200, 200, 400, 400)) * MILLISECOND
 
     def use_autopilot(self) -> None:
         """Turn autopilot on, with quotas that the workload fills within seconds, and slow defragmentations."""

@@ -23,7 +23,7 @@ from quorate.sim.node import Node
 from quorate.sim.plan import Plan
 from quorate.sim.tuning import empty_a_cache
 from quorate.sim.workload.admin import admin_script, hash_script
-from quorate.sim.workload.auth import USERS, auth_script, set_up_script
+from quorate.sim.workload.auth import USERS, auth_script, missing, set_up_script
 from quorate.sim.workload.keys import compact_script, kv_script
 from quorate.sim.workload.leases import lease_script
 from quorate.sim.workload.watchers import Stream, watch_script
@@ -31,8 +31,9 @@ from quorate.sim.world import World
 
 _CONVERGE_NS: Final = 60 * SECOND
 _CACHE_GAP_NS: Final = 500 * MILLISECOND
+_LOADED_NS: Final = 5 * SECOND
 _DRAIN_NS: Final = 2 * SECOND  # time for messages in flight to arrive
-_EXPIRY_NS: Final = 30 * SECOND  # time for abandoned leases to expire
+_EXPIRY_NS: Final = 30 * SECOND  # time for abandoned leases to expire, if the leader does not spread them
 
 
 class Run(World):
@@ -51,11 +52,13 @@ class Run(World):
         self.clock.run_until(self.clock.now_ns + 2 * SECOND)
         if plan.tokens:
             Task(self, set_up_script(Client(self, "installer", None)))
-            self.wait(_CONVERGE_NS, lambda: self.model.auth.enabled)
+            self.wait(_CONVERGE_NS, lambda: missing(self.model.auth) is None)
         if plan.small_share:
             Task(self, self._empty_caches())
         self._start_clients()
         Task(self, self.nemesis.script(), rests=False)
+        if plan.lag_ns:
+            Task(self, self.nemesis.delay_members())
         Task(self, self.nemesis.supervise(), rests=False)
         self.clock.run_until(self.clock.now_ns + plan.duration_ns)
         self._quorum_alone()
@@ -76,29 +79,32 @@ class Run(World):
         plan, rng = self.plan, self.stream("clients")
         nodes = list(self.nodes.values())
 
-        def client(name: str) -> Client:
-            pinned = rng.choice(nodes) if rng.random() < 0.6 else None
+        def client(name: str, pinned_share: float = 0.6) -> Client:
+            pinned = rng.choice(nodes) if rng.random() < pinned_share else None
             made = Client(self, name, pinned)
             self.client_names.append(name)
             return made
 
-        def user(name: str) -> Client:
-            made = client(name)
-            if plan.tokens:
-                made.user, made.has_certificate = rng.choice((*USERS, *USERS, made.user)), rng.random() < 0.25
+        users: list[Client] = []
+
+        def user(name: str, pinned_share: float = 0.6) -> Client:
+            made = client(name, pinned_share)
+            users.append(made)
+            if plan.tokens and rng.random() < 0.9:
+                made.user, made.has_certificate = rng.choice(USERS), rng.random() < 0.2
             return made
 
         for number in range(plan.kv_clients):
             Task(self, kv_script(user(f"kv{number}")))
         for number in range(plan.lease_clients):
-            Task(self, lease_script(user(f"lease{number}")))
+            Task(self, lease_script(user(f"lease{number}", 0.2)))
         for number in range(plan.watch_clients):
             Task(self, watch_script(client(f"watch{number}"), self.streams))
         if plan.compacting:
             Task(self, compact_script(client("compactor")))
         Task(self, admin_script(client("admin")))
         if plan.tokens:
-            Task(self, auth_script(Client(self, "security", None), user("intruder")))
+            Task(self, auth_script(Client(self, "security", None), users))
 
     def _empty_caches(self) -> Script:
         rng = self.stream("caches")
@@ -129,6 +135,7 @@ class Run(World):
         outside = [node.name for node in self.nodes.values() if node not in core and (node in members or node.gone)]
         self.network.faults = LinkFaults()
         self.network.cut.clear()
+        self.network.latency_ns.clear()
         for node in self.nodes.values():
             if node.name in outside:
                 self.network.isolate(node.name, [one.name for one in core])
@@ -147,10 +154,13 @@ class Run(World):
         """Require a successful write through each of these members, except those removed meanwhile."""
         client = Client(self, f"probe-{group.replace(' ', '-')}", None)
         deadline_ns = self.clock.now_ns + _CONVERGE_NS
+        rest_ns = self.clock.now_ns + _LOADED_NS
         waiting = {node.name: node for node in nodes}
         while waiting:
             if self.clock.now_ns > deadline_ns:
                 raise Violation(f"{group} made no progress: no write succeeded through {','.join(waiting)}")
+            if self.plan.small_share and self.clock.now_ns > rest_ns:
+                self.resting = True  # with small thresholds, a member may be too slow to catch up under load
             for (alarm, member_id), node in zip(self.model.alarms, waiting.values(), strict=False):
                 disarm = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=member_id, alarm=AlarmType.Name(alarm))
                 client.call(disarm, node)
@@ -164,6 +174,7 @@ class Run(World):
                     waiting.pop(op.node, None)
             voters = self.voters()
             waiting = {name: node for name, node in waiting.items() if node in voters}
+        self.resting = False
 
     # -- The end
 
@@ -180,7 +191,7 @@ class Run(World):
         for stream in self.streams:
             stream.rpc.stop_throttling()
         self.clock.run_until(self.clock.now_ns + _DRAIN_NS)
-        self.wait(_EXPIRY_NS, lambda: not self.model.leases)
+        self.wait(_EXPIRY_NS + len(self.model.leases) * SECOND, lambda: not self.model.leases)
         self._settle()
 
     def _settle(self) -> None:

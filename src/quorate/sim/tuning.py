@@ -24,6 +24,8 @@ def draw_thresholds(rng: random.Random, share: float) -> Thresholds:
     """Return thresholds of which about this share is small."""
     values = Thresholds()
     _shrink(values, [name for name in dir(values) if not name.startswith("_")], rng, share)
+    # Applying an entry reads this cache, and clients' calls fill it, so most processes should have it.
+    _shrink(values, ["lease_check_keys"], rng, 0.8)
     return values
 
 

@@ -81,6 +81,7 @@ class World(Environment):
     def heal(self) -> None:
         """Restore all links, clear all machine faults, and start every member."""
         self.network.cut.clear()
+        self.network.latency_ns.clear()
         for node in self.nodes.values():
             if not node.gone:
                 node.repair()

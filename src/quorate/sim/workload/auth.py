@@ -1,6 +1,6 @@
 """The simulated administrator, who sets up users and roles and keeps changing them under load.
 
-Changes are random, but half of them restore the standard setup, so most of the other clients' requests stay permitted.
+Changes are random, but most of them restore the standard setup, so most of the other clients' requests stay permitted.
 """
 
 from __future__ import annotations
@@ -23,49 +23,59 @@ _RANGES: Final = (*_ROLES.values(), (b"a", b"\0"), (b"k0", b"k1"), (b"k1", b"k2"
 
 def set_up_script(client: Client) -> Script:
     """Create the standard users and roles, and enable authentication."""
-    while (request := _missing(client.world.model.auth)) is not None:
+    while (request := missing(client.world.model.auth)) is not None:
         yield client.call(request)
 
 
-def auth_script(client: Client, intruder: Client) -> Script:
-    """Change users, roles and permissions. Now and then `intruder`, an ordinary user, tries to."""
+def auth_script(client: Client, users: list[Client]) -> Script:
+    """Change users, roles and permissions. Sometimes one of the `users` tries to. They often log in afterwards."""
     rng, world = client.rng, client.world
     while world.active:
         yield 1 + int(rng.expovariate(1 / world.plan.auth_gap_ns))
-        request = _missing(world.model.auth)
-        if request is None or rng.random() < 0.3:
+        request = missing(world.model.auth)
+        if request is None or rng.random() < 0.15:
             request = _random_change(client)
-        yield (intruder if rng.random() < 0.1 else client).call(request, timeout_ns=500 * MILLISECOND)
+        caller = rng.choice(users) if rng.random() < 0.1 else client
+        yield caller.call(request, timeout_ns=300 * MILLISECOND)
+        for user in users if rng.random() < 0.7 else []:
+            user.log_in()
 
 
-def _missing(auth: Auth) -> Message | None:
+def missing(auth: Auth) -> Message | None:
     """Return the next request towards the standard setup, or None if that is complete."""
+    if ROOT not in auth.roles:
+        return pb.AuthUserAddRequest(name=ROOT, password=PASSWORD)
+    if not auth.roles[ROOT]:
+        return pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)
+    if not auth.enabled:
+        return pb.AuthEnableRequest()
     for role, (key, end) in _ROLES.items():
         if role not in auth.grants:
             return pb.AuthRoleAddRequest(name=role)
         if (key, end, Permission.READWRITE) not in auth.grants[role]:
             perm = Permission(permType=Permission.READWRITE, key=key, range_end=end)
             return pb.AuthRoleGrantPermissionRequest(name=role, perm=perm)
-    for name in (ROOT, *USERS):
+    for name in USERS:
         if name not in auth.roles:
             return pb.AuthUserAddRequest(name=name, password=PASSWORD)
-        for role in [ROOT] if name == ROOT else _ROLES:
+        if ROOT in auth.roles[name]:
+            return pb.AuthUserRevokeRoleRequest(name=name, role=ROOT)
+        for role in _ROLES:
             if role not in auth.roles[name]:
                 return pb.AuthUserGrantRoleRequest(user=name, role=role)
-    return None if auth.enabled else pb.AuthEnableRequest()
+    return None
 
 
 def _random_change(client: Client) -> Message:
     rng = client.rng
     name, role = rng.choice(USERS), rng.choice(list(_ROLES))
-    key, end = rng.choice((_ROLES[role], rng.choice(_RANGES), (client.key(), b"")))
+    key, end = _ROLES[role] if rng.random() < 0.7 else rng.choice((*_RANGES, (client.key(), b"")))
     perm = Permission(permType=rng.choice(("READ", "WRITE", "READWRITE")), key=key, range_end=end)
     changes: list[tuple[int, Message]] = [
         (8, pb.AuthRoleGrantPermissionRequest(name=role, perm=perm)),
         (6, pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)),
         (4, pb.AuthUserRevokeRoleRequest(name=name, role=role)),
         (1, pb.AuthUserGrantRoleRequest(user=name, role=rng.choice((role, ROOT)))),
-        (2, pb.AuthUserRevokeRoleRequest(name=name, role=ROOT)),
         (1, pb.AuthUserChangePasswordRequest(name=name, password=PASSWORD)),
         (1, pb.AuthUserDeleteRequest(name=name)),
         (1, pb.AuthRoleDeleteRequest(role=role)),

@@ -11,27 +11,30 @@ from quorate.sim.workload.keys import put_op
 
 
 def lease_script(client: Client) -> Script:
-    """Hold one lease after another. A busy holder uses its lease far more often than it would have to renew it."""
+    """Hold one lease after another. A busy holder uses its lease far more often than it would have to renew it.
+
+    As in etcd's client, renewals keep their pace even if a member does not respond.
+    """
     rng, world = client.rng, client.world
     while world.active:
         lease_id = rng.getrandbits(62) + 1
-        grant = client.call(pb.LeaseGrantRequest(ID=lease_id, TTL=rng.randrange(1, 5)))
+        busy = rng.random() < 0.6
+        grant = client.call(pb.LeaseGrantRequest(ID=lease_id, TTL=5 if busy else rng.randrange(1, 5)))
         yield grant
         if not isinstance(grant.response, pb.LeaseGrantResponse):
             yield 100 * MILLISECOND
             continue
         for _ in range(rng.randrange(4)):
-            yield client.call(_attach(client, lease_id))
-        busy = rng.random() < 0.5
-        for _ in range(rng.randrange(60 if busy else 6)):
-            yield int((0.1 if busy else grant.response.TTL) * rng.uniform(0.2, 0.9) * SECOND)
-            yield client.call(pb.LeaseKeepAliveRequest(ID=lease_id))
-            if rng.random() < 0.3:
-                yield client.call(_attach(client, lease_id))
+            client.call(_attach(client, lease_id))
+        for _ in range(rng.randrange(120 if busy else 6)):
+            yield int((0.15 if busy else grant.response.TTL) * rng.uniform(0.2, 0.9) * SECOND)
+            client.call(pb.LeaseKeepAliveRequest(ID=lease_id))
+            if rng.random() < 0.4:
+                client.call(_attach(client, lease_id))
             if rng.random() < 0.2:
-                yield client.call(pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+                client.call(pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
             if rng.random() < 0.1:
-                yield client.call(pb.LeaseLeasesRequest())
+                client.call(pb.LeaseLeasesRequest())
             if not world.active:
                 return
         if rng.random() < 0.4:
