@@ -339,7 +339,8 @@ class KeyIndex:
     ) -> tuple[list[tuple[bytes, int, int]], bytes]:
         """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
         found: list[tuple[bytes, int, int]] = []
-        step = min(limit, thresholds().index_walk_keys) if limit > 0 else thresholds().index_walk_keys
+        step_max = thresholds().index_walk_keys
+        step = min(limit, step_max) if limit > 0 else step_max
         while looks > 0:
             step = min(step, looks)
             keys = self.walk(start, end, step)
@@ -353,7 +354,7 @@ class KeyIndex:
                 return found, b""
             start = keys[-1] + b"\x00"
             looks -= len(keys)
-            step = min(step * 2, thresholds().index_walk_keys)
+            step = min(step * 2, step_max)
         return found, start
 
     def count_part(self, start: bytes, end: bytes, rev: int, looks: int) -> tuple[int, bytes]:

@@ -81,6 +81,9 @@ class KeySet:
         shards = self._shards
         return shards[0] if len(shards) == 1 else shards[hash(key) % SHARDS]
 
+    def __bool__(self) -> bool:
+        return any(self._shards)
+
     def __contains__(self, key: object) -> bool:
         return isinstance(key, bytes) and key in self._shard(key)
 

@@ -42,7 +42,7 @@ from quorate.mvcc.watch.watcher import Watcher
 from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend
 from quorate.storage.progress import Progress
-from quorate.storage.read_ahead import Preload, ReadAhead
+from quorate.storage.read_ahead import ReadAhead
 
 __all__ = ["KeyLeases", "RangeResult", "Store", "StoreCounts", "StoreOptions", "WriteTxn"]
 
@@ -71,7 +71,7 @@ class Store(StoreReader):
         The lessor must be recovered first. Raises CorruptError if the `key` bucket holds an invalid record.
         """
         backend = self.backend
-        loading, ahead = Loading(backend, self.leases), ReadAhead(self.loop, preload=Preload(self.loop, backend.tx))
+        loading, ahead = Loading(backend, self.leases), ReadAhead.of_whole_file(self.loop, backend.tx)
         progress = Progress(self.loop, self._log, "loading the database", backend.size())
         more = True
         while more:

@@ -18,6 +18,7 @@ from quorate.sched.limits import KIB, MIB
 class Thresholds:
     """One value for each threshold."""
 
+    # Long: it is a table.
     def __init__(self) -> None:
         # Authentication
         self.jwt_cache_tokens = 1024

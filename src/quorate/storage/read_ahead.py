@@ -68,6 +68,11 @@ class ReadAhead:
         self._reading: Misses | None = None  # the latest job of the reader thread
         self._then: Callable[[], None] | None = None
 
+    @staticmethod
+    def of_whole_file(loop: Loop, tx: ReadTx) -> ReadAhead:
+        """Return the read-ahead of a scan that needs the whole database."""
+        return ReadAhead(loop, preload=Preload(loop, tx))
+
     def ready(self, tx: ReadTx, start: bytes, then: Callable[[], None] | None = None) -> bool:
         """Return whether the step that begins at `start` can run. If not, call `then` when it is time to ask again.
 

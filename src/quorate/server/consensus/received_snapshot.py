@@ -20,7 +20,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.storage import snapfile
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.progress import Progress
-from quorate.storage.read_ahead import Preload, ReadAhead
+from quorate.storage.read_ahead import ReadAhead
 from quorate.storage.received import ReceivedDb
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
@@ -109,7 +109,7 @@ class ReceivedSnapshot:
         else:
             loop, tx = self._loop, self._received.view().tx
             progress = Progress(loop, self._components.log, "loading the leader's snapshot", tx.size)
-            self._load(progress, ReadAhead(loop, preload=Preload(loop, tx)))
+            self._load(progress, ReadAhead.of_whole_file(loop, tx))
 
     def _load(self, progress: Progress, ahead: ReadAhead) -> None:
         """Load a slice of the leases, then of the keys."""

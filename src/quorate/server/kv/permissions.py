@@ -106,12 +106,12 @@ class Permissions:
         A result is cached under this member's auth revision, whose roles it was computed from. A caller's token may
         have a newer revision, at which the roles differ.
         """
-        keys: Collection[bytes] = lease.keys
-        if not keys:
+        if not lease.keys:
             return None
         rights = self._auth.permitted_ranges(info, write)
         if not isinstance(rights, RangeSet):
             return rights
+        keys: Collection[bytes] = lease.keys
         known = lease.checks.get((info.username, write))
         if known is not None and known.revision == self._auth.revision:
             if known.denied in lease.keys:
@@ -119,7 +119,7 @@ class Permissions:
             if not known.denied:
                 keys = [key for key in lease.added[known.seen :] if key in lease.keys]
         denied = rights.find_denied(keys)
-        if len(lease.keys) >= thresholds().lease_check_keys:
+        if known is not None or len(lease.keys) >= thresholds().lease_check_keys:
             if known is None and len(lease.checks) >= thresholds().lease_checks:
                 lease.forget_checks()
             lease.checks[info.username, write] = KeyCheck(self._auth.revision, len(lease.added), denied)

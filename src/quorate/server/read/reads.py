@@ -270,9 +270,8 @@ class _RangeJob(Response):
             self.charge(len(fields))
         elif call.wants_length():
             memory = self.shared.memory
-            if not self.try_charge(
-                len(fields), thresholds().range_kept_bytes if memory.used <= memory.limit // 2 else 0
-            ):
+            kept_bytes = thresholds().range_kept_bytes if memory.used <= memory.limit // 2 else 0
+            if not self.try_charge(len(fields), kept_bytes):
                 return False
         self.add(fields)
         return True

@@ -53,21 +53,21 @@ def key_fields(lease: Lease) -> Iterator[bytes]:
 
 def status_fields(lessor: Lessor, refusal: Callable[[list[Lease]], RpcError | None]) -> Iterator[bytes]:
     """Yield all leases by ascending expiry, like `key_fields`. Raises the error that `refusal` returns for a batch."""
-    unsorted = lessor.leases()
+    unsorted, count = lessor.leases(), thresholds().list_step_elements
     runs: list[list[Lease]] = []
     while unsorted:
-        some = unsorted[-thresholds().list_step_elements :]
-        del unsorted[-thresholds().list_step_elements :]
+        some = unsorted[-count:]
+        del unsorted[-count:]
         error = refusal(some)
         if error is not None:
             raise error
         runs.append(sorted(some, key=_by_expiry))
         yield b""
     leases = merge(*runs, key=_by_expiry)
-    part = list(islice(leases, thresholds().list_step_elements))
+    part = list(islice(leases, count))
     while part:
         yield message_fields(_STATUS, [varint_field(_ID, lease.id) for lease in part])
-        part = list(islice(leases, thresholds().list_step_elements))
+        part = list(islice(leases, count))
 
 
 def _by_expiry(lease: Lease) -> tuple[int, int]:
