@@ -82,7 +82,7 @@ CLUSTER: Final = (
     Fault(
         "proposals-without-room",
         "A follower forwards more proposals than its connection to the leader can queue, and the excess is lost.",
-        Seeds(2),
+        Seeds(5),
         (Edit("server/consensus/raft_loop.py", " or not self._can_forward()", ""),),
     ),
     Fault(
@@ -294,13 +294,13 @@ HISTORY: Final = (
     Fault(
         "two-votes-a-term",
         "A member votes for every candidate until a leader is known.",
-        Seeds(15, "--faults isolate-leader,partition"),
+        Seeds(4, "--faults isolate-leader,partition"),
         (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
     ),
     Fault(
         "vote-for-a-shorter-log",
         "A member votes for a candidate that lacks committed entries.",
-        Seeds(2, "--faults isolate-leader,partition,kill"),
+        Seeds(1, "--faults isolate-leader,partition,kill"),
         (
             Edit(
                 "raft/election.py",
@@ -324,7 +324,7 @@ HISTORY: Final = (
     Fault(
         "reads-without-a-quorum",
         "A leader serves linearizable reads without confirming its leadership.",
-        Seeds(9, "--faults isolate-leader"),
+        Seeds(6, "--faults isolate-leader"),
         (Edit("raft/leader.py", "alone = config.is_singleton() and config.voters[0] == raft.id", "alone = True"),),
     ),
     Fault(
@@ -354,7 +354,7 @@ HISTORY: Final = (
     Fault(
         "snapshot-label-off-by-one",
         "A snapshot for a follower has an index that is one higher than that of its state.",
-        Seeds(2, "--faults left-behind"),
+        Seeds(5, "--faults left-behind"),
         (
             Edit(
                 "server/consensus/snapshots.py",
@@ -366,7 +366,7 @@ HISTORY: Final = (
     Fault(
         "membership-not-reloaded",
         "A member keeps its old membership when it installs a snapshot.",
-        Seeds(2, "--faults left-behind,members,quiet"),
+        Seeds(5, "--faults left-behind,members,quiet"),
         (
             Edit(
                 "server/consensus/snapshots.py",
@@ -433,7 +433,7 @@ HISTORY: Final = (
     Fault(
         "events-lost-by-slow-watchers",
         "A watcher that becomes unsynced misses the transaction that did not fit into its buffer.",
-        Seeds(2, "--faults cut-client"),
+        Seeds(1, "--faults cut-client"),
         (
             Edit(
                 "mvcc/watch/hub.py",
@@ -469,7 +469,7 @@ HISTORY: Final = (
     Fault(
         "deposed-leader-ends-leases",
         "A deposed leader revokes leases that were renewed on the new leader (etcd's issue 15247).",
-        Seeds(5, "--faults isolate-leader,pause"),
+        Seeds(1, "--faults isolate-leader,pause"),
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
             Edit(
@@ -503,7 +503,7 @@ HISTORY: Final = (
     Fault(
         "renewals-forgotten",
         "A renewal is acknowledged, but the lease still expires at its old time.",
-        Seeds(1, "--faults kill"),
+        Seeds(2, "--faults kill"),
         (
             Edit(
                 "lease/lessor.py",
@@ -539,7 +539,7 @@ HISTORY: Final = (
     Fault(
         "compares-ignored",
         "A transaction succeeds even if its compares are false.",
-        Seeds(1, "--faults kill"),
+        Seeds(2, "--faults kill"),
         (
             Edit(
                 "server/kv/txn.py",
@@ -572,11 +572,10 @@ HISTORY: Final = (
         Seeds(1, "--faults kill"),
         (
             Edit(
-                "mvcc/reader.py",
-                "            main, sub = self.index.at(key, rev)\n            record",
-                "            main, sub = self.index.at(key, rev + 1)\n            record",
+                "mvcc/index_cursor.py",
+                "page_at(self.at, self._end, self.rev,",
+                "page_at(self.at, self._end, self.rev + 1,",
             ),
-            Edit("mvcc/reader.py", "index.page_at(key, end, rev, limit)", "index.page_at(key, end, rev + 1, limit)"),
         ),
     ),
 )
@@ -585,7 +584,7 @@ AUTOPILOT: Final = (
     Fault(
         "two-defragmentations",
         "Autopilot defragments the next member while the previous one is still defragmenting.",
-        Seeds(2, "--autopilot on --members 3 --faults transfer"),
+        Seeds(1, "--autopilot on --members 3 --faults transfer"),
         (
             Edit(
                 "server/autopilot/defrag.py",
