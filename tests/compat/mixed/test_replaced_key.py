@@ -13,6 +13,7 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.mixed.requests import put_op
 from tests.e2e.cluster.harness import CommandError, cluster
+from tests.e2e.ops.test_doctor import doctor
 from tests.support.oracle import Member, running
 from tests.support.rpc import Client
 
@@ -69,6 +70,7 @@ def test_mixed_cluster_differs_until_the_key_is_put_again_and_compacted() -> Non
         both.call(quorate, "KV/Put", pb.PutRequest(key=b"k", value=b"old"))
         compact(both.call(quorate, "KV/Txn", REPLACE).header.revision)
         assert len(set(both.hashes().values())) == 2
+        assert "members have diverged" in doctor(quorate).stdout
         (kept,) = both.call(quorate, "KV/Range", GET).kvs
         assert kept.value == b"new"
 

@@ -24,13 +24,14 @@ from quorate.ops.probe import auth
 from quorate.ops.probe.cluster import AUTH_REVISION, ClusterState, _compare_auth, _note_alarms
 from quorate.ops.probe.metrics import Metrics
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.auth_pb2 import Permission, Role
+from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
-from quorate.storage.schema import AUTH, AUTH_ROLES, decode_u64, encode_u64
-from tests.e2e.cluster.harness import cluster
+from quorate.storage.schema import AUTH, AUTH_ROLES, AUTH_USERS, decode_u64, encode_u64
+from tests.e2e.cluster.harness import cluster, metric_sum
 from tests.e2e.ops.test_doctor import HEALTHY_METRICS, doctor, healthy
 from tests.support.oracle import Member, environment, upstream_binary
+from tests.support.waiting import until
 from tests.unit.server.harness import FakeLoop
 
 M1, M2, M3 = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
@@ -295,11 +296,11 @@ def test_alarm_of_an_undefined_type_is_named_and_hides_no_other_alarm() -> None:
     ]
 
 
-def tamper(member: Member, role: bytes) -> None:
-    """In a stopped member's database, let a role write, and count that as a change that the others never applied."""
+def tamper(member: Member, bucket: bytes, record: Role | User) -> None:
+    """In a stopped member's database, replace a role or user, as a change that the others never applied."""
     loop = FakeLoop()
     backend = Backend(loop, OsDisk(), f"{member.data_dir}/member/snap/db", NullLog(), BackendOptions())
-    backend.put(AUTH_ROLES, role, Role(name=role, keyPermission=[WRITE]).SerializeToString())
+    backend.put(bucket, record.name, record.SerializeToString())
     backend.put(AUTH, b"authRevision", encode_u64(decode_u64(backend.get(AUTH, b"authRevision")) + 1))
     done: list[bool] = []
     backend.commit(lambda: done.append(True))
@@ -333,7 +334,7 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
         endpoints = ",".join([each.url for each in made.members])
         assert report("--user=root:r") == ([], [])
         changed.stop()
-        tamper(changed, b"-my role")
+        tamper(changed, AUTH_ROLES, Role(name=b"-my role", keyPermission=[WRITE]))
         changed.start()
         (text,), unknown = report("--user=root:r", f"--bundle={tmp_path}/bundle.tar.gz")
         assert unknown == []
@@ -359,3 +360,27 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
         )
         assert " KV Write:\n+\t[/a/, /a0) (prefix /a/)\n" in done.stdout, done
         assert (tmp_path / "member1.auth").read_text() == (tmp_path / "member3.auth").read_text()
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.long
+@pytest.mark.parametrize("is_learner", [False, True], ids=["voter", "learner"])
+def test_doctor_finds_another_auth_revision_on_a_member_that_it_cannot_log_in_to(is_learner: bool) -> None:
+    with cluster(["quorate"] if is_learner else ["quorate", "upstream"], ["--bcrypt-cost=4"]) as made:
+        first = made.members[0]
+        changed = made.join("upstream", "--learner") if is_learner else made.members[1]
+        made.retry(first, "user", "add", "root:r")
+        made.retry(first, "user", "grant-role", "root", "root")
+        made.retry(first, "auth", "enable")
+        until(lambda: metric_sum(changed, AUTH_REVISION) == 3)
+
+        def report() -> str:
+            return " ".join(doctor(first, "--user=root:r").stdout.split())
+
+        assert "corrupt" not in report()
+        changed.stop()
+        tamper(changed, AUTH_USERS, User(name=b"root", password=b"another hash", roles=["root"]))
+        changed.start()
+        until(lambda: f" 4 on {changed.endpoint}" in report().replace("http://", ""), 60, report)
+        assert "refuses the login" in report()

@@ -16,9 +16,16 @@ from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, DeadlineError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_targets
-from quorate.errors import AUTH_NOT_ENABLED, AUTH_OLD_REVISION, NOT_READY, UNAVAILABLE, WAITING
+from quorate.errors import (
+    AUTH_NOT_ENABLED,
+    AUTH_OLD_REVISION,
+    NOT_READY,
+    NOT_SUPPORTED_FOR_LEARNER,
+    UNAVAILABLE,
+    WAITING,
+)
 from quorate.ops.probe.access import Access, find_endpoints
-from quorate.ops.probe.auth import SUBJECT, AuthComparison, compare_auth, supports_auth_status
+from quorate.ops.probe.auth import SUBJECT, AuthComparison, Status, compare_auth, supports_auth_status
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad, measure_clients
 from quorate.ops.probe.history import ask_history
@@ -34,6 +41,8 @@ MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little
 REVISION_SAMPLES = 3  # a single sample may fall between a write and the update of the applied index
 MIN_RECENT_SAMPLES = 5  # fewer WAL fsyncs say nothing about the disk
 AUTH_REVISION = "etcd_debugging_auth_revision"  # 1 until the first user or role is added
+APPLIED_INDEX = "etcd_server_proposals_applied_total"
+COMPACT_REVISION = "etcd_debugging_mvcc_compact_revision"
 
 
 @dataclass
@@ -203,6 +212,8 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
             await _compare_hashes(clients, state)
         await _ask_for_clients(clients, state)
         await _compare_auth(clients, state, compare)
+        if compare:
+            await _compare_auth_metrics(access, state)
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
@@ -417,7 +428,13 @@ async def _note_silent(access: Access, state: ClusterState) -> None:
         if not member.down:
             is_reached = any(f"{member.id:x}" in reached for reached in peers)
             known_as = "connected to its peers" if is_reached else "possibly running"
-            state.unknown.append(f"member {member.endpoint} ({known_as}, but not reachable from here): {member.error}")
+            why = "refuses the login" if _refuses_login(member) else "not reachable from here"
+            state.unknown.append(f"member {member.endpoint} ({known_as}, but {why}): {member.error}")
+
+
+def _refuses_login(member: MemberState) -> bool:
+    """Return whether a member rejects the credentials that others accept. Upstream's learners reject every login."""
+    return member.refusal is not None or NOT_SUPPORTED_FOR_LEARNER.text in member.error
 
 
 async def _probe_ports(access: Access, state: ClusterState, member: MemberState, intrusive: bool) -> None:
@@ -566,7 +583,9 @@ async def _compare_hashes(clients: _Clients, state: ClusterState) -> None:
         return
     members.sort(key=lambda each: each.id == each.status.leader)
     lowest = min(member.status.header.revision for member in members)
-    for revision in (lowest, 0):  # At a compacted revision, some versions return an old hash and others an error.
+    # At the compact revision, some versions return an error, and others the hash from before that compaction.
+    is_compacted = any(each.metrics and each.metrics.value(COMPACT_REVISION) >= lowest for each in members)
+    for revision in (0, lowest) if is_compacted else (lowest, 0):
         compared = set()
         try:
             for member in members:
@@ -609,3 +628,30 @@ async def _compare_auth(clients: _Clients, state: ClusterState, scan: bool) -> N
         state.unknown += [
             f"{SUBJECT} of {each.endpoint}: it fails linearizable reads" for each in voters if not each.agrees
         ]
+
+
+async def _compare_auth_metrics(access: Access, state: ClusterState) -> None:
+    """Compare the auth revisions in the metrics, for the members whose users and roles cannot be read.
+
+    The revisions differ only if they do so in several samples, in each of which all members have applied the same.
+    """
+    unread = [each for each in state.members if each.status.isLearner or _refuses_login(each)]
+    members = [each for each in state.members if each.metrics or _refuses_login(each)]
+    if not unread or all(each.metrics and each.metrics.value(AUTH_REVISION) <= 1 for each in members):
+        return
+    state.unknown += [
+        f"{SUBJECT} of {each.endpoint}: "
+        + ("it refuses credentials that other members accept" if each.refusal else "a learner does not serve them")
+        for each in unread
+    ]
+    statuses: dict[str, Status] = {}
+    for sample in range(REVISION_SAMPLES):
+        await asyncio.sleep(WATCHED_S if sample else 0)
+        latest = [replace(each, metrics=None) for each in members]
+        await asyncio.gather(*[_measure(access, each) for each in latest])
+        found = {each.endpoint: each.metrics for each in latest if each.metrics and each.metrics.has(AUTH_REVISION)}
+        statuses = {endpoint: Status(True, int(each.value(AUTH_REVISION))) for endpoint, each in found.items()}
+        if len({each.value(APPLIED_INDEX) for each in found.values()}) > 1 or len(set(statuses.values())) < 2:
+            return
+    if not state.auth.differs():
+        state.auth.statuses = statuses

@@ -152,7 +152,10 @@ RESOLVE_DIVERGENCE = Procedure(
           $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
         - On one machine, save the snapshot, the keys, the users and the roles of each member. `$ETCDCTL_ENDPOINTS` must
           list all members, and the files are numbered in its order. With authentication, use the root role, and a
-          certificate or `ETCDCTL_USER=root:PASSWORD`. A member may refuse a JWT that another member has issued.
+          certificate or `ETCDCTL_USER=root:PASSWORD`. A member may refuse a JWT that another member has issued. If
+          one refuses root's password, repeat its commands with the previous password. An empty file means that a
+          command has failed. If the loop hangs, a member has exited: start it again. An etcd member that logs
+          `range failed to find revision pair` has lost keys in a compaction, so do not choose it in step 4.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
