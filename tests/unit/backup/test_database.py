@@ -67,3 +67,18 @@ def test_written_file_is_valid_and_has_the_kv_hash_that_a_member_computes(page_s
     with reading(OsDisk(), str(path), NullLog()) as (db, _):
         assert list(db.check()) == []
     assert found == hashkv.hash_kv(OsDisk(), str(path), 0, NullLog()).hash
+
+
+@pytest.mark.parametrize("put", [[b"a", b"b"], [b"b"], [b"b", b"new"], []])
+def test_kv_hash_equals_a_members_after_a_transaction_replaces_all_keys(put, tmp_path):
+    records = [(revision_key(2, sub), encode_key_value(key, 2, 2, 1, b"", 0)) for sub, key in enumerate([b"a", b"b"])]
+    records += [(tombstone_key(3, sub), encode_tombstone(key)) for sub, key in enumerate([b"a", b"b"])]
+    records += [(revision_key(3, sub), encode_key_value(key, 3, 3, 1, b"", 0)) for sub, key in enumerate(put, 2)]
+    buckets = [(b"key", [([key], [value]) for key, value in records])]
+    buckets.append((b"meta", [([b"scheduledCompactRev"], [revision_key(2, 0)])]))
+    like, path = SimpleNamespace(pages=Pages("", memoryview(b""), 4096, 0)), tmp_path / "db"
+    with path.open("w+b") as file:
+        write_snapshot(file, like, buckets)
+        with closing(Database(file, "db")) as written:
+            found = hash_kv(written, 2, Scratch(str(tmp_path)))
+    assert found == hashkv.hash_kv(OsDisk(), str(path), 0, NullLog()).hash

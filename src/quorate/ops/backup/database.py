@@ -178,11 +178,24 @@ def hash_kv(database: Database, compact_revision: int, scratch: Scratch) -> int:
     if compact_revision > 0:
         compacted = live_records(database.batches(schema.KEY), compact_revision, scratch)
         live = live_records(database.batches(schema.KEY), database.revision, scratch)
-        flags = live[: len(compacted)] if 1 in live else compacted
+        flags = live[: len(compacted)] if _keeps_any(database, live) else compacted
     crc: int = value(schema.KEY)
     for keys, values in selected(database.batches(schema.KEY), flags):
         crc = extend(crc, b"".join([part for pair in zip(keys, values, strict=True) for part in pair]))
     return crc
+
+
+def _keeps_any(database: Database, live: bytearray) -> bool:
+    """Return whether a key is live that the last revision has not deleted and put again."""
+    last = revision_key(database.revision, 0)
+    kept: set[bytes] = set()  # of one transaction
+    for keys, values in selected(database.batches(schema.KEY), live):
+        if keys[0] < last:
+            return True
+        kept.update(map(key_of, values))
+    for keys, values in database.batches(schema.KEY) if kept else ():
+        kept -= {key_of(values[at]) for at in range(bisect_left(keys, last), len(keys)) if len(keys[at]) != PUT_LENGTH}
+    return bool(kept)
 
 
 def write_snapshot(file: IO[bytes], like: Database, buckets: Iterable[tuple[bytes, Iterable[Batch]]]) -> bytes:
