@@ -28,8 +28,9 @@ def test_simulation_with_random_faults_violates_no_invariant(seed: int) -> None:
 
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
 def test_ordinary_users_write_and_are_refused_while_roles_change(tokens: str) -> None:
-    plan = Plan(1, 3, 6 * SECOND)
+    plan = Plan(1, 3)
     plan.use_auth()
+    plan.duration_ns = 6 * SECOND
     plan.faults, plan.tokens, plan.auth_gap_ns = ["pause"], tokens, SECOND // 5
     world = Run(plan)
     world.run()
