@@ -1,7 +1,7 @@
 """The mutations: bugs that Quorate or etcd once had, or that any Raft store could have.
 
 Each edit is the smallest one that reintroduces the bug. `Seeds(found, options)` means that the simulator, with these
-options, must detect it within the first 100 seeds, and did so at seed `found` when last measured.
+options, must detect it within the first 100 seeds (or `last`), and did so at seed `found` when last measured.
 """
 
 from __future__ import annotations

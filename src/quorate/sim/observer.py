@@ -56,7 +56,7 @@ class Seen:
         self.consistent = 0
         self.commit = 0
         self.last = (0, 0)
-        self.terms: dict[int, int] = {}  # of its log, by index
+        self.log: dict[int, Entry] = {}  # by index, including the entries that the member has discarded
         self.voters: list[int] = []
         self.leading = 0  # the term in which it was last seen to lead
 
@@ -198,12 +198,12 @@ class Observer:
         first = storage.first_index()
         seen.last = (last, storage.term(last))
         low = last
-        while low >= first and seen.terms.get(low, 0) != storage.term(low):
+        while low >= first and (low not in seen.log or seen.log[low].term != storage.term(low)):
             low -= 1
         if low + 1 > last:
             return
         for entry in storage.entries(low + 1, last + 1, NO_LIMIT):
-            seen.terms[entry.index] = entry.term
+            seen.log[entry.index] = entry
             self._note_entry(node, entry, storage.term(entry.index - 1))
 
     def _note_entry(self, node: Node, entry: Entry, before: int) -> None:
@@ -222,6 +222,9 @@ class Observer:
         if applied < seen.applied:
             raise Violation(f"{node.name}: applied index went from {seen.applied} to {applied}")
         storage = components.raft_storage
+        # One event can apply many entries and then discard them, before any other member has applied them.
+        while len(self.committed) < storage.first_index() and len(self.committed) in seen.log:
+            self._compare(node, seen.log[len(self.committed)])
         low = seen.applied + 1
         installed = low < storage.first_index()
         if installed:

@@ -40,7 +40,6 @@ def draw_settings(config: ServerConfig, options: BootstrapOptions, rng: random.R
     if rng.random() < share:  # whole entries and reads in one step, as with the defaults
         for name in steps:
             setattr(config, name, getattr(ServerConfig(), name))
-        config.log_trim_entries = 1 << 30  # a trim could remove entries of a long batch before the observer reads them
 
 
 def _shrink(target: object, names: list[str], rng: random.Random, share: float) -> None:
