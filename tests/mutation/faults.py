@@ -457,7 +457,7 @@ HISTORY: Final = (
     Fault(
         "watch-goes-back",
         "A watcher gets old events again when its member installs a snapshot (etcd's issue 15271).",
-        Seeds(90, "--faults left-behind"),
+        Seeds(22, "--faults left-behind"),
         (
             Edit(
                 "mvcc/watch/hub.py",
