@@ -416,7 +416,7 @@ HISTORY: Final = (
         "A compaction deletes a tombstone at the compacted revision, which watches still need (etcd's issue 19179).",
         Suite("tests/unit/mvcc/test_watch.py -k sees_the_deletion"),
         (
-            Edit("mvcc/key_index.py", "if packed_sub & 1 == 0 or main == rev:", "if packed_sub & 1 == 0:"),
+            Edit("mvcc/key_index.py", "tombstone = _first_tombstone(older, place, rev)", "tombstone = -1"),
             Edit(
                 "mvcc/key_index.py",
                 "            self.older = None\n            return 0 if self.dead and self.main < rev else 1",

@@ -65,6 +65,16 @@ def _revision(packed: bytearray, place: int) -> tuple[int, int]:
     return _number(packed, place * _SIZE), _number(packed, place * _SIZE + 8)
 
 
+def _first_tombstone(packed: bytearray, count: int, rev: int) -> int:
+    """Return the position of the first tombstone at `rev`, or -1. `count` revisions have main <= rev."""
+    found = -1
+    while count > 0 and _number(packed, (count - 1) * _SIZE) == rev:
+        count -= 1
+        if packed[count * _SIZE + 8] & 1:
+            found = count
+    return found
+
+
 @mypyc_attr(acyclic=True)
 class History:
     """The revisions of one key; `main`, `sub` and `dead` describe the latest."""
@@ -132,20 +142,29 @@ class History:
                     return later, packed_sub
         return self.latest(self.main)
 
+    def deleted_by(self, main: int, sub: int) -> bool:
+        """Return whether one of the earlier revisions is a tombstone at `main`, with at most this sub revision."""
+        older = self.older
+        if older is None:
+            return False
+        place = _first_tombstone(older, self._count_up_to(older, main), main)
+        return place >= 0 and _revision(older, place)[1] >> 1 <= sub
+
     def forget(self, rev: int) -> int:
         """Compact at `rev` and return how many revisions remain: see KeyIndex.compact."""
         older = self.older
         if older is None:
             return 0 if self.dead and self.main < rev else 1
-        if self.main <= rev:
+        place = self.count if self.main <= rev else self._count_up_to(older, rev)
+        tombstone = _first_tombstone(older, place, rev)
+        if tombstone >= 0:
+            place = tombstone
+        elif self.main <= rev:
             self.count = 0
             self.older = None
             return 0 if self.dead and self.main < rev else 1
-        place = self._count_up_to(older, rev)
-        if place > 0:
-            main, packed_sub = _revision(older, place - 1)
-            if packed_sub & 1 == 0 or main == rev:
-                place -= 1
+        elif place > 0 and _revision(older, place - 1)[1] & 1 == 0:
+            place -= 1
         # A compaction calls this once per old revision, so usually nothing is left to remove.
         if place > 0:
             del older[self.count * _SIZE :]
@@ -241,8 +260,8 @@ class KeyIndex:
     def compact(self, key: bytes, rev: int) -> None:
         """Drop the key's revisions that no read at `rev` or later needs.
 
-        Of the revisions with main <= rev, the latest is kept if it is a put, or a tombstone exactly at rev. Does
-        nothing if the key is already compacted or does not exist.
+        Of the revisions with main <= rev, the latest is kept if it is a put. So is everything from a tombstone exactly
+        at rev on, which a watch needs. Does nothing if the key is already compacted or does not exist.
         """
         shard = self.entries.shard(key)
         entry = shard.get(key)
@@ -314,6 +333,8 @@ class KeyIndex:
             return False
         if isinstance(entry, int):
             return entry == main and sub == 0
+        if main == rev and entry.deleted_by(main, sub):
+            return True
         latest, packed_sub = entry.latest(rev)
         return latest == main and packed_sub >> 1 == sub and (packed_sub & 1 == 0 or main == rev)
 

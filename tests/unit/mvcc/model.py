@@ -102,6 +102,11 @@ class Model:
             for event in latest.values()
             if event.fields is not None or event.main == self.compact_rev
         }
+        deleted: set[bytes] = set()  # at the compact revision
+        for event in self.log:
+            if event.main == self.compact_rev and (event.fields is None or event.key in deleted):
+                deleted.add(event.key)
+                kept.add((event.main, event.sub))
         return [event for event in self.log if event.main > self.compact_rev or (event.main, event.sub) in kept]
 
     def events(self, key: bytes, end: bytes, start: int) -> list[ParsedEvent]:

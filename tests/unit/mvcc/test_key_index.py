@@ -324,3 +324,18 @@ def test_key_history_preserves_63_bit_revisions_through_puts_and_compactions() -
         assert index.revisions(b"k") == wanted
         some = rng.choice(wanted)
         assert index.at(b"k", some[0]) == some[:2]
+
+
+def test_compaction_keeps_the_tombstone_of_a_key_that_its_revision_puts_again() -> None:
+    for later in ([], [(5, 0, False)]):
+        index = KeyIndex()
+        index.put(b"k", 2, 0)
+        index.tombstone(b"k", 3, 0)
+        index.put(b"k", 3, 1)
+        for main, sub, _ in later:
+            index.put(b"k", main, sub)
+        assert [index.keeps(b"k", *each, 3) for each in ((2, 0), (3, 0), (3, 1))] == [False, True, True]
+        index.compact(b"k", 3)
+        assert index.revisions(b"k") == [(3, 0, True), (3, 1, False), *later]
+        index.compact(b"k", 4)
+        assert index.revisions(b"k") == [(3, 1, False), *later]
