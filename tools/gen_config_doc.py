@@ -1,4 +1,4 @@
-"""Generate docs/configuration.md from the flag table. With --check, only verify that the page is up to date."""
+"""Generate docs/reference/configuration.md from the flag table. With --check, only check that it is current."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate.base.flag import NONE, REFUSED, Flag  # noqa: E402
 from quorate.cli.etcd.configfile import NESTED  # noqa: E402
 from quorate.cli.etcd.flags import GATES, IGNORED, SECTIONS  # noqa: E402
 
-PAGE = ROOT / "docs" / "configuration.md"
+PAGE = ROOT / "docs/reference/configuration.md"
 
 INTRO = """# Configuration
 
@@ -57,7 +57,7 @@ The file is YAML or JSON, and is read as etcd reads it.
 
 For peer traffic, a member uses `HTTP_PROXY` with `http://` peer URLs and `HTTPS_PROXY` with `https://` ones. The proxy
 URL can be `http://` or `socks5://`, but not `https://`. `NO_PROXY` and the other rules are those of
-[the client](client.md#http-proxies).
+[the client](../python/client.md#http-proxies).
 
 ## Removed settings
 

@@ -1,4 +1,4 @@
-"""Write docs/limits.md from the values in the source. With --check, only report whether the page is up to date."""
+"""Write docs/reference/limits.md from the values in the source. With --check, only check that it is current."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from quorate.server.shared.entry import MAX_TXN_LEVELS  # noqa: E402
 from quorate.storage.bolt.page import MAX_KEY_SIZE  # noqa: E402
 from quorate.wire import http2  # noqa: E402
 
-PAGE = ROOT / "docs" / "limits.md"
+PAGE = ROOT / "docs/reference/limits.md"
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 
 CONFIG = ServerConfig()
@@ -224,7 +224,8 @@ def requests() -> list[str]:
          "3 x `--max-txn-ops`, if that is more", too_many_ops, HANDLED),
         ("Nesting depth of a transaction", str(MAX_TXN_LEVELS), "", too_many_ops, HANDLED),
         ("Database size", size(CONFIG.quota_bytes), "`--quota-backend-bytes`",
-         "The NOSPACE alarm is raised; see [operations.md](operations.md).", "`etcd_mvcc_db_total_size_in_bytes`"),
+         "The NOSPACE alarm is raised; see [operations.md](../operate/operations.md).",
+         "`etcd_mvcc_db_total_size_in_bytes`"),
         ("Pending writes", f"{limits.PROPOSALS_MAX:,}", "", TOO_MANY, "`etcd_server_proposals_pending`"),
         ("Committed entries that are not applied yet", f"{limits.APPLY_BACKLOG:,}", "",
          f"{TOO_MANY}. With the feature gate `PriorityRequest`, lease revocations are accepted up to "
@@ -326,7 +327,8 @@ def scheduling() -> list[str]:
             ("consensus", "Raft, apply, peer connections, lease timers", f"slices of {consensus}"),
             (
                 "client",
-                "requests, and TLS handshakes, which cannot be divided; [expensive ones](security.md#tls) use a thread",
+                "requests, and TLS handshakes, which cannot be divided; "
+                "[expensive ones](../operate/security.md#tls) use a thread",
                 f"{duration(limits.CLIENT_SLICE_NS)} per connection",
             ),
             (

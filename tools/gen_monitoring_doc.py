@@ -1,4 +1,4 @@
-"""Write the generated sections of docs/monitoring.md, and copy doctor's procedures into the pages of the manual.
+"""Write the generated sections of docs/reference/monitoring.md, and copy doctor's procedures into the other pages.
 
 Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of a page is edited by hand.
 With --check, only report whether the pages are up to date.
@@ -25,7 +25,7 @@ from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402
 from quorate.runtime.audit import sink as audit  # noqa: E402
 
-PAGE = ROOT / "docs" / "monitoring.md"
+PAGE = ROOT / "docs/reference/monitoring.md"
 ALERTS = ROOT / "deploy" / "prometheus" / "etcd-alerts.yaml"
 WIDTH = 120
 PROCEDURES = {each.title: each for runbook in RUNBOOKS.values() for each in runbook.procedures}
@@ -39,7 +39,7 @@ def marker_name(title: str) -> str:
 def location(title: str) -> tuple[Path, str]:
     """Return the page that has a procedure's markers, and the anchor of the heading above them."""
     begin = f"<!-- BEGIN {marker_name(title)} -->"
-    paths = [path for path in PAGE.parent.glob("*.md") if begin in path.read_text()]
+    paths = [path for path in ROOT.glob("docs/*/*.md") if begin in path.read_text()]
     if len(paths) != 1:
         raise SystemExit(f"exactly one page in docs/ must contain {begin}, but {len(paths)} do")
     heading = re.findall(r"^#+ (.*)", paths[0].read_text().partition(begin)[0], re.MULTILINE)[-1]
@@ -47,8 +47,9 @@ def location(title: str) -> tuple[Path, str]:
 
 
 def link(title: str) -> str:
+    """Return a link to a procedure, for a page in any folder of the manual."""
     path, anchor = location(title)
-    return f"[{title}]({path.name}#{anchor})"
+    return f"[{title}](../{path.parent.name}/{path.name}#{anchor})"
 
 
 def paragraph(text: str, head: str = "") -> str:

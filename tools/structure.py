@@ -1,4 +1,4 @@
-"""Check the structure of the source, and draw the package diagram in docs/architecture.md.
+"""Check the structure of the source, and draw the package diagram in docs/develop/architecture.md.
 
     python tools/structure.py            draw the diagram from the imports
     python tools/structure.py --check    report exceeded limits and an outdated diagram, and exit with 1
@@ -19,7 +19,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
-PAGE = ROOT / "docs/architecture.md"
+PAGE = ROOT / "docs/develop/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
 FOLDER_MODULES, SERVER_MODULES = 30, 8  # maximum modules directly in one folder, including __init__.py
 WAIVER = "# Long:"

@@ -1,4 +1,4 @@
-# Three members with TLS; see docs/deploying.md. Port 2381 serves metrics and probes inside each container only.
+# Three members with TLS; see docs/deploy/deploying.md. Port 2381 serves metrics and probes inside each container only.
 
 x-member: &member
   image: quorate
@@ -16,7 +16,7 @@ x-settings: &settings
   ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
   ETCD_INITIAL_CLUSTER: etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
-  # See docs/membership.md. Only upstream etcd reads the state, after a rollback.
+  # See docs/concepts/membership.md. Only upstream etcd reads the state, after a rollback.
   ETCD_AUTO_MEMBERSHIP: "true"
   ETCD_INITIAL_CLUSTER_STATE: existing
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-cluster

@@ -1,5 +1,5 @@
 # A static pod, modelled on kubeadm's for Kubernetes 1.38. On each control plane node, replace NODE_NAME and
-# NODE_ADDRESS, and save it as /etc/kubernetes/manifests/etcd.yaml; see docs/deploying.md. The certificates in
+# NODE_ADDRESS, and save it as /etc/kubernetes/manifests/etcd.yaml; see docs/deploy/deploying.md. The certificates in
 # /etc/kubernetes/pki/etcd come from kubeadm or from `quorate certs --layout=kubeadm`.
 apiVersion: v1
 kind: Pod
@@ -50,7 +50,7 @@ spec:
         - --watch-progress-notify-interval=5s
         - --feature-gates=InitialCorruptCheck=true
       env:
-        # See docs/membership.md and docs/autopilot.md. Upstream's image ignores these variables with a warning, but
+        # See docs/concepts/membership.md and docs/concepts/autopilot.md. Upstream's image ignores these variables with a warning, but
         # would refuse the flags.
         - {name: ETCD_AUTO_MEMBERSHIP, value: "true"}
         - {name: ETCD_AUTOPILOT, value: "true"}

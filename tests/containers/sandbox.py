@@ -6,7 +6,7 @@ The command runs in network, mount and PID namespaces of its own, with QUORATE_S
 - `upstream-etcd`: upstream's commands, laid out as in upstream's image.
 
 No registry is used. A Debian system from apt's mirror stands in for the base image, and the build installs packages
-that were downloaded beforehand. The images stay in build/containers. docs/testing.md lists the requirements.
+that were downloaded beforehand. The images stay in build/containers. docs/develop/testing.md lists the requirements.
 """
 
 import fcntl

@@ -1,4 +1,4 @@
-"""Runs the compose procedures of docs/deploying.md as they are written."""
+"""Runs the compose procedures of docs/deploy/deploying.md as they are written."""
 
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""--auto-membership: members form, join and repair their cluster without an operator. See docs/membership.md.
+"""--auto-membership: members form, join and repair their cluster without an operator. See docs/concepts/membership.md.
 
 Reading order: `report` (what members tell each other), `state` (what a member remembers), `decisions` (every rule, as
 pure functions), then the two drivers: `startup` before Raft runs, and `admission` while it runs. `calls` has their HTTP

@@ -5,7 +5,7 @@
         max_learners: int = flag("max-learners", "int", 1, "Set the max number of learner members allowed ...")
 
 This defines the flag --max-learners, the variable ETCD_MAX_LEARNERS, the key in the YAML file, the entry in --help, and
-the row in docs/configuration.md (written by tools/gen_config_doc.py). Code reads the setting as an attribute.
+the row in docs/reference/configuration.md (written by tools/gen_config_doc.py). Code reads the setting as an attribute.
 
 `quorate.cli.etcd.flags` collects these fields from `ServerConfig` and `MemberSettings`. It also declares the flags that
 do not map to a single field.

@@ -60,7 +60,7 @@ FAMILIES = {
     ),
     "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
 }
-"""etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/monitoring.md."""
+"""etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/reference/monitoring.md."""
 
 STREAM_NAMES = {b"/etcdserverpb.Watch/Watch": "watch", b"/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 

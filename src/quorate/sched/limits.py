@@ -1,6 +1,6 @@
 """The limits on the time and memory that clients can take from a member, each with its reason.
 
-tools/gen_limits_doc.py generates docs/limits.md from these values. Run it after a change.
+tools/gen_limits_doc.py generates docs/reference/limits.md from these values. Run it after a change.
 """
 
 from __future__ import annotations

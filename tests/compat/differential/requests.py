@@ -2,7 +2,7 @@
 
 A request is a function of the run's `State` (the current revision and the granted leases), so a strategy yields
 sensible revisions wherever it is used. These cases are not generated, because upstream crashes on them, loses
-data, or accepts what Quorate refuses (see docs/compatibility.md):
+data, or accepts what Quorate refuses (see docs/reference/compatibility.md):
 
 - Undefined alarm types and actions.
 - A put that ignores the value or lease, after a delete of its key. The duplicate key check lets this through if the

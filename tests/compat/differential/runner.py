@@ -8,7 +8,7 @@ differences:
     Hash                                                     includes the member names
     the error when two operations of a transaction fail      the order of checks varies between etcd versions
     the reason why a stream message is malformed             upstream has one text for all reasons
-    the lease in a keys_only response                        3.7.4 returns 0; see docs/compatibility.md
+    the lease in a keys_only response                        3.7.4 returns 0; see docs/reference/compatibility.md
     order of keys that sort equal, and of a lease's keys     unspecified
     the batching of watch events                             depends on timing
     responses to progress requests                           depend on timing

@@ -3,7 +3,7 @@
 QUORATE_WALK_REQUESTS sets the number of requests of both tests together, and QUORATE_WALK_SEED selects other walks.
 A seed repeats its requests unless an outage or an election intervenes.
 
-The walk avoids these cases, which docs/compatibility.md lists:
+The walk avoids these cases, which docs/reference/compatibility.md lists:
 
 - A compaction at exactly the revision that deleted a key and put it again. Upstream loses the key.
 - A put with ignore_value or ignore_lease in a transaction with an open-ended deletion. Upstream crashes.

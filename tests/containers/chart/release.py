@@ -33,7 +33,7 @@ UPGRADE = "helm upgrade etcd deploy/helm/etcd --reuse-values"
 
 
 def manual(heading):
-    return commands(heading, "helm.md")
+    return commands(heading, "deploy/helm.md")
 
 
 class Release:

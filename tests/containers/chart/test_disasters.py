@@ -1,4 +1,4 @@
-"""Bring a release back after the loss of its quorum or of all its volumes, with the commands of docs/helm.md."""
+"""Bring a release back after the loss of its quorum or of all its volumes, with the commands of docs/deploy/helm.md."""
 
 import time
 

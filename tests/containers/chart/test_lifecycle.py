@@ -1,4 +1,4 @@
-"""Install, upgrade, scale and migrate a release with the commands of docs/helm.md."""
+"""Install, upgrade, scale and migrate a release with the commands of docs/deploy/helm.md."""
 
 import re
 import ssl

@@ -1,4 +1,4 @@
-"""Run the commands of docs/audit.md on the one-machine cluster, with TLS and authentication enabled."""
+"""Run the commands of docs/operate/audit.md on the one-machine cluster, with TLS and authentication enabled."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ def test_documented_commands_enable_audit_log_and_find_who_deleted_a_key(tmp_pat
     with closing(Lab(tmp_path)) as lab:
         lab.run(CREATE)
         lab.run(START)
-        lab.run_on_each(*commands("Turn it on", "audit.md"))
+        lab.run_on_each(*commands("Turn it on", "operate/audit.md"))
         lab.run(
             'curl -sSf --cacert "$ETCDCTL_CACERT" --cert "$ETCDCTL_CERT" --key "$ETCDCTL_KEY" "$CLIENT_URL/v3/kv/put" '
             """-d '{"key": "L2NvbmZpZy9hcHA="}'"""
         )
         lab.run(commands("Enable authentication")[0])
         lab.run("etcdctl del --prefix /config/")
-        shown = lab.run(*commands("Find who changed a key", "audit.md"))
+        shown = lab.run(*commands("Find who changed a key", "operate/audit.md"))
     assert shown.startswith("/config/app was deleted by root from 127.0.0.1:")
     # Before authentication is enabled, the recorded user is the client certificate's common name.
     assert re.search(r" root +127\.0\.0\.1:\d+ +put +/config/app\n", shown)

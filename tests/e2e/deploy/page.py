@@ -10,7 +10,7 @@ from tests.support.oracle import ROOT
 _BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
 
-def commands(heading: str, page: str = "deploying.md") -> list[str]:
+def commands(heading: str, page: str = "deploy/deploying.md") -> list[str]:
     """Return the `sh` blocks between a heading and the next heading of any level."""
     text = (ROOT / "docs" / page).read_text()
     section = text.split(f"# {heading}\n")[1].split("\n##")[0]

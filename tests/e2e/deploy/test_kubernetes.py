@@ -1,4 +1,4 @@
-"""Run the static pod commands of docs/deploying.md on three machines, each with a fake kubelet.
+"""Run the static pod commands of docs/deploy/deploying.md on three machines, each with a fake kubelet.
 
 The fake kubelet runs the manifest's command as the image's user, with the host files that the volumes name, and calls
 the probes. It uses no container; tests/containers runs the manifest with the image.

@@ -23,13 +23,13 @@ pytestmark = pytest.mark.process
 HOSTS = {f"etcd{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 CLIENT_URLS = [f"https://{name}:2379" for name in HOSTS]
 PREPARE, INSTALL, CHECK_HEALTH = commands("systemd")
-(RESTART,) = commands("Restart the members", "operations.md")
+(RESTART,) = commands("Restart the members", "operate/operations.md")
 LOAD_OPERATOR_SHELL = ". /etc/etcd/operator.sh\n"
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """Three machines with a member each, installed as docs/deploying.md says; each test leaves them healthy."""
+    """Three machines with a member each, installed as docs/deploy/deploying.md says; each test leaves them healthy."""
     if reason := unsupported_reason():
         pytest.skip(reason)
     created = Site(tmp_path_factory.mktemp("site"), HOSTS)
@@ -74,7 +74,7 @@ def test_cluster_is_healthy_after_rolling_restart_and_certificate_renewal(site: 
         run_as_operator(machine, RESTART)
     assert healthy(machines[2].run(CHECK_HEALTH)) == CLIENT_URLS
 
-    _, renew, _ = commands("Renew certificates", "certificates.md")
+    _, renew, _ = commands("Renew certificates", "operate/certificates.md")
     old_fingerprint = certificate(site)
     assert "etcd2, renewed" in first.run(PREPARE)
     for machine in machines:
@@ -85,20 +85,20 @@ def test_cluster_is_healthy_after_rolling_restart_and_certificate_renewal(site: 
 
 def add_member(machine: Machine) -> str:
     """Add the member on this machine to the cluster as the manual describes, and return the health of all members."""
-    *_, step = commands("Replace a member", "operations.md")
+    *_, step = commands("Replace a member", "operate/operations.md")
     run_as_operator(machine, step.replace("member replace", "member replace --yes"))
     return run_as_operator(machine, "etcdctl endpoint health --cluster")
 
 
 def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
-    (verify,) = commands("Verify a data directory", "snapshots.md")
-    verify_snapshot, stop, restore, check = commands("Restore a snapshot", "snapshots.md")
+    (verify,) = commands("Verify a data directory", "recover/snapshots.md")
+    verify_snapshot, stop, restore, check = commands("Restore a snapshot", "recover/snapshots.md")
     first, second, third = site.machines.values()
     run_as_operator(first, "etcdctl put saved 1")
-    run_as_operator(first, "".join(commands("Take a snapshot", "snapshots.md")))
+    run_as_operator(first, "".join(commands("Take a snapshot", "recover/snapshots.md")))
 
     run_as_operator(third, verify)
-    run_as_operator(third, *commands("Remove a member", "operations.md"))
+    run_as_operator(third, *commands("Remove a member", "operate/operations.md"))
     assert healthy(add_member(third)) == CLIENT_URLS
 
     for machine in (second, third):
@@ -124,10 +124,10 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
 def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
     """The members initially run Quorate, so the test first rolls back to upstream etcd and then migrates to Quorate."""
     etcd = upstream_release("3.6", "etcd")
-    _, _, replace, check, _ = commands("Migrate", "migrating.md")
-    back = "".join(commands("Roll back", "migrating.md"))
+    _, _, replace, check, _ = commands("Migrate", "deploy/migrating.md")
+    back = "".join(commands("Roll back", "deploy/migrating.md"))
     machines = list(site.machines.values())
-    run_as_operator(machines[0], "".join(commands("Roll back to 3.6", "migrating.md")))
+    run_as_operator(machines[0], "".join(commands("Roll back to 3.6", "deploy/migrating.md")))
     for machine in machines:
         shutil.copy(etcd, machine.home)
         machine.run("install etcd /usr/local/bin/etcd.old")
@@ -166,7 +166,7 @@ def test_wal_directory_backups_audit_log_and_console_work_in_the_sandbox(site: S
         start_member; wait_member
     """
     try:
-        run_as_operator(machine, configure + commands("Turn it on", "audit.md")[0])
+        run_as_operator(machine, configure + commands("Turn it on", "operate/audit.md")[0])
         machine.run("systemctl start etcd")  # returns when the member has notified systemd
         assert "Seccomp:\t2" in machine.run("cat /proc/$(systemctl show etcd --property=MainPID --value)/status")
         assert machine.run("systemctl show etcd --property=OOMPolicy --value") == "continue\n"

@@ -1,4 +1,4 @@
-"""Runs the manual's shell commands against the single-machine cluster that docs/deploying.md describes."""
+"""Runs the manual's shell commands against the single-machine cluster that docs/deploy/deploying.md describes."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.oracle import ROOT
 
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("deploy/*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md")])
 
 
 def prose(page):
@@ -31,11 +31,19 @@ def test_links_resolve(page):
 
 def test_the_readme_links_to_every_page():
     readme = (ROOT / "README.md").read_text()
-    assert [page.name for page in ROOT.glob("docs/*.md") if f"(docs/{page.name})" not in readme] == []
+    pages = [page.relative_to(ROOT) for page in ROOT.glob("docs/*/*.md")]
+    assert pages
+    assert [page for page in pages if f"({page})" not in readme] == []
+
+
+@pytest.mark.parametrize("name", ["backup.md", "deploying.md", "helm.md"])
+def test_a_path_that_released_messages_print_leads_to_its_page(name):
+    (page,) = ROOT.glob(f"docs/*/{name}")
+    assert f"({page.parent.name}/{name})" in (ROOT / "docs" / name).read_text()
 
 
 def test_error_texts_of_the_troubleshooting_page_are_in_the_source():
-    first_cells = re.findall(r"^\| (`.*?) \|", prose(ROOT / "docs/troubleshooting.md"), re.MULTILINE)
+    first_cells = re.findall(r"^\| (`.*?) \|", prose(ROOT / "docs/recover/troubleshooting.md"), re.MULTILINE)
     texts = re.findall("`(.*?)`", " ".join(first_cells))
     source = "".join(path.read_text() for path in ROOT.glob("src/quorate/**/*.py"))
     assert texts

@@ -18,8 +18,8 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
-CHECK_OTHERS, REJOIN, REPLACE = commands("Replace a member", "operations.md")
-NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "backup.md")
+CHECK_OTHERS, REJOIN, REPLACE = commands("Replace a member", "operate/operations.md")
+NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "operate/backup.md")
 READ = "etcdctl get kept --print-value-only"
 
 
@@ -55,7 +55,7 @@ def unstarted(tmp_path: Path) -> Iterator[Lab]:
 
 
 def add_user(lab: Lab) -> None:
-    create, issue, check = commands("Add a user", "security.md")
+    create, issue, check = commands("Add a user", "operate/security.md")
     if not (lab.directory / "pki" / "app").exists():
         lab.run(create + issue)
     status, output = lab.attempt(check)
@@ -77,9 +77,9 @@ def test_certificate_user_can_write_only_its_own_prefix(lab: Lab) -> None:
 
 
 def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
-    (fill,) = commands("Rehearse NOSPACE", "operations.md")
+    (fill,) = commands("Rehearse NOSPACE", "operate/operations.md")
     assert "mvcc: database space exceeded" in lab.run(fill)
-    doctor, maintain, delete = commands("Recover from NOSPACE", "operations.md")
+    doctor, maintain, delete = commands("Recover from NOSPACE", "operate/operations.md")
     assert "--explain no-space" in lab.attempt(doctor)[1]
     lab.run(delete)
     output = lab.run(maintain)
@@ -92,12 +92,12 @@ def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
 
 
 def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: Lab) -> None:
-    lab.doctor(*commands("Routine checks", "operations.md"))
-    assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operations.md"))
-    assert "defragment" in lab.run(*commands("Defragmentation", "operations.md")).lower()
-    (move,) = commands("Move the leader", "operations.md")
+    lab.doctor(*commands("Routine checks", "operate/operations.md"))
+    assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operate/operations.md"))
+    assert "defragment" in lab.run(*commands("Defragmentation", "operate/operations.md")).lower()
+    (move,) = commands("Move the leader", "operate/operations.md")
     assert "Leadership transferred" in lab.run(move, "etcd2")
-    copy, save, compare, check = commands("Members hold different data", "snapshots.md")
+    copy, save, compare, check = commands("Members hold different data", "recover/snapshots.md")
     lab.run(f"stop_member\n{copy}start_member; wait_member", "etcd3")
     assert list(lab.directory.glob("etcd3/data.copy-*/member/snap/db"))
     lab.run(save)
@@ -107,19 +107,19 @@ def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: L
 
 def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: Lab) -> None:
     add_user(lab)
-    (login,) = commands("Passwords", "security.md")
+    (login,) = commands("Passwords", "operate/security.md")
     assert lab.run(login + "echo $password > password").endswith("OK\n")
-    key, install, check = commands("JWT", "security.md")
+    key, install, check = commands("JWT", "operate/security.md")
     lab.run(key)
     lab.run_on_each(install)
     assert lab.run(f"password=$(cat password)\n{check}") == "/app/owner\nalice\n"
 
-    renew, _, expiry = commands("Renew certificates", "certificates.md")
+    renew, _, expiry = commands("Renew certificates", "operate/certificates.md")
     before = lab.run(expiry)
     lab.run(renew)
     assert lab.run(expiry) != before
 
-    revoke, install, check = commands("Revoke a certificate", "security.md")
+    revoke, install, check = commands("Revoke a certificate", "operate/security.md")
     lab.run(check)
     lab.run(revoke)
     lab.run_on_each(install)
@@ -144,12 +144,12 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
     lab.run("quorate certs --client-cn=root etcd4; on etcd4; create_member")
     assert healthy_count(add_member(lab, "etcd4")) == 4
-    lab.run(*commands("Remove a member", "operations.md"), on="etcd4")
+    lab.run(*commands("Remove a member", "operate/operations.md"), on="etcd4")
     assert len(lab.run("etcdctl member list").splitlines()) == 3
 
 
 def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -> None:
-    recover, report, choose, rejoin = commands("Recover from the survivors", "recovery.md")
+    recover, report, choose, rejoin = commands("Recover from the survivors", "recover/recovery.md")
     lab.destroy("etcd1")
     lab.run(report, "etcd2")
     # Without --yes, the recovery command only lists the surviving members and changes nothing.
@@ -159,12 +159,12 @@ def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -
     assert lab.run("etcdctl member list", "etcd2").count(", started, ") == 1
     assert healthy_count(lab.run(f"{rejoin}etcdctl endpoint health --cluster", "etcd1")) == 2
     assert healthy_count(lab.run(f"{rejoin}etcdctl endpoint health --cluster", "etcd3")) == 3
-    assert healthy_count(lab.run(*commands("Restart the members", "operations.md"), on="etcd2")) == 3
+    assert healthy_count(lab.run(*commands("Restart the members", "operate/operations.md"), on="etcd2")) == 3
     assert lab.run(READ) == "yes\n"
 
 
 def test_peer_network_procedure_reaches_every_member(lab: Lab) -> None:
-    members, connect, update = commands("Test the peer network", "operations.md")
+    members, connect, update = commands("Test the peer network", "operate/operations.md")
     assert lab.run(members).count(" started ") == 3
     assert lab.run(connect).count('"etcdserver"') == 3
     assert "updated in cluster" in lab.run(update)
@@ -180,13 +180,13 @@ def test_peer_tls_is_enabled_on_a_running_cluster(unstarted: Lab) -> None:
     )
     lab.run(START)
     assert lab.run("etcdctl member list").count("http://") == 3
-    usage, doctor, add_certificates, switch_url = commands("Turn on TLS between members", "security.md")
+    usage, doctor, add_certificates, switch_url = commands("Turn on TLS between members", "operate/security.md")
     assert "Server Authentication, TLS Web Client Authentication" in lab.run(usage)
     lab.run_on_each(add_certificates)
     lab.run_on_each(switch_url)
     lab.doctor(doctor)
     assert "http://" not in lab.run("etcdctl member list")
-    _, connect, _ = commands("Test the peer network", "operations.md")
+    _, connect, _ = commands("Test the peer network", "operate/operations.md")
     assert lab.run(connect).count('"etcdserver"') == 3
 
 
@@ -211,7 +211,7 @@ def put_and_wait_until_archived(lab: Lab, key: str) -> None:
 
 
 def restore_continuous_backup(lab: Lab) -> None:
-    stop, restore, start_again, health = commands("Restore a cluster", "backup.md")
+    stop, restore, start_again, health = commands("Restore a cluster", "operate/backup.md")
     lab.run("etcdctl del archived")
     lab.run_on_each(stop)
     outputs = lab.run_in_parallel(f"ARCHIVE=archive\n{restore}")
@@ -223,13 +223,13 @@ def restore_continuous_backup(lab: Lab) -> None:
 
 
 def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
-    for step in commands("Take a snapshot", "snapshots.md"):
+    for step in commands("Take a snapshot", "recover/snapshots.md"):
         lab.run(step)
     lab.run("etcdctl put late yes")
     lab.kill_all()
     for member in MEMBERS:
         lab.destroy(member)
-    verify, stop, restore, check = commands("Restore a snapshot", "snapshots.md")
+    verify, stop, restore, check = commands("Restore a snapshot", "recover/snapshots.md")
     lab.run(verify)
     lab.run_on_each(stop)
     assert all("restored snapshot" in output for output in lab.run_in_parallel(restore))
@@ -243,11 +243,11 @@ def restore_snapshot_after_losing_all_disks(lab: Lab) -> None:
 def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_running(unstarted: Lab) -> None:
     lab = unstarted
     start(lab)
-    with backup_agent(lab, *commands("Run a separate agent", "backup.md")):
+    with backup_agent(lab, *commands("Run a separate agent", "operate/backup.md")):
         put_and_wait_until_archived(lab, "archived")
-    checked = lab.run(*commands("Check the archive", "backup.md"))
+    checked = lab.run(*commands("Check the archive", "operate/backup.md"))
     assert "OK: the archive restores" in checked
-    assert "nothing to delete" in lab.run(*commands("Retention", "backup.md"))
+    assert "nothing to delete" in lab.run(*commands("Retention", "operate/backup.md"))
 
     # Configure each member to run its own backup agent after its next restart.
     recipient = re.findall(r"age1\w+", checked)[0]
@@ -262,7 +262,7 @@ def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_runnin
 
 
 def start_upstream(lab: Lab, release: str) -> None:
-    (link,) = commands("Before you start", "migrating.md")
+    (link,) = commands("Before you start", "deploy/migrating.md")
     lab.run(f"UPSTREAM={upstream_release(release, 'etcd')}\n{link}")
     start(lab)
 
@@ -277,16 +277,16 @@ def versions(lab: Lab) -> set[str]:
 def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, release: str) -> None:
     lab = unstarted
     start_upstream(lab, release)
-    before, save, replace, check, after = commands("Migrate", "migrating.md")
+    before, save, replace, check, after = commands("Migrate", "deploy/migrating.md")
     lab.run(before + save)
     assert [healthy_count(output) for output in lab.run_on_each(replace + check)] == [3, 3, 3]
     lab.doctor(after)
     assert versions(lab) == {"3.7"}
-    back = "".join(commands("Roll back", "migrating.md"))
+    back = "".join(commands("Roll back", "deploy/migrating.md"))
     if release != "3.7":
-        lab.run("".join(commands("Roll back to 3.6", "migrating.md")))
+        lab.run("".join(commands("Roll back to 3.6", "deploy/migrating.md")))
     if release == "3.5":
-        via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "migrating.md")
+        via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "deploy/migrating.md")
         lab.run_on_each(f"UPSTREAM={upstream_release('3.6', 'etcd')}\n{via_3_6}{back}")
         lab.run(downgrade)
         lab.run_on_each(to_3_5)
@@ -299,7 +299,7 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, re
 def test_cluster_migrates_from_etcd_3_4_to_quorate(unstarted: Lab) -> None:
     lab = unstarted
     start_upstream(lab, "3.4")
-    replace, restart, check = commands("Migrate from 3.4", "migrating.md")
+    replace, restart, check = commands("Migrate from 3.4", "deploy/migrating.md")
     lab.run_on_each(replace)
     lab.run_on_each(restart)
     assert healthy_count(lab.run(check)) == 3

@@ -21,7 +21,7 @@ from tests.support.oracle import ROOT
 pytest_plugins = ["pytester"]
 
 DOCUMENTED_ENDPOINT = "127.0.0.1:2379"
-EXAMPLES = [block for page in ("client.md", "embedding.md", "etcd3.md") for block in blocks(page)]
+EXAMPLES = [block for page in ("python/client.md", "python/embedding.md", "python/etcd3.md") for block in blocks(page)]
 SCRIPTS = [block for block in EXAMPLES if "def test_" not in block.text and "TlsOptions" not in block.text]
 TESTS = [block for block in EXAMPLES if "def test_" in block.text]
 TLS = [block for block in EXAMPLES if "TlsOptions" in block.text]
@@ -44,7 +44,7 @@ def test_the_api_reference_is_current() -> None:
 
 
 def test_the_api_reference_covers_the_public_client_and_testing_api() -> None:
-    page = (ROOT / "docs" / "client-api.md").read_text()
+    page = (ROOT / "docs/reference/client-api.md").read_text()
     listing = (ROOT / "tests/compat/released/surface.txt").read_text()
     names = re.findall(r"^quorate\.(?:client|testing)\.(?!Blocking)([\w.]+): ", listing, re.MULTILINE)
     assert len(names) > 100

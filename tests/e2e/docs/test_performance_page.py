@@ -1,4 +1,4 @@
-"""Tests that the benchmark's report generator can update the main table of docs/performance.md."""
+"""Tests that the benchmark's report generator can update the main table of docs/concepts/performance.md."""
 
 from pathlib import Path
 
@@ -8,7 +8,7 @@ from tests.support.oracle import ROOT
 
 
 def test_report_replaces_only_the_main_table_and_names_the_cpu(tmp_path: Path) -> None:
-    original = (ROOT / "docs/performance.md").read_text()
+    original = (ROOT / "docs/concepts/performance.md").read_text()
     page = tmp_path / "performance.md"
     page.write_text(original)
     samples = {

@@ -111,7 +111,7 @@ def test_runbooks_do_not_import_asyncio_protobuf_or_the_client() -> None:
 
 def test_every_alert_has_a_runbook() -> None:
     groups = yaml.safe_load(Path(ROOT, "deploy/prometheus/etcd-alerts.yaml").read_text())["groups"]
-    page = Path(ROOT, "docs/monitoring.md").read_text()
+    page = Path(ROOT, "docs/reference/monitoring.md").read_text()
     for rule in [rule for group in groups for rule in group["rules"]]:
         checks = set(EXPLAINED.findall(rule["annotations"]["runbook"]))
         assert checks, rule["alert"]
@@ -122,6 +122,6 @@ def test_every_alert_has_a_runbook() -> None:
 def test_generated_runbooks_and_procedures_are_current_and_documented_metrics_exist() -> None:
     done = run(sys.executable, str(Path(ROOT, "tools/gen_monitoring_doc.py")), "--check")
     assert (done.returncode, done.stderr) == (0, "")
-    page = Path(ROOT, "docs/monitoring.md").read_text()
+    page = Path(ROOT, "docs/reference/monitoring.md").read_text()
     known = {*FAMILIES, *AUDIT_FAMILIES, *[name for _, name, _, _ in METRICS]}
     assert set(re.findall(r"`((?:etcd|grpc_server|process|quorate)_\w+)`", page)) <= known

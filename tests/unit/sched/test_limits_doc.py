@@ -1,4 +1,4 @@
-"""docs/limits.md is current, and covers every limit in `sched.limits`."""
+"""docs/reference/limits.md is current, and covers every limit in `sched.limits`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from quorate.sched import limits
 ROOT = Path(__file__).resolve().parents[3]
 GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
 
-# docs/limits.md omits these internal tuning values, because clients cannot observe them.
+# docs/reference/limits.md omits these internal tuning values, because clients cannot observe them.
 INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
     "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
     "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip
-# These limits appear in docs/limits.md, but its generator does not refer to them by name. It reads them from `Budgets`,
+# These limits appear on the page, but its generator does not refer to them by name. It reads them from `Budgets`,
 # or from another constant with the same value.
 INDIRECT = {
     "REQUESTS_BYTES", "UNSENT_BYTES", "RESPONSES_BYTES", "WATCH_REVISIONS_BYTES", "LONG_KEYS_BYTES", "PROPOSALS_BYTES",
@@ -40,7 +40,9 @@ def test_generator_uses_every_limit() -> None:
 
 
 def test_page_names_only_existing_metrics() -> None:
-    named = set(re.findall(r"`((?:etcd|quorate|grpc|os|process)_\w+)`", (ROOT / "docs" / "limits.md").read_text()))
+    named = set(
+        re.findall(r"`((?:etcd|quorate|grpc|os|process)_\w+)`", (ROOT / "docs/reference/limits.md").read_text())
+    )
     exported = "".join(path.read_text() for path in (ROOT / "src" / "quorate" / "http").glob("*.py"))
     assert named
     assert [name for name in named if f'"{name}"' not in exported] == []

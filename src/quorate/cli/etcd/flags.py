@@ -1,7 +1,7 @@
 """The table of settings: every flag of etcd 3.5 to 3.7, in the order and sections of etcd's --help.
 
-Flag parsing, ETCD_* variables, the YAML keys and docs/configuration.md are all generated from this table. A flag that
-maps to a field of `ServerConfig` or `MemberSettings` is declared there (see quorate.base.flag), and the table only
+Flag parsing, ETCD_* variables, the YAML keys and docs/reference/configuration.md are generated from this table. A flag
+that maps to a field of `ServerConfig` or `MemberSettings` is declared there (see quorate.base.flag), and the table only
 names it. If the table does not name it, it is listed under Quorate's own flags. `settings` combines the remaining flags
 into fields. The defaults are those of etcd 3.7 (server/embed/config.go, server/etcdmain/help.go).
 

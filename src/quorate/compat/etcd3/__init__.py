@@ -4,7 +4,7 @@
 
 It has that package's modules, names, arguments, results and exceptions, and is built on `quorate.client`. So watches
 survive reconnects and restarts, tokens are renewed, and neither grpcio nor an old protobuf is needed. Locks use the
-same keys, so they exclude holders that still use python-etcd3. docs/etcd3.md lists the differences.
+same keys, so they exclude holders that still use python-etcd3. docs/python/etcd3.md lists the differences.
 
 Reading order: `client` combines the classes in `keys`, `watch`, `leases`, `locks` and `members`, which share `base`.
 `stubs` connects them to `quorate.client`. `transactions`, `events`, `exceptions`, `etcdrpc` and `utils` hold the

@@ -1,4 +1,6 @@
-"""`etcd --autopilot`: the leader defragments, compacts, disarms NOSPACE and promotes learners. See docs/autopilot.md.
+"""`etcd --autopilot`: the leader defragments, compacts, disarms NOSPACE and promotes learners.
+
+See docs/concepts/autopilot.md.
 
 Reading order:
 
