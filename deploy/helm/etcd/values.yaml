@@ -1,4 +1,4 @@
-# See docs/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
+# See docs/deploy/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
 # Unknown values are ignored, because parent charts keep their own values in this section.
 
 image:
@@ -50,6 +50,7 @@ auth:
     rootPassword: ""  # the default is random
     existingSecret: ""
     existingSecretPasswordKey: ""  # the default is etcd-root-password
+    allowNoneAuthentication: true  # if false, values that require neither a password nor a client certificate are refused
   # JWT tokens are used if this Secret is set, or if the Secret NAME-jwt-token exists. Otherwise tokens are simple.
   token:
     enabled: true

@@ -102,7 +102,7 @@ def test_versions_are_those_of_the_package():
 
 @pytest.mark.parametrize("name", ["everything", "automatic TLS", "milvus"])
 def test_every_variable_is_a_documented_setting(name):
-    page = (ROOT / "docs/configuration.md").read_text()
+    page = (ROOT / "docs/reference/configuration.md").read_text()
     flags = [key[5:].lower().replace("_", "-") for key in variables(VARIANTS[name]) if key.startswith("ETCD_")]
     assert [flag for flag in flags if f"`--{flag}`" not in page] == []
 
@@ -162,6 +162,9 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
         ("tls.existingSecret=a,tls.certManager.enabled=true", "not both"),
         ("auth.client.enableAuthentication=true", "needs TLS"),
         ("auth.peer.secureTransport=true", "needs auth.peer.existingSecret"),
+        ("auth.rbac.allowNoneAuthentication=false", "Set auth.rbac.create=true"),
+        ("auth.rbac.allowNoneAuthentication=false,tls.existingSecret=a", "no credentials"),
+        ("auth.rbac.allowNoneAuthentication=false,auth.rbac.create=false,auth.rbac.rootPassword=a", "no credentials"),
         ("disasterRecovery.enabled=true", "set backup.url"),
         ("networkPolicy.allowExternal=no", "boolean"),
         ("auth.rbac.create=no", "boolean"),
@@ -172,3 +175,15 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
 )
 def test_unusable_values_are_refused(value, message):
     assert message in helm("template", CHART, f"--set=image.repository=quorate,{value}", status=1)
+
+
+@pytest.mark.parametrize(
+    ("value", "setting"),
+    [
+        ("auth.rbac.create=true", "ETCD_INITIAL_ROOT_PASSWORD_FILE"),
+        ("tls.existingSecret=a,auth.client.enableAuthentication=true", "ETCD_CLIENT_CERT_AUTH"),
+    ],
+)
+def test_anonymous_access_can_be_forbidden_with_a_password_or_with_certificates(value, setting):
+    values = f"--set=image.repository=quorate,auth.rbac.allowNoneAuthentication=false,{value}"
+    assert setting in helm("template", CHART, values)

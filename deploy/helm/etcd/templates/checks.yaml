@@ -4,7 +4,7 @@
 {{- $kubectl := print "kubectl -n " $namespace }}
 {{- $replicas := int .Values.replicaCount }}
 
-{{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/helm.md." .Values.image.repository }}
+{{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/deploy/helm.md." .Values.image.repository }}
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" (toString $repository) }}
 {{- fail (printf "The image %s is for Bitnami's chart. Set image.registry, image.repository and image.tag to your Quorate image." $repository) }}
 {{- end }}
@@ -20,8 +20,12 @@
 {{- if and .Values.auth.client.enableAuthentication (not (include "quorate.tls" . | fromYaml).client.verify) }}
 {{- fail "auth.client.enableAuthentication needs TLS with a CA. Set tls.existingSecret or tls.certManager.enabled." }}
 {{- end }}
+{{- $authenticated := or (include "quorate.password" .) (include "quorate.tls" . | fromYaml).client.verify }}
+{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not $authenticated) }}
+{{- fail "auth.rbac.allowNoneAuthentication is false, but clients would need no credentials. Set auth.rbac.create=true, or require client certificates with auth.client.enableAuthentication." }}
+{{- end }}
 {{- if or (.Values.disasterRecovery).enabled (.Values.startFromSnapshot).enabled }}
-{{- fail "disasterRecovery and startFromSnapshot are not supported. Turn them off, and set backup.url. See docs/helm.md." }}
+{{- fail "disasterRecovery and startFromSnapshot are not supported. Turn them off, and set backup.url. See docs/deploy/helm.md." }}
 {{- end }}
 {{- if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args }}
 {{- fail "configuration, existingConfigmap, command and args are not supported. Give the settings as ETCD_* variables in extraEnvVars." }}
@@ -43,10 +47,10 @@
 {{- $wanted := include "quorate.peerUrl" $ }}
 {{- range $container.env }}
 {{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $.Values.diagnosticMode.enabled) }}
-{{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/helm.md." .value $wanted) }}
+{{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/deploy/helm.md." .value $wanted) }}
 {{- end }}
 {{- if and (eq .name "ETCD_PEER_AUTO_TLS") (include "quorate.tls" $ | fromYaml).peer.verify (not $.Values.diagnosticMode.enabled) }}
-{{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see docs/helm.md." }}
+{{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see docs/deploy/helm.md." }}
 {{- end }}
 {{- end }}
 {{- end }}

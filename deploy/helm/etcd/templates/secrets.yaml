@@ -4,7 +4,7 @@
 {{- if and (include "quorate.password" .) (not .Values.auth.rbac.existingSecret) }}
 {{- $given := include "quorate.text" .Values.auth.rbac.rootPassword | b64enc }}
 {{- if and $stored $given (ne $stored $given) }}
-{{- fail (printf "auth.rbac.rootPassword differs from the password in the Secret %s, and Helm cannot change it in etcd. See \"Authentication\" in docs/helm.md." (include "quorate.name" .)) }}
+{{- fail (printf "auth.rbac.rootPassword differs from the password in the Secret %s, and Helm cannot change it in etcd. See \"Authentication\" in docs/deploy/helm.md." (include "quorate.name" .)) }}
 {{- end }}
 apiVersion: v1
 kind: Secret
