@@ -492,6 +492,32 @@ HISTORY: Final = (
         (Edit("server/cluster/leasing.py", "self._is_first_leader() else 2", "self._is_first_leader() else 1"),),
     ),
     Fault(
+        "timers-run-during-fsync",
+        "Raft's timers run during a member's own fsync, so slow or paused disks cause elections.",
+        Seeds(1),
+        (
+            Edit(
+                "server/consensus/raft_loop.py",
+                "        self._tick_due = True\n",
+                "        self._tick_due = not self._durable_log.syncing()\n"
+                "        if not self._tick_due:\n"
+                "            self._node.tick()\n",
+            ),
+        ),
+    ),
+    Fault(
+        "slow-leader-renews-too-long",
+        "A cut-off leader whose fsyncs pause its timers renews leases that its successor expires.",
+        Seeds(1, "--faults cut-slow-leader"),
+        (Edit("server/cluster/leasing.py", " and renewal.arrived_ns < self._trusted_until_ns()", ""),),
+    ),
+    Fault(
+        "window-ignores-upstream",
+        "A cut-off leader renews leases for longer than an upstream successor extends them.",
+        Suite("tests/sim/test_slow_disks.py -k upstream"),
+        (Edit("server/cluster/leasing.py", "for member_id in others) else 1", "for member_id in others) else 2"),),
+    ),
+    Fault(
         "reset-taken-for-death",
         "Followers replace a healthy leader because their connections were reset.",
         Suite("tests/sim/test_failover.py -k resets"),
@@ -507,7 +533,7 @@ HISTORY: Final = (
         (
             Edit(
                 "lease/lessor.py",
-                "        lease.refresh(now_ns, 0)\n        self.renewed_total",
+                "        lease.prolong(now_ns)\n        self.renewed_total",
                 "        self.renewed_total",
             ),
         ),

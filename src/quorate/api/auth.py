@@ -77,7 +77,11 @@ class AuthService:
     # -- Tokens
 
     def authenticate(self, call: ServerCall, request: pb.AuthenticateRequest) -> None:
-        self._server.reads.linearizable(call.guarded(_Login(self._server, call, request).check))
+        login = _Login(self._server, call, request)
+        if self._server.raft.detached_ns:  # an operator must be able to log in, to save the data
+            login.check(None)
+        else:
+            self._server.reads.linearizable(call.guarded(login.check))
 
     # -- Changes with a password
 
@@ -226,9 +230,12 @@ class _Login(OnBehalf):
         if error is not None:
             self.call.fail(error)
             return
-        prefix = self._server.tokens.new_prefix()
-        request = InternalAuthenticateRequest(name=self._name, simple_token=prefix)
-        self._server.proposer.submit_auth(kinds.AUTHENTICATE, request, request.SerializeToString(), self)
+        server = self._server
+        request = InternalAuthenticateRequest(name=self._name, simple_token=server.tokens.new_prefix())
+        if server.raft.detached_ns:
+            self.complete(server.auth_applier.authenticate(request, server.applier.applied_index, True))
+        else:
+            server.proposer.submit_auth(kinds.AUTHENTICATE, request, request.SerializeToString(), self)
 
     def complete(self, response: bytes) -> None:
         """Respond with the token, unless users or roles have changed since the password was checked."""

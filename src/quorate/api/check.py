@@ -86,7 +86,9 @@ class Guard:
     def _refuse_leaderless(self, call: ServerCall, learner: int) -> RpcError | None:
         refusal = self.server.history.refusal
         if refusal is None:
-            return errors.NO_LEADER if call.metadata(b"hasleader") == b"true" else None
+            if call.metadata(b"hasleader") != b"true":
+                return None
+            return self.server.raft.refusal if self.server.raft.detached_ns else errors.NO_LEADER
         # Calls about this member, such as Status, do not fail over.
         return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
 

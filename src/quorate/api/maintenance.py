@@ -64,7 +64,9 @@ class MaintenanceService:
     def status(self, call: ServerCall, _: pb.StatusRequest) -> None:
         server = self._server
         problems: list[str] = []
-        if server.raft.leader == 0:
+        if server.raft.detached_ns:
+            problems.append(server.raft.refusal.text)
+        elif server.raft.leader == 0:
             problems.append("etcdserver: no leader")
         for alarm, member_id in server.alarms.list():
             problems.append(loggable(pb.AlarmMember.FromString(encode_alarm(member_id, alarm))))

@@ -115,8 +115,9 @@ class Health:
 
     def _find_reason(self, excluded: set[str], serializable: bool, then: Callback) -> None:
         server = self.server
-        if not serializable and server.history.refusal is not None:
-            then(server.history.refusal.text)
+        refusal = self._refusal()
+        if not serializable and refusal is not None:
+            then(refusal.text)
             return
         for alarm, member_id in server.alarms.list():
             name = ALARM_NAMES.get(alarm, str(alarm))
@@ -181,8 +182,13 @@ class Health:
             response.body = reason.encode() + response.body
         reply(response)
 
+    def _refusal(self) -> RpcError | None:
+        """Return why the member stays out of its cluster, if it does."""
+        raft = self.server.raft
+        return raft.refusal if raft.detached_ns else self.server.history.refusal
+
     def _read(self, serializable: bool, then: Callback) -> None:
-        refusal = self.server.history.refusal
+        refusal = self._refusal()
         if refusal is not None and not serializable:  # the member stays alive, because a restart would not help
             then(refusal.text)
             return

@@ -88,6 +88,10 @@ class Lease:
         """Set the expiry to now plus `extend_ns` plus the TTL, or the checkpointed remaining TTL if there is one."""
         self.expiry_ns = now_ns + extend_ns + (self.remaining_ttl_s or self.ttl_s) * SECOND
 
+    def prolong(self, now_ns: int) -> None:
+        """Let the lease last for its TTL from now. A later expiry stays, because a deposed leader may promise it."""
+        self.expiry_ns = max(self.expiry_ns, now_ns + self.ttl_s * SECOND)
+
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LeaseTable(KeyLeases):
@@ -312,7 +316,7 @@ class Lessor(LeaseTable):
         if lease is None:
             raise LEASE_NOT_FOUND
         lease.remaining_ttl_s = 0
-        lease.refresh(now_ns, 0)
+        lease.prolong(now_ns)
         self.renewed_total += 1
         return lease.ttl_s
 

@@ -164,6 +164,8 @@ class Raft:
         """The caller allows a leader to defer heartbeats, and will call `send_deferred` soon. See `thrift`."""
         self.deferred: bool = False
         """A heartbeat has been deferred since the last `send_deferred`."""
+        self.stamp: int = 0
+        """Set by the caller before a tick, for a quorum to confirm with that tick's heartbeats. See `read_only`."""
         self.acknowledged: int = 0
         """The index in this follower's latest acknowledgement to the leader of this term."""
         self.election_elapsed: int = 0

@@ -151,6 +151,8 @@ def _refuse_conf_change(raft: Raft, entry: Entry) -> bool:
 def _beat(raft: Raft, _message: Message) -> None:
     for progress in raft.tracker.progress.values():
         progress.resend_due = True
+    if raft.stamp:
+        raft.read_only.add_stamp(raft.stamp, raft.id)
     broadcast_heartbeat(raft)
 
 

@@ -4,6 +4,9 @@ Requests wait in a queue and are numbered from 1. Every heartbeat carries the nu
 little-endian bytes, and followers echo it. When a quorum, counting the leader, has echoed number n, all requests up to
 n are confirmed, because the leader was still in office after they arrived. So one heartbeat round confirms any number
 of reads. Members with etcd-io/raft before 3.7 use other contexts in their own heartbeats, but echo these unchanged.
+
+A stamp is queued like a request, just before a round of heartbeats. It is a number of the caller, usually the time.
+Once it is confirmed, the caller knows that no newer leader existed when it chose that number.
 """
 
 from __future__ import annotations
@@ -30,10 +33,11 @@ class ReadRequest:
 
 
 class ReadOnly:
-    """The reads that a leader has not confirmed yet."""
+    """The reads and stamps that a leader has not confirmed yet."""
 
     def __init__(self) -> None:
-        self._waiting: list[ReadRequest] = []
+        self._waiting: list[ReadRequest | int] = []
+        self.confirmed_stamp = 0
         self._confirmed = 0
         self._acks: dict[int, int] = {}
         self.quickest: list[int] = []
@@ -41,6 +45,10 @@ class ReadOnly:
 
     def add(self, message: Message, commit: int) -> None:
         self._waiting.append(ReadRequest(message, commit))
+
+    def add_stamp(self, stamp: int, leader: int) -> None:
+        self._waiting.append(stamp)
+        self._acks[leader] = self.newest()
 
     def newest(self) -> int:
         """Return the number of the newest request."""
@@ -68,7 +76,12 @@ class ReadOnly:
         count = min(number, self.newest()) - self._confirmed
         if count <= 0:
             return []
-        confirmed = self._waiting[:count]
+        confirmed: list[ReadRequest] = []
+        for each in self._waiting[:count]:
+            if isinstance(each, ReadRequest):
+                confirmed.append(each)
+            else:
+                self.confirmed_stamp = each
         del self._waiting[:count]
         self._confirmed += count
         self.quickest = [voter for voter in config.voters if acks.get(voter, 0) >= self._confirmed]

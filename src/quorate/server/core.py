@@ -50,6 +50,7 @@ from quorate.server.kv.quota import Quota
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.maintenance.auto_compaction import AutoCompaction
 from quorate.server.maintenance.corruption import Corruption
+from quorate.server.maintenance.lost_files import LostFiles
 from quorate.server.maintenance.revision_times import RevisionNotes
 from quorate.server.read.reads import Reads
 from quorate.server.read.responses import Responses
@@ -111,7 +112,7 @@ class Server(RaftEvents):
         slow = SlowLog(components.loop, components.log, config.warning_apply_ns, components.stats)
         responses = Responses(components, slow)
         proposals = Proposals(ids, components.ticks, components.budgets.proposals)
-        auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
+        auth_applier = self.auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
         self.history = HistoryGuard(components)
         self.snapshots = Snapshots(components, self.applier, self.history)
@@ -135,6 +136,7 @@ class Server(RaftEvents):
         self._auto_compaction = AutoCompaction(components, self.proposer)
         self.autopilot = Autopilot(components, self.raft, self.applier, self.proposer, self.members, quota)
         self._corruption = Corruption(components, self.proposer, self.reads)
+        self._lost_files = LostFiles(components, self.raft, self.detach)
         self._notes = RevisionNotes(components, self.raft, self.reads)
         self.times = self._notes.times
 
@@ -143,6 +145,7 @@ class Server(RaftEvents):
         self.left = False
         self._ticks = 0
         self._tick_due_ns = 0
+        self._ticked_ns = 0
         self._advance_until_ns = 0
         self._leaderless_ticks = 0
         self._drain_until_ns = 0
@@ -177,8 +180,7 @@ class Server(RaftEvents):
             self.log.info(_CALLER, "skip initial election tick advance", **fields)
         self.autopilot.start()
         self.members.publish()
-        now_ns = self.loop.monotonic_ns()
-        self.leasing.last_tick_ns = now_ns
+        now_ns = self._ticked_ns = self.loop.monotonic_ns()
         # Offset the ticks randomly, or members that start together would tie in their elections.
         self._tick_due_ns = now_ns + self.loop.random_bits(32) % self.config.tick_ns
         self.loop.later(self._tick_due_ns - now_ns, self._tick)
@@ -205,7 +207,7 @@ class Server(RaftEvents):
         self._tick_due_ns = max(self._tick_due_ns, now_ns - self.config.tick_ns) + self.config.tick_ns
         self.loop.later(max(0, self._tick_due_ns - now_ns), self._tick)
         self._ticks += 1
-        late_ns = self.loop.monotonic_ns() - self.leasing.last_tick_ns
+        late_ns, self._ticked_ns = now_ns - self._ticked_ns, now_ns
         if late_ns > 2 * self.config.tick_ns and self.raft.leading and len(self.cluster.members) > 1:
             self._heartbeats_late(late_ns)
         self.history.tick()
@@ -218,7 +220,7 @@ class Server(RaftEvents):
             self._log_rejections()
         if config.downgrade_check_ns > 0 and self._ticks % max(1, config.downgrade_check_ns // config.tick_ns) == 0:
             self.versions.end_downgrade()
-        if not self._drain_until_ns and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
+        if not self.raft.stopping and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
             self.snapshots.purge()  # not during a shutdown, which waits for it
         self._count_leaderless()
         if self.on_removed is not None and self.members.may_leave():
@@ -231,6 +233,7 @@ class Server(RaftEvents):
         self.autopilot.tick()
         self._notes.tick(late_ns)
         self._corruption.tick(self.raft.leading)
+        self._lost_files.tick()
         if self._drain_until_ns > 0:
             self.transfers.hand_over()
             self._maybe_stop()
@@ -290,13 +293,26 @@ class Server(RaftEvents):
         self.raft.stopping = self.left = True
         self._fail_all(errors.STOPPED)
 
+    def detach(self, path: str) -> None:
+        """Serve only what needs no Raft, because the member's files are gone. See `maintenance.lost_files`."""
+        if self.raft.detached_ns or self.raft.dead:
+            return
+        text = (
+            "etcdserver: this member's data directory was deleted or moved, so it accepts no writes; its open files "
+            "may be the only copy of the data: run `etcdctl snapshot save` on this member before you stop it"
+        )
+        self.log.error(_CALLER, "the member's files are gone", path=path, advice=text)
+        self.raft.detach(RpcError(errors.UNAVAILABLE, text))
+        self._fail_all(self.raft.refusal)
+
     def _maybe_stop(self) -> None:
         """Stop once no request is in flight, or the drain timeout has passed."""
         raft = self.raft
         if self._closing:
             return
-        if raft.dead:
+        if raft.dead or raft.detached_ns:
             self._closing = True
+            raft.close()
             self._finish_stop()
             return
         busy = len(self.raft.proposals) > 0 or self.raft.reads.waiting() or self.transfers.needed()

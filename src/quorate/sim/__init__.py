@@ -11,7 +11,7 @@ A run has three phases:
 
 - Faults are injected. The "quiet" fault pauses the workload and requires all members to converge.
 - A random quorum is healed and must make progress without the other members (liveness).
-- All members are healed, the workload stops, and the whole history is checked (safety).
+- All members are healed, the workload stops, and some runs slow the disks down. Then the history is checked (safety).
 
 Reading order:
 
@@ -24,7 +24,7 @@ Reading order:
 - `boot`: starting a member in a process
 - `clients`, `workload`: clients, and what they do
 - `faults`, `operators`, `convergence`: fault injection, membership changes, and convergence checks
-- `check_kv`, `check_watch`, `check_lease`, `check_end`: the checks of a finished run
+- `checks`: the checks of a finished run, and of liveness on slow disks
 - `run`, `__main__`: the phases of one seed, and the command line
 - `disk_loss`: a second scenario, in which members lose their disks
 """

@@ -10,7 +10,7 @@ import errno
 from collections.abc import Callable
 
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.proto.rpc_pb2 import MoveLeaderRequest
+from quorate.proto.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest
 from quorate.sim.clients import Client, Script, Task
 from quorate.sim.convergence import become_equal
 from quorate.sim.node import Node
@@ -95,6 +95,12 @@ class Nemesis:
                 self._cut_client(node)
             case "slow-disk":
                 self._slow_disk(node)
+            case "slow-fsyncs":
+                self._slow_fsyncs(self.rng.choice((living, [node])))
+            case "pause-disks":
+                self._pause_disks(self.rng.choice((living, [self._leader_or(node)])))
+            case "cut-slow-leader":
+                Task(self.world, self._cut_slow_leader(self._leader_or(node)), rests=False)
             case "bad-disk":
                 self._bad_disk(node)
             case "clock-jump":
@@ -217,6 +223,42 @@ class Nemesis:
             disk.stall = self.world.plan.stall if self.world.faulty else 0.0
 
         self._later(500 * MILLISECOND, 5 * SECOND, quick)
+
+    def _slow_fsyncs(self, nodes: list[Node]) -> None:
+        slow_ns = self.world.plan.election_ns * self.rng.choice((1, 2, 11)) // 10
+        self.world.say(f"fsyncs take {slow_ns // MILLISECOND} ms on {','.join(node.name for node in nodes)}")
+        for node in nodes:
+            node.disk.slow_ns = slow_ns
+
+        def quick() -> None:
+            for node in nodes:
+                node.disk.slow_ns = 0
+
+        self._later(500 * MILLISECOND, 5 * SECOND, quick)
+
+    def _pause_disks(self, nodes: list[Node]) -> None:
+        self.world.say(f"the disks of {','.join(node.name for node in nodes)} pause")
+        until_ns = self.world.clock.now_ns + self.rng.randrange(3 * self.world.plan.election_ns)
+        for node in nodes:
+            node.disk.paused_until_ns = until_ns
+
+    def _cut_slow_leader(self, node: Node) -> Script:
+        """Cut off a leader whose continuous fsyncs keep it from stepping down, and renew a lease only there."""
+        world, client, tick_ns = self.world, self.client, self.world.plan.tick_ns
+        lease_id = self.rng.getrandbits(62) + 1
+        yield client.call(LeaseGrantRequest(ID=lease_id, TTL=3), node)
+        if not world.faulty or world.resting:
+            return
+        world.say(f"{node.name} is cut off, with slow fsyncs")
+        node.disk.slow_ns = 2 * tick_ns
+        mine = world.network.isolate(node.name, list(world.nodes))
+        for _ in range(4 * world.plan.election_ticks):
+            if world.faulty and not world.resting:
+                client.call(client.put(client.key()), node)
+                client.call(LeaseKeepAliveRequest(ID=lease_id), node)
+                yield tick_ns
+        node.disk.slow_ns = 0
+        self._restore_links(mine)
 
     def _bad_disk(self, node: Node) -> None:
         self.world.say(f"{node.name}'s disk is about to fail")

@@ -34,6 +34,8 @@ class ChargedDisk(SimDisk):
         self.sync_ns = 500 * MICROSECOND
         self.stall = 0.0
         self.stall_ns = 0
+        self.slow_ns = 0  # added to every fsync
+        self.paused_until_ns = 0  # no fsync ends before this time
         self.failed = False  # an error was injected, so the process is allowed to exit
         self.erred = False  # the error was raised, but may not have reached the loop from the worker yet
 
@@ -43,7 +45,7 @@ class ChargedDisk(SimDisk):
             cost_ns = self.sync_ns + int(self.rng.random() * self.sync_ns)
             if self.stall and self.rng.random() < self.stall:
                 cost_ns += int(self.rng.random() * self.stall_ns)
-            loop.spend(cost_ns)
+            loop.spend(cost_ns + self.slow_ns + max(0, self.paused_until_ns - loop.monotonic_ns()))
         try:
             return super().step(kind, path)
         except OSError:
@@ -202,7 +204,7 @@ class Node:
                 then()
 
         def late() -> None:
-            if self.alive and self.loop is loop and not loop.paused and not self.disk.stall:
+            if self.alive and self.loop is loop and not loop.paused and not self.disk.stall and not self.disk.slow_ns:
                 raise Violation(f"{self.name} did not stop")
             over()
 
@@ -237,6 +239,7 @@ class Node:
     def repair(self) -> None:
         """Clear the machine's faults and make sure that the process is running."""
         self.disk.stall = 0.0
+        self.disk.slow_ns = self.disk.paused_until_ns = 0
         if self.disk.erred:
             self.crash()
         self.disk.failed = False

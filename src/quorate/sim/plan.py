@@ -21,8 +21,12 @@ _GENERAL: Final = (
     "clock-jump", "transfer", "members", "cut-client", "power-all", "kill-all", "left-behind", "stop", "quiet",
 )  # fmt: skip
 _FAILOVER: Final = ("kill-leader", "refuse", "reset")
-NEMESES: Final = (*_GENERAL, *_FAILOVER)
+_DISKS: Final = ("slow-fsyncs", "pause-disks", "cut-slow-leader")
+NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS)
 """The kinds of faults, which `faults` implements."""
+
+DISK_CHECKS: Final = ("all-pause", "leader-stalls", "all-slow")
+"""The checks of `checks.slow_disks`."""
 
 JWT_KEY_FILE: Final = "jwt.key"
 MAX_LEARNERS: Final = 2
@@ -83,6 +87,8 @@ class Plan:
         self.links.buffer_bytes = rng.choice((0, 0, 5_000, 50_000))
         self.faults += [name for name in _FAILOVER if rng.random() < share]
         self.cache_misses = rng.choice((0.0, 0.0, 0.5))
+        self.faults += [name for name in _DISKS if rng.random() < share / 2]
+        self.disk_check = rng.choice(("", *DISK_CHECKS))
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
@@ -92,6 +98,10 @@ class Plan:
         self.auth_gap_ns = 0  # the average time between changes of users and roles
         self.lag_ns = 0  # how late one follower receives its peers' messages, besides the other faults
         self.lagging_share = 0.0  # of the calls that seek the member that is furthest behind
+
+    @property
+    def election_ns(self) -> int:
+        return self.tick_ns * self.election_ticks
 
     def use_small_thresholds(self) -> None:
         """Give each process its own thresholds, and empty its caches at random."""

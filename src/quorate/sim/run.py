@@ -10,10 +10,11 @@ from quorate.membership.cluster import Cluster
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthenticateResponse, LeaseKeepAliveRequest, PutRequest
 from quorate.server.shared.config import DEFAULT_QUOTA_BYTES
 from quorate.sim.boot import boot
-from quorate.sim.check_end import check_end
-from quorate.sim.check_kv import check_kv
-from quorate.sim.check_lease import check_leases
-from quorate.sim.check_watch import check_watches
+from quorate.sim.checks.end import check_end
+from quorate.sim.checks.kv import check_kv
+from quorate.sim.checks.lease import check_leases
+from quorate.sim.checks.slow_disks import check_slow_disks
+from quorate.sim.checks.watch import check_watches
 from quorate.sim.clients import Client, Script, Task
 from quorate.sim.convergence import become_equal
 from quorate.sim.environment import Violation
@@ -192,6 +193,8 @@ class Run(World):
             stream.rpc.stop_throttling()
         self.clock.run_until(self.clock.now_ns + _DRAIN_NS)
         self.wait(_EXPIRY_NS + len(self.model.leases) * SECOND, lambda: not self.model.leases)
+        self._settle()
+        check_slow_disks(self)
         self._settle()
 
     def _settle(self) -> None:

@@ -251,6 +251,10 @@ class Wal:
         """Whether the next `sync` will cut the segment."""
         return self.offset + self._framer.size >= self._options.segment_bytes
 
+    def tail(self) -> File:
+        """Return the segment that is written to. Unlike the other methods, this may be called during a `sync`."""
+        return self._segments[-1]
+
     def buffer(self, state: HardState | None, entries: list[Entry]) -> None:
         """Append entries, then the hard state if it is not empty, in memory. Durable after the next `sync`.
 
@@ -355,8 +359,8 @@ class Wal:
         self._failed = True
         path = f"{self.path}/{wal_name(self._tail_number, self._last_index + 1)}"
         self._disk.rename(segment.path, path)
-        self._disk.sync_dir(self.path)
         segment.path = path
+        self._disk.sync_dir(self.path)
         self._failed = False
         self._log.info(_CALLER, "created a new WAL segment", path=path)
         self._prepare_spare()

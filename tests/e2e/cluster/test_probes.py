@@ -1,16 +1,19 @@
 """/livez on the metrics port succeeds through a member's whole life, and /readyz says why the member is not ready."""
 
 import fcntl
+import shutil
+import signal
 import threading
 import urllib.error
 import urllib.request
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
+from quorate.client import BlockingClient, EtcdError
 from tests.e2e.cluster.harness import cluster
 from tests.e2e.cluster.test_auto_membership import automatic, remove, wait_until_ready
-from tests.support.oracle import free_port
+from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -76,3 +79,21 @@ def test_member_is_alive_from_waiting_for_peers_until_after_its_removal():
         assert probe(f"{url}/readyz") == "ok\n"
         remove(made, member, others[0])
         assert "it was removed from its cluster; to join again" in probe(f"{url}/readyz")
+
+
+def test_a_sole_voter_whose_directory_is_deleted_stays_alive_for_a_snapshot(tmp_path):
+    (tmp_path / "password").write_text("secret")
+    flags = [f"--initial-root-password-file={tmp_path}/password", "--bcrypt-cost=4"]
+    with closing(Member("quorate", flags=flags)) as member:
+        with always_alive(member) as url:
+            until(lambda: probe(f"{url}/readyz") == "ok\n", 30, member.log_tail)
+            with BlockingClient(member.endpoint, user="root", password="secret") as client:
+                client.put("key", "the only copy")
+            shutil.rmtree(member.data_dir)
+            until(lambda: "was deleted or moved" in probe(f"{url}/readyz"), 30, member.log_tail)
+            with BlockingClient(member.endpoint, user="root", password="secret") as client:
+                with pytest.raises(EtcdError, match="snapshot save"):
+                    client.put("key", "lost")
+                client.snapshot(tmp_path / "saved.db")
+        assert b"the only copy" in (tmp_path / "saved.db").read_bytes()
+        assert member.stop() == -signal.SIGTERM

@@ -451,7 +451,8 @@ def test_stalled_leader_confirms_leadership_before_renewing_leases(cluster: Simu
     leader.leasing.renew(5, lambda *outcome: outcomes.append(outcome))
     assert outcomes == [(60, None)]
     # Simulate a process that was paused for 30 s and handles a tick first when it resumes.
-    leader.leasing.last_tick_ns -= 30 * SECOND
+    cluster.loop.now_ns += 30 * SECOND
+    leader.raft.pass_tick()
     leader.leasing.tick()
     cluster.isolated.add(leader.member_id)
     leader.leasing.renew(5, lambda *outcome: outcomes.append(outcome))
@@ -484,7 +485,7 @@ def test_deposed_leader_forwards_lease_renewals(cluster: SimulatedCluster) -> No
     cluster.wait(grant(old, 60))
     outcomes: list[tuple[int, RpcError | None]] = []
     cluster.isolated.add(old.member_id)
-    old.leasing.last_tick_ns -= 30 * SECOND
+    cluster.loop.now_ns += 30 * SECOND
     old.leasing.tick()
     old.leasing.renew(5, lambda *outcome: outcomes.append(outcome))
     assert cluster.leader() is not old

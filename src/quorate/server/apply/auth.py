@@ -48,7 +48,7 @@ class AuthApplier:
         """Execute one request. `answer` is False if no client waits for the response."""
         auth = self._auth
         if kind == kinds.AUTHENTICATE:
-            return self._authenticate(cast(InternalAuthenticateRequest, request), index, answer)
+            return self.authenticate(cast(InternalAuthenticateRequest, request), index, answer)
         change = _CHANGES.get(kind)
         if change is None:
             return b""
@@ -59,7 +59,8 @@ class AuthApplier:
         change(auth, request)
         return self._header()
 
-    def _authenticate(self, request: InternalAuthenticateRequest, index: int, answer: bool) -> bytes:
+    def authenticate(self, request: InternalAuthenticateRequest, index: int, answer: bool) -> bytes:
+        """Create a token for a user whose password has been checked. Raises RpcError."""
         token = self._auth.authenticate(request.name, request.simple_token, index)
         if not answer:
             return b""

@@ -5,9 +5,11 @@ member's term is applied, and demoted as soon as the member loses leadership. An
 ordinary proposal. At most `lease_revokes_in_flight` of these are in flight, and the rest wait in `_to_revoke`. If a
 revocation fails, the lessor reports the lease again.
 
-After the process has stalled, another member may be the leader. It may have renewed a lease that has expired here (etcd
-issue 15247), and it would not know of renewals made here. Leadership is therefore verified with a read index before
-anything is revoked or renewed again. A leader that Raft has deposed during a slow fsync forwards renewals.
+A leader that is cut off, stalled or waiting for its disk may have a successor without knowing it. That successor must
+not expire a lease before the time that the old leader has promised. So each successor extends all leases (see
+`term_begun`), and a leader acts only within that extension of the last time at which a quorum confirmed it
+(`_trusted_until_ns`). A later renewal waits for the next confirmation, or is forwarded to the successor. A later expiry
+waits too, because a successor may have renewed the lease (etcd issue 15247).
 
 Source: etcd server/etcdserver/server.go (revokeExpiredLeases) and v3_server.go (LeaseRenew).
 """
@@ -21,7 +23,7 @@ from typing import Final
 
 from quorate.auth.access import NEEDS_USER
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import LEADER_CHANGED, RESOURCE_EXHAUSTED, STOPPED, TIMEOUT, RpcError
+from quorate.errors import LEADER_CHANGED, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
 from quorate.interfaces import Completion
 from quorate.lease.lessor import Lease
 from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
@@ -41,7 +43,6 @@ from quorate.wire.rpc import ServerCall
 
 SCAN_NS: Final = 500 * MILLISECOND
 CHECKPOINTS_PER_ENTRY: Final = 1_000
-LAG_TICKS: Final = 3
 
 _MAX_INT64: Final = (1 << 63) - 1
 _CALLER: Final = "etcdserver/server.go"
@@ -71,6 +72,7 @@ class Leasing:
         self._transport = components.transport
         self._stats = components.stats
         self._node = components.node
+        self._cluster = components.cluster
         self._raft = raft
         self._applier = applier
         self._proposer = proposer
@@ -85,9 +87,8 @@ class Leasing:
         self._in_revoke = False
         self._ticks = 0
         self._scan_ticks = max(1, SCAN_NS // components.config.tick_ns)
-        self._early: list[_Renewal] = []  # renewals that came before the lessor was promoted
-        self._unverified = False  # the process has stalled since leadership was last verified
-        self.last_tick_ns = components.loop.monotonic_ns()
+        self._held: list[_Renewal] = []  # renewals that wait for the lessor's promotion, or for a quorum
+        self._extension_ns = components.config.election_ns  # the least that any successor would add to a lease
         applier.on_revoked = self._revoked
 
     # -- Requests that go through the Raft log. `raw` is the message as received.
@@ -117,18 +118,14 @@ class Leasing:
     def term_begun(self) -> None:
         """This member leads and has applied the entries of all earlier terms.
 
-        A deposed leader can renew leases for two election timeouts after it last heard from a quorum. After a fast
+        A deposed leader can renew leases for two election timeouts after a quorum last confirmed it. After a fast
         failover or a transfer, almost none of that time has passed. A leader cannot tell whether its voters, or those
         of its predecessor, voted early, so every successor extends leases by both timeouts.
         """
-        self._unverified = False
         elections = 1 if self._raft.sole_voter or self._is_first_leader() else 2
         self._lessor.promote(elections * self._config.election_ns, self._loop.monotonic_ns())
         self._settle()
-        early = self._early
-        self._early = []
-        for renewal in early:
-            self._renew_leading(renewal)  # its grant may be among the committed entries that follow
+        self._release_held()
 
     def _is_first_leader(self) -> bool:
         """Return whether no earlier leader has committed an entry, which it must do before it renews a lease."""
@@ -155,51 +152,43 @@ class Leasing:
             renewal.then(0, error)
 
     def _take_waiting(self) -> list[_Renewal]:
-        waiting = [*self._early, *chain.from_iterable(self._ended.values())]
-        self._early, self._ended = [], {}
+        waiting = [*self._held, *chain.from_iterable(self._ended.values())]
+        self._held, self._ended = [], {}
         return waiting
 
-    def _sure(self) -> bool:
-        """Return whether this member leads and has not stalled for so long that another member might."""
-        if self._loop.monotonic_ns() - self.last_tick_ns > LAG_TICKS * self._config.tick_ns:
-            self._unverified = True
-        return not self._unverified and self._raft.leads_now()
+    def _trusted_until_ns(self) -> int:
+        """Return the time until which this leader may act on leases without a further confirmation by a quorum."""
+        return self._raft.led_at_ns() + self._extension_ns
+
+    def _least_extension_ns(self) -> int:
+        """Return what any successor would add to a lease. Upstream etcd and older releases add one election timeout."""
+        cluster = self._cluster
+        others = [member_id for member_id in cluster.members if member_id != cluster.local_id]
+        elections = 2 if all(self._transport.runs_quorate(member_id) for member_id in others) else 1
+        return elections * self._config.election_ns
 
     # -- Expiry
 
     def tick(self) -> None:
-        """Look for expired leases and due checkpoints every SCAN_NS; called every tick."""
+        """Continue held renewals, and look for expired leases and due checkpoints every SCAN_NS; called every tick."""
         self._ticks += 1
-        sure = self._sure()
-        if self._ticks % self._scan_ticks == 0:
-            self._scan(sure)
-        self.last_tick_ns = self._loop.monotonic_ns()
+        if self._lessor.is_primary():
+            self._extension_ns = self._least_extension_ns()
+        self._release_held()
+        if self._ticks % self._scan_ticks == 0 and self._lessor.is_primary():
+            self._scan()
 
-    def _scan(self, sure: bool) -> None:
-        self._expire_early()
-        if not self._lessor.is_primary():
-            return
-        if sure:
-            self._scan_now()
-        else:
-            self._reads.linearizable(self._verified)
-
-    def _verified(self, error: RpcError | None) -> None:
-        if error is None and self._lessor.is_primary() and self._raft.leads_now():
-            self._unverified = False
-            self._scan_now()
-
-    def _scan_now(self) -> None:
+    def _scan(self) -> None:
         self._find_expired()
         now_ns = self._loop.monotonic_ns()
-        if self._config.lease_checkpoint:
+        if self._config.lease_checkpoint and self._raft.leads_now() and now_ns < self._trusted_until_ns():
             due = self._lessor.due_checkpoints(now_ns, CHECKPOINTS_PER_ENTRY)
             if due:
                 self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints(due))
 
     def _find_expired(self) -> None:
         """Queue expired leases for revocation. Continues in further steps while the lessor has more due leases."""
-        now_ns = self._loop.monotonic_ns()
+        now_ns = min(self._loop.monotonic_ns(), self._trusted_until_ns())
         if len(self._to_revoke) >= thresholds().lease_expired_per_scan:
             return  # revocations are backlogged
         if not self._lessor.is_primary() or not self._raft.leads_now():
@@ -242,10 +231,10 @@ class Leasing:
     def renew(self, lease_id: int, then: RenewCallback) -> None:
         """Renew a lease, locally or at the leader. Calls `then(0, None)` if the lease does not exist."""
         if self._raft.stopping:
-            then(0, STOPPED)
+            then(0, self._raft.refusal)
             return
 
-        renewal = _Renewal(lease_id, then, self._loop.monotonic_ns() + self._config.request_timeout_ns)
+        renewal = _Renewal(lease_id, then, self._loop.monotonic_ns())
         if self._raft.leads_now():
             self._renew_leading(renewal)
         else:
@@ -266,12 +255,39 @@ class Leasing:
 
     def _renew_leading(self, renewal: _Renewal) -> None:
         """Renew as the leader, once leadership is certain."""
-        if not self._lessor.is_primary():
-            self._early.append(renewal)
-        elif not self._sure() or not self._complete_for(renewal):
+        if not self._may_renew(renewal):
+            self._hold(renewal)
+        elif not self._complete_for(renewal):
             self._reads.linearizable(partial(self._renew_verified, renewal))
         else:
             self._renew_here(renewal)
+
+    def _may_renew(self, renewal: _Renewal) -> bool:
+        return self._lessor.is_primary() and renewal.arrived_ns < self._trusted_until_ns()
+
+    def _hold(self, renewal: _Renewal) -> None:
+        """Delay the response to a renewal. The lease is extended at once, so that it does not expire meanwhile."""
+        self._held.append(renewal)
+        lease = self._lessor.lookup(renewal.lease_id) if self._lessor.is_primary() else None
+        now_ns = self._loop.monotonic_ns()
+        if lease is not None and lease.expiry_ns > now_ns:
+            lease.prolong(now_ns)
+
+    def _release_held(self) -> None:
+        """Continue the held renewals that need not wait any longer."""
+        held, self._held = self._held, []
+        for renewal in held:
+            if not self._raft.leads_now():
+                self._renew_elsewhere(renewal)
+            elif self._may_renew(renewal):
+                self._renew_leading(renewal)
+            elif self._is_late(renewal):
+                renewal.then(0, TIMEOUT)
+            else:
+                self._held.append(renewal)
+
+    def _is_late(self, renewal: _Renewal) -> bool:
+        return self._loop.monotonic_ns() >= renewal.arrived_ns + self._config.request_timeout_ns
 
     def _complete_for(self, renewal: _Renewal) -> bool:
         """Return whether a renewal can skip waiting for unapplied entries, because none of them can grant its lease."""
@@ -283,7 +299,7 @@ class Leasing:
         """Renew after leadership has been verified. `error` is set if the verification failed."""
         if error is None and self._lessor.is_primary() and self._raft.leads_now():
             self._renew_here(renewal)
-        elif error is not None and self._loop.monotonic_ns() >= renewal.deadline_ns:
+        elif error is not None and self._is_late(renewal):
             renewal.then(0, error)
         else:  # retry after a delay, because this member may still appear to be the leader
             self._loop.later(RETRY_NS, partial(self._renew_elsewhere, renewal))
@@ -314,13 +330,6 @@ class Leasing:
     def _revoked(self, lease_id: int) -> None:
         for renewal in self._ended.pop(lease_id, []):
             renewal.then(0, None)
-
-    def _expire_early(self) -> None:
-        now_ns = self._loop.monotonic_ns()
-        for renewal in self._early:
-            if renewal.deadline_ns <= now_ns:
-                renewal.then(0, TIMEOUT)
-        self._early = [renewal for renewal in self._early if renewal.deadline_ns > now_ns]
 
     # -- Queries
 
@@ -385,12 +394,12 @@ class Leasing:
 
 
 class _Renewal:
-    """A renewal for the leader, with its callback and deadline."""
+    """A renewal for the leader, with its callback and the time at which it reached this member."""
 
-    def __init__(self, lease_id: int, then: RenewCallback, deadline_ns: int) -> None:
+    def __init__(self, lease_id: int, then: RenewCallback, arrived_ns: int) -> None:
         self.lease_id = lease_id
         self.then = then
-        self.deadline_ns = deadline_ns
+        self.arrived_ns = arrived_ns
 
 
 def _checkpoints(due: list[tuple[int, int]]) -> LeaseCheckpointRequest:

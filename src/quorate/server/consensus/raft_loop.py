@@ -9,6 +9,10 @@
 
 While an fsync runs in the WAL thread, new requests accumulate for the next batch, so batches grow with the load.
 
+A member can send nothing during an fsync, so Raft's timers pause until it ends, as in etcd. Otherwise a slow or paused
+disk would make the member campaign, or step down, for a silence that it has caused. Nothing else pauses. Raft's ticks
+therefore do not measure time, and leases rely on `led_at_ns` instead.
+
 Invariants:
 - An entry is applied only when it is durable here, so the backend is never ahead of the WAL.
 - A configuration change takes effect only once the WAL durably records it as committed. Otherwise the remaining one of
@@ -18,7 +22,7 @@ Invariants:
 - A leader's log contains every entry that its database has applied.
 - A write is acknowledged only after its entry is durable on a quorum, and so committed.
 - Any error of the disk, the state or Raft stops the member (`Loop.fatal`), even if it occurs in a call whose caller
-  would catch it. No request gets a response after that.
+  would catch it. No request gets a response after that. Only a missing file does not: see `maintenance.lost_files`.
 
 A new leader's state is complete once it has applied an entry of its own term (`term_begun`). Until then it may lack
 writes that the previous leader acknowledged. From then on, a sole voter serves reads without a read index
@@ -53,6 +57,8 @@ The loop is in one state of each of these four groups.
     serving                         `Server.stop` or `Server.leave`             draining
     draining (`stopping`)           requests have finished, or time is up       halted
     halted (and `halted`)           `idle()` holds, and the server calls close  dead
+    serving or draining             `detach`, because its files are gone        detached
+    detached (and `detached_ns`)    the server calls close                      dead
     any                             an error                                    dead (`dead`), which is final
 
 Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.go.
@@ -66,10 +72,10 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import LEADER_CHANGED, CorruptError, RpcError
+from quorate.errors import LEADER_CHANGED, STOPPED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
-from quorate.raft.types import ENTRY_NORMAL, ConfChange, ConfState, Entry, Message
+from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, ConfChange, ConfState, Entry, Message
 from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
@@ -113,10 +119,15 @@ class RaftEvents:
         """A snapshot from the leader has replaced the state."""
         raise NotImplementedError
 
+    def detach(self, path: str) -> None:
+        """A write has failed, because this path does not exist."""
+        raise NotImplementedError
+
 
 class RaftLoop(SnapshotEvents):
     """Drives the Raft node and tracks the leader. Other classes only read the public attributes, except as noted."""
 
+    # Long: it only lists the loop's state, with each attribute's meaning.
     def __init__(
         self,
         components: ServerComponents,
@@ -139,6 +150,8 @@ class RaftLoop(SnapshotEvents):
         )
         self._conf_state = ConfState()
         self._led_since_tick = 0  # when the current leader was elected
+        self._term_ns = 0  # when the term or the leader last changed
+        self._tick_due = False  # Raft gets a tick in the next run; several ticks during one fsync count as one
         self.term = 0
         self.leader = 0  # 0: no known leader
         self.leading = False  # as of the last Ready; see `leads_now`
@@ -163,6 +176,9 @@ class RaftLoop(SnapshotEvents):
         self.fsyncs = durable_log.fsyncs
         self.apply_backlogs = Periods()  # when committed entries were waiting to be applied
         self.stopping = False  # new requests are refused; set by the server
+        self.refusal = STOPPED  # the error for those requests
+        self.detached_ns = 0  # when `detach` was called
+        self.heartbeat_ns = 0  # when a leader's latest heartbeat arrived since then
         self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
         self.dead = False  # set by `close`; every later event is ignored
         self._ask_again = False  # a new leader or term makes the next `_ask_reads` repeat its ReadIndex request
@@ -189,7 +205,7 @@ class RaftLoop(SnapshotEvents):
     def run(self) -> None:
         """Process pending work. If an fsync is in flight, do nothing: its completion calls this again."""
         self._scheduled = False
-        if self._in_flight is not None or self._durable_log.syncing() or self._running or self.dead:
+        if self._in_flight is not None or self._durable_log.syncing() or self._running or self.dead or self.detached_ns:
             return
         self._running = True
         try:
@@ -200,6 +216,10 @@ class RaftLoop(SnapshotEvents):
 
     def _run(self) -> None:
         self._stats.turns_total += 1
+        if self._tick_due:
+            self._tick_due = False
+            self._node.raft.stamp = 0 if self.sole_voter else self._loop.monotonic_ns()
+            self._node.tick()
         record = self._snapshot_record
         if record is not None:
             self._snapshot_record = None
@@ -240,8 +260,11 @@ class RaftLoop(SnapshotEvents):
         return self._applier.unfinished() and self._node.raft.log.next_snapshot() is not None
 
     def _die(self, error: BaseException) -> None:
-        self.close()
-        self._loop.fatal(error)
+        if isinstance(error, FileNotFoundError):
+            self._events.detach(str(error.filename))
+        else:
+            self.close()
+            self._loop.fatal(error)
 
     def _propose(self) -> None:
         proposals = self.proposals
@@ -410,6 +433,9 @@ class RaftLoop(SnapshotEvents):
         self._snapshot_record = record
         self.schedule()
 
+    def snapshot_failed(self, error: BaseException) -> None:
+        self._die(error)
+
     def _record_done(self, record: WalSnapshot, result: object, error: BaseException | None) -> None:
         if self.dead:
             return
@@ -461,6 +487,17 @@ class RaftLoop(SnapshotEvents):
         raft = self._node.raft
         return self.leading and raft.role == LEADER and raft.term == self.term
 
+    def led_at_ns(self) -> int:
+        """Return the latest time at which this leader is known to have had no successor, or 0.
+
+        A quorum has acknowledged a message that was sent after that time: a heartbeat, or the term's first entry.
+        """
+        if not self.term_begun:
+            return 0
+        if self.sole_voter:
+            return self._loop.monotonic_ns()
+        return max(self._term_ns, self._node.raft.read_only.confirmed_stamp)
+
     def late_error(self, start_tick: int) -> RpcError:
         """Return the error for a request that started at `start_tick` and has timed out."""
         members = [*self._conf_state.voters, *self._conf_state.learners]
@@ -511,6 +548,7 @@ class RaftLoop(SnapshotEvents):
         self._events.leader_changed()
 
     def _forget_term(self) -> None:
+        self._term_ns = self._loop.monotonic_ns()
         self.term_begun = False
         self.can_read_locally = False
         self.proposals.withdraw(LEADER_CHANGED)
@@ -554,7 +592,7 @@ class RaftLoop(SnapshotEvents):
 
     def pass_tick(self) -> None:
         self._ticks.now += 1
-        self._node.tick()
+        self._tick_due = True
         self._stats.proposals_failed_total += self.proposals.expire(self._timeout_ticks, self.late_error)
         if self.reads.waiting():
             self.reads.expire()
@@ -566,7 +604,9 @@ class RaftLoop(SnapshotEvents):
 
     def step(self, message: Message) -> None:
         """Pass a peer's message to Raft. A message that Raft rejects is logged and dropped."""
-        if self.dead:
+        if self.dead or self.detached_ns:
+            if message.type == MSG_HEARTBEAT and message.term >= self.term:
+                self.heartbeat_ns = self._loop.monotonic_ns()
             return
         window = self._window
         if window is not None and not window.admits(message, self._applier.applied_index, self.committed_index):
@@ -587,7 +627,7 @@ class RaftLoop(SnapshotEvents):
 
         An exception stops the member here, because the caller might otherwise catch it and continue.
         """
-        if self.dead:
+        if self.dead or self.detached_ns:
             return False
         try:
             call()
@@ -613,6 +653,13 @@ class RaftLoop(SnapshotEvents):
 
     def transfer_leader(self, to: int) -> None:
         self._call_raft(lambda: self._node.transfer_leader(to))
+
+    def detach(self, refusal: RpcError) -> None:
+        """Take no further part in Raft, and refuse the requests that need it. Entries that are being applied finish."""
+        self.stopping = self.halted = True
+        self.refusal = refusal
+        self.detached_ns = self._loop.monotonic_ns()
+        self._note_leader(0)
 
     def close(self) -> None:
         """Stop the loop permanently."""

@@ -65,6 +65,10 @@ class SnapshotEvents:
         """A local snapshot is on disk. The receiver writes its WAL record and then calls `Snapshots.recorded`."""
         raise NotImplementedError
 
+    def snapshot_failed(self, error: BaseException) -> None:
+        """A local snapshot could not be written."""
+        raise NotImplementedError
+
     def snapshot_stored(self) -> None:
         """The latest snapshot from the leader is durable, so Raft can continue."""
         raise NotImplementedError
@@ -150,7 +154,7 @@ class Snapshots:
 
     def _written(self, snapshot: Snapshot, _result: object, error: BaseException | None) -> None:
         if error is not None:
-            self._loop.fatal(error)
+            self.events.snapshot_failed(error)
         else:
             self.events.snapshot_written(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state))
 

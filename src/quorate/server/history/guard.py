@@ -128,7 +128,7 @@ class HistoryGuard:
             self.on_id()
 
     def _written(self, waiting: list[Callable[[], None]], _result: object, error: BaseException | None) -> None:
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.ENOENT):
             self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
         elif error is not None:
             self._components.loop.fatal(error)

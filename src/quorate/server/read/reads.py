@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from quorate.base.protowire import varint
-from quorate.errors import STOPPED, RpcError, is_fatal
+from quorate.errors import RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
@@ -113,7 +113,7 @@ class Reads:
         if done is not None:
             done.waits(read.arrived_ns)
         if self._raft.stopping:
-            read.fail(STOPPED)
+            read.fail(self._raft.refusal)
             return
         self._waiting.gathered.append(read)
         self._raft.schedule()

@@ -10,7 +10,10 @@ from quorate.server.shared.transport import Transport
 
 
 class Ticks:
-    """The clock for request timeouts. It counts Raft ticks, so a stall of the member does not time requests out."""
+    """The clock for request timeouts. It counts heartbeat intervals, also while an fsync pauses Raft's timers.
+
+    Intervals in which the whole process stalled do not count, so that such a stall does not time requests out.
+    """
 
     def __init__(self) -> None:
         self.now = 0

@@ -110,7 +110,7 @@ def _check_after(world: World, entry: Applied, renewals: list[Renewal]) -> list[
 
     A deposed leader may keep renewing until it notices, which takes at most two election timeouts.
     """
-    grace_ns = 2 * world.plan.tick_ns * world.plan.election_ticks
+    grace_ns = 2 * world.plan.election_ns
     return [
         f"a lease was renewed by {op.node} long after it was revoked (entry {entry.index}): {op!r}"
         for op, _ in renewals

@@ -1,0 +1,4 @@
+"""The checks of a run.
+
+`kv`, `watch`, `lease` and `end` examine the history of a finished run. `slow_disks` tests a healthy cluster's liveness.
+"""
