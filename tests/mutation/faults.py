@@ -472,6 +472,7 @@ HISTORY: Final = (
         Seeds(1, "--faults isolate-leader,pause"),
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
+            Edit("server/cluster/leasing.py", "self._raft.led_at_ns() + self._extension_ns", "1 << 62"),
             Edit(
                 "server/consensus/raft_loop.py",
                 "return self.leading and raft.role == LEADER and raft.term == self.term",
@@ -508,7 +509,7 @@ HISTORY: Final = (
     Fault(
         "slow-leader-renews-too-long",
         "A cut-off leader whose fsyncs pause its timers renews leases that its successor expires.",
-        Seeds(1, "--faults cut-slow-leader"),
+        Seeds(1, "--faults cut-slow-leader --members 3 --auth off"),
         (Edit("server/cluster/leasing.py", " and renewal.arrived_ns < self._trusted_until_ns()", ""),),
     ),
     Fault(

@@ -86,9 +86,9 @@ class Guard:
     def _refuse_leaderless(self, call: ServerCall, learner: int) -> RpcError | None:
         refusal = self.server.history.refusal
         if refusal is None:
-            if call.metadata(b"hasleader") != b"true":
-                return None
-            return self.server.raft.refusal if self.server.raft.detached_ns else errors.NO_LEADER
+            # A detached member serves logins and snapshots, and has a more helpful error for other calls.
+            required = call.metadata(b"hasleader") == b"true" and not self.server.raft.detached_ns
+            return errors.NO_LEADER if required else None
         # Calls about this member, such as Status, do not fail over.
         return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
 

@@ -43,6 +43,8 @@ class Nemesis:
             self.counts[kind] = self.counts.get(kind, 0) + 1
             if kind == "quiet":
                 yield from self._quiet()
+            elif kind == "cut-slow-leader":
+                yield from self._cut_slow_leader()
             else:
                 self._strike(kind)
 
@@ -99,8 +101,6 @@ class Nemesis:
                 self._slow_fsyncs(self.rng.choice((living, [node])))
             case "pause-disks":
                 self._pause_disks(self.rng.choice((living, [self._leader_or(node)])))
-            case "cut-slow-leader":
-                Task(self.world, self._cut_slow_leader(self._leader_or(node)), rests=False)
             case "bad-disk":
                 self._bad_disk(node)
             case "clock-jump":
@@ -242,23 +242,27 @@ class Nemesis:
         for node in nodes:
             node.disk.paused_until_ns = until_ns
 
-    def _cut_slow_leader(self, node: Node) -> Script:
-        """Cut off a leader whose continuous fsyncs keep it from stepping down, and renew a lease only there."""
+    def _cut_slow_leader(self) -> Script:
+        """Cut off a leader whose continuous fsyncs keep it from stepping down, and renew a lease only there.
+
+        No other fault begins meanwhile, because each further election would extend the lease.
+        """
         world, client, tick_ns = self.world, self.client, self.world.plan.tick_ns
-        lease_id = self.rng.getrandbits(62) + 1
-        yield client.call(LeaseGrantRequest(ID=lease_id, TTL=3), node)
-        if not world.faulty or world.resting:
-            return
-        world.say(f"{node.name} is cut off, with slow fsyncs")
-        node.disk.slow_ns = 2 * tick_ns
-        mine = world.network.isolate(node.name, list(world.nodes))
-        for _ in range(4 * world.plan.election_ticks):
-            if world.faulty and not world.resting:
+        for node in self._leaders()[:1]:
+            lease_id = self.rng.getrandbits(62) + 1
+            yield client.call(LeaseGrantRequest(ID=lease_id, TTL=1), node)
+            if not world.faulty:
+                return
+            world.say(f"{node.name} is cut off, with slow fsyncs")
+            node.disk.slow_ns = self.rng.choice((2, 4)) * tick_ns
+            mine = world.network.isolate(node.name, list(world.nodes))
+            end_ns = world.clock.now_ns + 6 * world.plan.election_ns
+            while world.faulty and world.clock.now_ns < end_ns:
                 client.call(client.put(client.key()), node)
                 client.call(LeaseKeepAliveRequest(ID=lease_id), node)
                 yield tick_ns
-        node.disk.slow_ns = 0
-        self._restore_links(mine)
+            node.disk.slow_ns = 0
+            self._restore_links(mine)
 
     def _bad_disk(self, node: Node) -> None:
         self.world.say(f"{node.name}'s disk is about to fail")

@@ -71,7 +71,7 @@ class Members:
         return outcome
 
     def check_alive(self) -> None:
-        """Fail if a member has exited by itself."""
+        """Fail if a member has exited unexpectedly."""
         for member in self.running():
             assert member.process.poll() is None, f"{member.name} ({member.kind}) has exited:\n{member.log_tail()}"
 
