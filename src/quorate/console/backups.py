@@ -17,7 +17,8 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import json_time
 from quorate.ops.doctor.backup import Progress, continuous_backup, list_archive, own_history, reported_progress
 from quorate.ops.doctor.checks import run_checks
-from quorate.ops.probe.cluster import ArchiveListing, ClusterState, asks_for_users
+from quorate.ops.probe.cluster import asks_for_users
+from quorate.ops.probe.state import ArchiveListing, ClusterState
 
 FRESH_S = 5.0  # how long the cluster's state, a listing and a user's permission are cached
 FRESH_FACTOR = 10  # a slow listing is cached for this multiple of the time that it took

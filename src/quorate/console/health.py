@@ -12,10 +12,11 @@ from quorate.console import autopilot
 from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.cluster import ClusterState, fetch_state
+from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
+from quorate.ops.probe.state import ClusterState
 
 FRESH_S = 60.0  # how long findings are cached, unless the user rechecks or a member's state changes
 IDLE_TIMEOUT_S = 300.0  # recording stops after this long without a request

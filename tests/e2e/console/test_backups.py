@@ -22,7 +22,7 @@ from quorate.console import backups
 from quorate.console.backups import Backups
 from quorate.console.health import Health
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.cluster import ArchiveListing
+from quorate.ops.probe.state import ArchiveListing
 from quorate.testing import EmbeddedMember
 from tests.compat.http.scrape import scrape, value
 from tests.e2e.console.browser import Browser

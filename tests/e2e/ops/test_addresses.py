@@ -20,11 +20,12 @@ from quorate.ops.keys.times import times_of
 from quorate.ops.probe import cluster, sampler
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity
-from quorate.ops.probe.cluster import MemberState, fetch_state
+from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.ports import PortProbe, probe_tls_port
 from quorate.ops.probe.recorder import Recorder
 from quorate.ops.probe.sampler import Sampler
 from quorate.ops.probe.scrape import Scrape
+from quorate.ops.probe.state import MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.ops.load_balancer import load_balancer
@@ -49,7 +50,7 @@ def test_member_is_identified_by_its_status_response(
         return served
 
     monkeypatch.setattr(sampler, "scrape", scrape)
-    monkeypatch.setattr(cluster, "scrape", scrape)
+    monkeypatch.setattr("quorate.ops.probe.members.scrape", scrape)
 
     async def work() -> None:
         poller = Sampler(Access([etcd.endpoint]), etcd.endpoint)

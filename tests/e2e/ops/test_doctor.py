@@ -26,13 +26,17 @@ from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.divergence import COMPARE
 from quorate.ops.doctor.finding import ERROR, WARNING
 from quorate.ops.probe import cluster as cluster_module
+from quorate.ops.probe import compare as compare_module
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad
-from quorate.ops.probe.cluster import ClusterState, MemberState, _compare_hashes, fetch_state
+from quorate.ops.probe.cluster import fetch_state
+from quorate.ops.probe.compare import compare_hashes
+from quorate.ops.probe.members import Clients
 from quorate.ops.probe.metrics import Growth, Metrics
 from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.quorum import find_down
+from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
@@ -438,10 +442,10 @@ def test_revisions_are_compared_at_the_same_applied_index(
 
     async def compare() -> None:
         await ask_together()
-        await cluster_module._compare_revisions(cluster_module._Clients(Access([])), state)
+        await compare_module.compare_revisions(Clients(Access([])), state)
 
-    monkeypatch.setattr(cluster_module, "_ask_together", ask_together)
-    monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
+    monkeypatch.setattr(compare_module, "ask_together", ask_together)
+    monkeypatch.setattr(compare_module, "PAUSE_S", 0)
     asyncio.run(compare())
     assert state.missing == missing
     assert next(following, None) is None
@@ -468,11 +472,11 @@ def test_skipped_write_is_found_although_the_applied_indexes_are_never_equal(
 
     async def compare() -> None:
         await ask_together()
-        await cluster_module._compare_revisions(cluster_module._Clients(Access([])), state)
+        await compare_module.compare_revisions(Clients(Access([])), state)
 
     state.members[1].status.raftAppliedIndex -= 1
-    monkeypatch.setattr(cluster_module, "_ask_together", ask_together)
-    monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
+    monkeypatch.setattr(compare_module, "ask_together", ask_together)
+    monkeypatch.setattr(compare_module, "PAUSE_S", 0)
     asyncio.run(compare())
     assert state.missing == missing
     assert next(following, None) is None
@@ -646,7 +650,7 @@ def test_each_voter_is_asked_for_a_linearizable_read(etcd: EmbeddedMember) -> No
     state = ClusterState(voters)
 
     async def ask() -> None:
-        async with cluster_module._Clients(Access([], timeout_s=1)) as clients:
+        async with Clients(Access([], timeout_s=1)) as clients:
             await cluster_module._ask_once(clients, voters, state)
 
     asyncio.run(ask())
@@ -744,7 +748,7 @@ class HashRecorder:
 def test_doctor_requests_hashes_from_one_member_at_a_time_and_from_the_leader_last() -> None:
     """An upstream member blocks writes while it computes a hash."""
     clients, state = HashRecorder(), healthy()
-    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    asyncio.run(compare_hashes(clients, state))  # type: ignore[arg-type]
     order = [f"asked {state.members[number].endpoint}" for number in (1, 2, 0)]
     assert clients.seen == [order[0], "done", order[1], "done", order[2], "done"]
     assert state.unknown == []
@@ -781,7 +785,7 @@ def _compare(releases: Sequence[str], compacted: int = 8, writes: int = 0) -> tu
     for number, (member, release) in enumerate(zip(state.members, releases, strict=True)):
         member.status.version, member.status.header.revision, member.hashed = release, 8, None
         clients[member.endpoint] = FakeHashClient(release, compacted, number == 1, 8 + number * writes)
-    asyncio.run(_compare_hashes(SimpleNamespace(of=clients.get), state))  # type: ignore[arg-type]
+    asyncio.run(compare_hashes(SimpleNamespace(of=clients.get), state))  # type: ignore[arg-type]
     return [each.check for each in run_checks(state) if each.severity == ERROR], state.unknown
 
 
@@ -801,12 +805,12 @@ def test_large_database_is_hashed_only_on_quorate_members() -> None:
     clients, state = HashRecorder(), healthy()
     for member in state.members:
         member.status.dbSizeInUse = 200_000_000
-    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    asyncio.run(compare_hashes(clients, state))  # type: ignore[arg-type]
     assert clients.seen == []
     assert "200 MB would delay writes; to compare anyway, run `etcdctl endpoint hashkv --cluster`" in state.unknown[0]
     for member in state.members:
         member.metrics = Metrics(f'{HEALTHY_METRICS}quorate_info{{version="0.1.0"}} 1\n')
-    asyncio.run(_compare_hashes(clients, state))  # type: ignore[arg-type]
+    asyncio.run(compare_hashes(clients, state))  # type: ignore[arg-type]
     assert len(clients.seen) == 6
 
 
@@ -877,7 +881,7 @@ def test_member_with_few_writes_is_sampled_for_longer(
         seen += 1
         member.metrics = Metrics(f'etcd_disk_wal_fsync_duration_seconds_bucket{{le="+Inf"}} {1000 + writes * seen}\n')
 
-    monkeypatch.setattr(cluster_module, "_measure", measure)
+    monkeypatch.setattr(cluster_module, "measure", measure)
     monkeypatch.setattr(cluster_module, "WATCHED_S", 0)
     state = healthy()
     state.members = state.members[:1]

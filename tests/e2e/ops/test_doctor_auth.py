@@ -21,8 +21,10 @@ from quorate.ops.doctor.checks import run_checks
 from quorate.ops.doctor.divergence import COMPARE, RESOLVE, divergence_check
 from quorate.ops.doctor.runbooks.procedures import RESOLVE_DIVERGENCE
 from quorate.ops.probe import auth
-from quorate.ops.probe.cluster import AUTH_REVISION, ClusterState, _compare_auth, _note_alarms
-from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.cluster import _note_alarms
+from quorate.ops.probe.compare import compare_users
+from quorate.ops.probe.metrics import AUTH_REVISION, Metrics
+from quorate.ops.probe.state import ClusterState
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.runtime.disk import OsDisk
@@ -98,7 +100,7 @@ class FakeCluster:
         for member, fake in zip(self.state.members, self.members, strict=True):
             clients[member.endpoint] = fake
             member.metrics = member.metrics and Metrics(f"{HEALTHY_METRICS}{AUTH_REVISION} {fake.revision}\n")
-        asyncio.run(_compare_auth(SimpleNamespace(of=clients.get), self.state, scan))  # type: ignore[arg-type]
+        asyncio.run(compare_users(SimpleNamespace(of=clients.get), self.state, scan))  # type: ignore[arg-type]
         return [each.text.removeprefix(PREFIX) for each in run_checks(self.state) if each.check == "corrupt"]
 
     def calls(self) -> list[str]:

@@ -14,8 +14,8 @@ from quorate.ops.backup.status import AgentStatus, metrics_text
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import run_checks
-from quorate.ops.probe.cluster import ClusterState
 from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.state import ClusterState
 from tests.e2e.ops.archives import DAY, HOUR, QUORATE, FakeHistory, agent
 from tests.e2e.ops.test_doctor import NOW, healthy
 from tests.support.oracle import Member, run

@@ -14,7 +14,7 @@ from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.doctor.backup import continuous_backup
-from quorate.ops.probe.cluster import ArchiveListing
+from quorate.ops.probe.state import ArchiveListing
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, PERIODS, SECOND, TOLERANCE
 
 SAMPLES = 4

@@ -10,7 +10,7 @@ from quorate.base.units import SECOND
 from quorate.errors import DEADLINE_EXCEEDED
 from quorate.ops.doctor.clients import heavy_listers
 from quorate.ops.probe.client_load import ClientLoad
-from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.clients_pb2 import ClientActivity, ListedRange, SlowCall
 from quorate.server.consensus import periods

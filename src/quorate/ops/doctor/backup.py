@@ -19,8 +19,8 @@ from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
 from quorate.ops.doctor.split_brain import STARTED
-from quorate.ops.probe.cluster import ArchiveListing, ClusterState
 from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.state import ArchiveListing, ClusterState
 
 if TYPE_CHECKING:
     from quorate.ops.backup.store import Store

@@ -27,9 +27,10 @@ from quorate.ops.doctor.security import (
     peer_urls,
 )
 from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, split_members
-from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES, ClusterState, MemberState
-from quorate.ops.probe.metrics import SYNCS, Metrics, quota_of
+from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
+from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, SYNCS, Metrics, quota_of
 from quorate.ops.probe.quorum import QUORUM_ADVICE
+from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
 CHECK_LOG = "check its log (`journalctl -u etcd`)"
@@ -410,7 +411,7 @@ def fragmented(state: ClusterState) -> Found:
 def history(state: ClusterState) -> Found:
     """History that is not being compacted."""
     for member, metrics in _metrics(state):
-        kept = member.status.header.revision - max(metrics.value("etcd_debugging_mvcc_compact_revision"), 0)
+        kept = member.status.header.revision - max(metrics.value(COMPACT_REVISION), 0)
         if kept > thresholds.HISTORY_REVISIONS:
             advice = "Set --auto-compaction-retention, or run `quorate maintain`."
             yield WARNING, f"{kept:.0f} revisions have not been compacted", advice
@@ -500,7 +501,7 @@ def slow_peers(state: ClusterState) -> Found:
 
 def slow_applies(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
-        slow, applied = (metrics.value(f"etcd_server_{name}_total") for name in ("slow_apply", "proposals_applied"))
+        slow, applied = metrics.value("etcd_server_slow_apply_total"), metrics.value(APPLIED_INDEX)
         if slow >= thresholds.MIN_OBSERVATIONS and slow > thresholds.SLOW_APPLY_SHARE * applied:
             text = f"{slow:.0f} of {applied:.0f} requests were slow to apply on {member.endpoint}"
             yield WARNING, text, "Split large transactions and range deletes, or give the member more CPU."

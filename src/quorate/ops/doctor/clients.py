@@ -10,7 +10,7 @@ from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
 from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.clients import host_of, range_text, user_text
-from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.ops.probe.state import ClusterState, MemberState
 
 NAMED_MAX = 5  # clients that one check reports; `quorate clients` lists the others
 UNNAMED = "Upstream etcd does not report which client it is."

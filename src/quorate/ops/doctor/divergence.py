@@ -16,7 +16,7 @@ from quorate.ops.doctor.finding import ERROR, Found
 from quorate.ops.doctor.split_brain import leaders_of, lists_differ, names_of, split_members
 from quorate.ops.probe.auth import USER, AuthComparison, Difference, Grant
 from quorate.ops.probe.clients import range_text
-from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
 T = TypeVar("T", bound=Hashable)

@@ -10,7 +10,7 @@ from quorate.base.addresses import parse_address
 from quorate.ops.doctor.finding import ERROR, WARNING, Found
 from quorate.ops.doctor.thresholds import CERTIFICATE_DAYS, CERTIFICATE_SHARE, URGENT_DAYS, URGENT_SHARE
 from quorate.ops.probe.certificates import Validity
-from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
 RENEW = "Renew the certificate. Members load new certificate files without a restart."

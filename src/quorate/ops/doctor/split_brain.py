@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from quorate.ops.probe.cluster import ClusterState, MemberState
+from quorate.ops.probe.state import ClusterState, MemberState
 
 STARTED = "process_start_time_seconds"
 

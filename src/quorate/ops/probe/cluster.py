@@ -3,189 +3,38 @@
 from __future__ import annotations
 
 import asyncio
-import http
 import time
 from collections import Counter
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
-from typing import Any
+from dataclasses import replace
 
-from quorate.base.units import human_bytes
 from quorate.client import methods
 from quorate.client.aio import Client
-from quorate.client.errors import CompactedError, DeadlineError, EtcdError, PermissionDeniedError
+from quorate.client.errors import DeadlineError, EtcdError, PermissionDeniedError
 from quorate.client.target import parse_targets
 from quorate.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
     NOT_READY,
-    NOT_SUPPORTED_FOR_LEARNER,
     UNAVAILABLE,
     WAITING,
 )
 from quorate.ops.probe.access import Access, find_endpoints
-from quorate.ops.probe.auth import SUBJECT, AuthComparison, Status, compare_auth, supports_auth_status
 from quorate.ops.probe.certificates import Validity, authorities
-from quorate.ops.probe.client_load import ClientLoad, measure_clients
+from quorate.ops.probe.client_load import measure_clients
+from quorate.ops.probe.compare import compare_auth_metrics, compare_hashes, compare_revisions, compare_users
 from quorate.ops.probe.history import ask_history
-from quorate.ops.probe.metrics import SYNCS, Growth, Metrics, hashed_bytes
-from quorate.ops.probe.ports import PortProbe, hangs, probe_tls_port, request_plaintext
-from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down, has_started, quorum_lost, spare_voters
-from quorate.ops.probe.scrape import scrape
-from quorate.ops.probe.statuses import alarms_of, missing_revisions, undefined_alarms
+from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
+from quorate.ops.probe.metrics import SYNCS
+from quorate.ops.probe.ports import hangs, probe_tls_port, request_plaintext
+from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down
+from quorate.ops.probe.state import ClusterState, MemberState
+from quorate.ops.probe.statuses import alarms_of, undefined_alarms
 from quorate.proto import rpc_pb2 as pb
 
 WATCHED_S = 0.5  # how long to watch for a hot key, and the pause between repeated samples
 MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little
-REVISION_SAMPLES = 3  # a single sample may fall between a write and the update of the applied index
 MIN_RECENT_SAMPLES = 5  # fewer WAL fsyncs say nothing about the disk
-AUTH_REVISION = "etcd_debugging_auth_revision"  # 1 until the first user or role is added
-APPLIED_INDEX = "etcd_server_proposals_applied_total"
-COMPACT_REVISION = "etcd_debugging_mvcc_compact_revision"
-
-
-@dataclass
-class MemberState:
-    """The state of one member. If it did not respond, `error` says why."""
-
-    endpoint: str
-    id: int = 0
-    error: str = ""
-    refusal: PermissionDeniedError | None = None  # set if the error is a rejected credential
-    down: bool = False  # no other member reaches it either
-    status: pb.StatusResponse = field(default_factory=pb.StatusResponse)
-    members: list[pb.Member] = field(default_factory=list)
-    agrees: bool | None = None  # whether a linearizable read succeeded; None if not tried
-    hashed: pb.HashKVResponse | None = None
-    metrics: Metrics | None = None
-    before: Metrics | None = None  # the first sample, if the metrics were read more than once
-    metrics_text: str = ""
-    clock_s: float = 0.0  # how far its clock is ahead of the local clock
-    certificate: Validity | None = None
-    is_open: bool = False  # its TLS client port accepts clients without a certificate
-    peer_port: PortProbe = field(default_factory=PortProbe)  # probed only if the peer URL is https
-    is_proxy: bool = False  # `etcd grpc-proxy`, which forwards to any member and lists only itself
-    growth: Growth | None = None
-    clients: ClientLoad | None = None
-    foreign: list[int] = field(default_factory=list)  # the members that it ignores, because of their history
-
-    def waiting_reason(self) -> str:
-        """Return the member's own explanation if it runs but does not serve, or ""."""
-        return self.error.partition(WAITING)[2]
-
-
-@dataclass(frozen=True)
-class ArchiveListing:
-    """What a backup archive holds. If it could not be listed, `error` says why."""
-
-    url: str
-    listed_s: float  # Unix time at which the listing began
-    histories: list[dict[str, Any]]  # as in `ops.backup.summary`
-    error: str = ""
-
-
-@dataclass
-class ClusterState:
-    """The state of a cluster at one moment."""
-
-    members: list[MemberState]
-    clusters: dict[int, list[str]] = field(default_factory=dict)  # the given endpoints, by cluster ID
-    others: list[MemberState] = field(default_factory=list)  # given endpoints that respond but are not in `members`
-    outside: list[MemberState] = field(default_factory=list)  # given endpoints that wait, and are not in `members`
-    has_quorum: bool | None = None  # None if no voter was tested
-    missing: dict[int, int] = field(default_factory=dict)  # skipped revisions by member ID; see `missing_revisions`
-    alarms: list[pb.AlarmMember] = field(default_factory=list)
-    leases: int = 0
-    hot_key: bytes = b""  # the most frequently written key
-    hot_writes_s: float = 0.0
-    auth_enabled: bool | None = None  # None if unknown
-    auth: AuthComparison = field(default_factory=AuthComparison)
-    client_certificate: Validity | None = None
-    authorities: dict[str, Validity] = field(default_factory=dict)  # the CAs that signed the certificates, by name
-    archive: ArchiveListing | None = None  # set by a caller that knows the archive's URL
-    unknown: list[str] = field(default_factory=list)  # what could not be checked, each with the reason
-    now: datetime = field(default_factory=lambda: datetime.now(UTC))
-
-    def answering(self) -> list[MemberState]:
-        return [member for member in self.members if not member.error]
-
-    def waiting(self) -> list[MemberState]:
-        """Return the endpoints that run, but refuse to serve and say why."""
-        return [member for member in [*self.members, *self.outside] if member.waiting_reason()]
-
-    def foreign(self) -> set[int]:
-        """Return the IDs of the members that a responding member ignores, because they have another history."""
-        return {each for member in self.answering() for each in member.foreign}
-
-    def listed(self) -> list[pb.Member]:
-        """Return the member list of the first member that provided one."""
-        return next((member.members for member in self.answering() if member.members), [])
-
-    def voters(self) -> list[pb.Member]:
-        return [member for member in self.listed() if not member.isLearner]
-
-    def peers(self) -> list[set[str]]:
-        """Return the connected peers (`Metrics.peers`) of each member whose metrics were read."""
-        return [each.metrics.peers() for each in self.answering() if each.metrics]
-
-    def started(self) -> list[pb.Member]:
-        """Return the members that have ever run. A name is no evidence, because --initial-cluster sets it."""
-        answering, peers = {each.id for each in [*self.answering(), *self.others]}, self.peers()
-        return [each for each in self.listed() if each.ID in answering or has_started(each, peers)]
-
-    def started_voters(self) -> list[pb.Member]:
-        return [each for each in self.started() if not each.isLearner]
-
-    def started_learners(self) -> list[pb.Member]:
-        return [each for each in self.started() if each.isLearner]
-
-    def unlisted(self) -> list[pb.Member]:
-        """Return the running members that cannot be queried because the member list has no client URL for them."""
-        asked = {each.id for each in self.members}
-        return [each for each in self.started() if not each.clientURLs and each.ID not in asked]
-
-    def spare_voters(self) -> int:
-        """Return how many more voters can fail before quorum is lost; see `quorum.spare_voters`."""
-        return spare_voters(len(self.voters()), self.running_voters(), self.has_quorum)
-
-    def quorum_lost(self) -> str:
-        """Return "quorum lost: 1 of 3 members up" or the like, or ""; see `quorum.quorum_lost`."""
-        down = {each.id for each in self.members if each.down}
-        up = sum(voter.ID not in down for voter in self.started_voters())
-        return quorum_lost(len(self.voters()), up, self.spare_voters())
-
-    def stuck(self) -> list[MemberState]:
-        """Return the members that follow a leader but failed a linearizable read that succeeded elsewhere."""
-        return [each for each in self.answering() if self.has_quorum and each.agrees is False and each.status.leader]
-
-    def running_voters(self) -> int:
-        """Count the voters that can vote. One that responds but has no leader is partitioned or has a stalled disk."""
-        running = {each.id for each in self.members if (not each.down if each.error else each.status.leader)}
-        running -= {each.id for each in self.stuck()}
-        running |= {each.ID for each in self.unlisted()}
-        running -= self.foreign()
-        return sum(voter.ID in running for voter in self.voters())
-
-
-class _Clients:
-    """A cache with one client per set of endpoints, because every new client has to log in."""
-
-    def __init__(self, access: Access) -> None:
-        self.access = access
-        self._open: dict[tuple[str, ...], Client] = {}
-
-    def of(self, *endpoints: str) -> Client:
-        """Return the client for these endpoints. Raises OSError or ValueError for unusable endpoints or TLS files."""
-        if endpoints not in self._open:
-            self._open[endpoints] = self.access.client(*endpoints)
-        return self._open[endpoints]
-
-    async def __aenter__(self) -> _Clients:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await asyncio.gather(*[each.close() for each in self._open.values()])
 
 
 async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
@@ -194,10 +43,10 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
     `compare` enables the intrusive probes: hashing each member's data, which keeps it busy for a moment; reading
     all users and roles; watching current writes; and connecting without a certificate, which members may log.
     """
-    async with _Clients(access) as clients:
+    async with Clients(access) as clients:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
-        requests = [_measure(access, each) for each in [*state.answering(), *state.others]]
+        requests = [measure(access, each) for each in [*state.answering(), *state.others]]
         requests += [_probe_ports(access, state, each, compare) for each in state.answering()]
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
         if voters:
@@ -205,15 +54,15 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         if voters and compare:
             requests.append(_look_for_hot_key(clients.of(*[each.endpoint for each in voters]), state))
         await asyncio.gather(*requests)
-        await _compare_revisions(clients, state)
+        await compare_revisions(clients, state)
         await _note_silent(access, state)
         if compare:
             await _measure_again(access, state)
-            await _compare_hashes(clients, state)
+            await compare_hashes(clients, state)
         await _ask_for_clients(clients, state)
-        await _compare_auth(clients, state, compare)
+        await compare_users(clients, state, compare)
         if compare:
-            await _compare_auth_metrics(access, state)
+            await compare_auth_metrics(access, state)
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
@@ -237,7 +86,7 @@ def _note_alarms(state: ClusterState) -> None:
     ]
 
 
-async def _find(clients: _Clients) -> ClusterState:
+async def _find(clients: Clients) -> ClusterState:
     """Discover the members and fetch their status. Raises EtcdError."""
     given = [MemberState(endpoint) for endpoint in clients.access.endpoints]
     await asyncio.gather(*[_greet(clients, each) for each in given])
@@ -254,7 +103,7 @@ async def _find(clients: _Clients) -> ClusterState:
         ]
     else:
         state = ClusterState(await _find_members(clients, source, given))
-        await _ask_together(clients, state.answering())
+        await ask_together(clients, state.answering())
         _note_others(state, source, answering)
     members = {each.endpoint for each in state.members}
     for each in given:
@@ -318,7 +167,7 @@ async def greet(client: Client) -> tuple[pb.StatusResponse, list[pb.Member], boo
     return status, members, len(members) < len(listed)
 
 
-async def _greet(clients: _Clients, state: MemberState) -> None:
+async def _greet(clients: Clients, state: MemberState) -> None:
     """Fill in an endpoint's status and member list, or the error."""
     try:
         state.status, state.members, state.is_proxy = await greet(clients.of(state.endpoint))
@@ -327,7 +176,7 @@ async def _greet(clients: _Clients, state: MemberState) -> None:
         state.error = str(error).removeprefix("context deadline exceeded: last connection error: ")
 
 
-async def _find_members(clients: _Clients, source: MemberState, given: list[MemberState]) -> list[MemberState]:
+async def _find_members(clients: Clients, source: MemberState, given: list[MemberState]) -> list[MemberState]:
     """Query and return every started member in the member list of `source`."""
     reached = {each.status.header.member_id: each.endpoint for each in given if not each.error and not each.is_proxy}
     endpoints = await find_endpoints(clients.access, source.members, reached)
@@ -340,51 +189,13 @@ async def _find_members(clients: _Clients, source: MemberState, given: list[Memb
     return members
 
 
-async def _ask_together(clients: _Clients, members: list[MemberState]) -> None:
-    """Fetch all statuses again at the same moment. They will be compared, and the first ones may be seconds apart."""
-
-    async def ask(member: MemberState) -> None:
-        try:
-            status = await clients.of(member.endpoint).status()
-        except EtcdError as error:
-            member.error = str(error)
-        else:
-            if status.header.member_id == member.id:  # a load balancer may have picked another member
-                member.status = status
-
-    await asyncio.gather(*[ask(each) for each in members])
-
-
-async def _measure(access: Access, state: MemberState) -> None:
-    """Read a member's metrics, clock and certificate."""
-    try:
-        async with asyncio.timeout(access.timeout_s):
-            found = await scrape(access.target(state.endpoint), access.tls)
-    except (OSError, ValueError) as error:
-        state.metrics_text = f"# {error or 'timed out'}\n"
-        return
-    state.clock_s, state.certificate = found.clock_s, Validity.of_der(found.chain)
-    if found.status != http.HTTPStatus.OK:
-        state.metrics_text = f"# {found.status} {found.reason}\n"
-        return
-    try:
-        metrics = Metrics(found.text)
-    except ValueError:
-        state.metrics_text = "# the response is not in the Prometheus format\n"
-        return
-    if metrics.is_from(state.id):
-        state.metrics_text, state.metrics = found.text, metrics
-    else:
-        state.metrics_text = "# a different member responds at this endpoint\n"
-
-
 async def _measure_again(access: Access, state: ClusterState) -> None:
     """Sample the metrics again. Keep sampling while a member has some fsyncs, but too few to judge its disk."""
     members = [each for each in state.answering() if each.metrics]
     begun_s = time.monotonic()
     while True:
         latest = [replace(each) for each in members]
-        await asyncio.gather(*[_measure(access, each) for each in latest])
+        await asyncio.gather(*[measure(access, each) for each in latest])
         syncs = []
         for member, again in zip(members, latest, strict=True):
             if member.metrics and again.metrics and again.metrics is not member.metrics:
@@ -396,12 +207,12 @@ async def _measure_again(access: Access, state: ClusterState) -> None:
         await asyncio.sleep(WATCHED_S)
 
 
-async def _ask_for_foreign(clients: _Clients, member: MemberState) -> None:
+async def _ask_for_foreign(clients: Clients, member: MemberState) -> None:
     with suppress(EtcdError):  # the other requests report a missing permission or a lost connection
         member.foreign = list((await ask_history(clients.of(member.endpoint))).foreign_members)
 
 
-async def _ask_for_clients(clients: _Clients, state: ClusterState) -> None:
+async def _ask_for_clients(clients: Clients, state: ClusterState) -> None:
     """Fetch each member's stalled watchers and heavy listers."""
 
     async def ask(each: MemberState) -> None:
@@ -428,13 +239,8 @@ async def _note_silent(access: Access, state: ClusterState) -> None:
         if not member.down:
             is_reached = any(f"{member.id:x}" in reached for reached in peers)
             known_as = "connected to its peers" if is_reached else "possibly running"
-            why = "refuses the login" if _refuses_login(member) else "not reachable from here"
+            why = "refuses the login" if refuses_login(member) else "not reachable from here"
             state.unknown.append(f"member {member.endpoint} ({known_as}, but {why}): {member.error}")
-
-
-def _refuses_login(member: MemberState) -> bool:
-    """Return whether a member rejects the credentials that others accept. Upstream's learners reject every login."""
-    return member.refusal is not None or NOT_SUPPORTED_FOR_LEARNER.text in member.error
 
 
 async def _probe_ports(access: Access, state: ClusterState, member: MemberState, intrusive: bool) -> None:
@@ -450,7 +256,7 @@ async def _probe_ports(access: Access, state: ClusterState, member: MemberState,
         member.peer_port = await probe_tls_port(parse_targets(urls[:1], True)[0])
 
 
-async def _ask_once(clients: _Clients, voters: list[MemberState], state: ClusterState) -> None:
+async def _ask_once(clients: Clients, voters: list[MemberState], state: ClusterState) -> None:
     """Fetch the cluster-wide facts: leases, authentication and quorum. Failures, such as denied permissions, go to
     `unknown`.
     """
@@ -498,24 +304,24 @@ async def agrees(client: Client, timeout_s: float | None = None) -> bool:
     return True
 
 
-async def _agrees_at(clients: _Clients, endpoint: str) -> bool:
+async def _agrees_at(clients: Clients, endpoint: str) -> bool:
     """Like `agrees`, but also succeed if the member finds a given JWT too old, which it checks after reaching quorum.
 
     If the auth revisions have diverged, only some members do. The client would retry that error until it times out,
     unless the call names its endpoint.
     """
     client = clients.of(endpoint)
-    if clients.access.token:
-        try:
-            await client.channel.unary(
-                methods.RANGE, pb.RangeRequest(key=b"health", count_only=True), endpoint=endpoint
-            )
-        except DeadlineError:
-            return False
-        except EtcdError as error:
-            if error.text == AUTH_OLD_REVISION.text:
-                return True
-    return await agrees(client)
+    if not clients.access.token:
+        return await agrees(client)
+    try:
+        await client.channel.unary(methods.RANGE, pb.RangeRequest(key=b"health", count_only=True), endpoint=endpoint)
+    except PermissionDeniedError:
+        return True
+    except DeadlineError:
+        return False
+    except EtcdError as error:  # `agrees` retries a transient error, such as a leader change
+        return error.text == AUTH_OLD_REVISION.text or await agrees(client)
+    return True
 
 
 async def asks_for_users(client: Client) -> bool:
@@ -543,115 +349,3 @@ async def _look_for_hot_key(client: Client, state: ClusterState) -> None:
                 written.update([event.kv.key for event in batch.events])
     for key, times in written.most_common(1):
         state.hot_key, state.hot_writes_s = key, times / WATCHED_S
-
-
-async def _compare_revisions(clients: _Clients, state: ClusterState) -> None:
-    """Find members that have skipped writes. This works without hashing their data."""
-
-    def statuses() -> list[pb.StatusResponse]:
-        return [each.status for each in state.answering()]
-
-    async def sample() -> dict[int, int]:
-        earlier = statuses()
-        await asyncio.sleep(WATCHED_S)
-        await _ask_together(clients, state.answering())
-        return missing_revisions(statuses(), earlier)
-
-    state.missing = missing_revisions(statuses())
-    if not state.missing and len({each.header.revision for each in statuses()}) > 1:
-        state.missing = await sample()  # the applied indexes differ too, so a member may only be lagging
-    for _ in range(REVISION_SAMPLES - 1):
-        if state.missing:
-            state.missing = dict(state.missing.items() & (await sample()).items())
-
-
-async def _compare_hashes(clients: _Clients, state: ClusterState) -> None:
-    """Fetch each member's hash at the same revision.
-
-    Members hash one at a time, because upstream etcd does not write while it hashes. The leader comes last, because all
-    writes depend on it.
-    """
-    members = [each for each in state.answering() if not each.status.isLearner]  # learners do not serve HashKV
-    if len(members) < 2:
-        return
-    if large := [each for each in members if each.status.dbSizeInUse > hashed_bytes(each.metrics)]:
-        size = human_bytes(max(each.status.dbSizeInUse for each in large))
-        state.unknown.append(
-            f"data consistency: hashing {size} would delay writes; to compare anyway, run "
-            "`etcdctl endpoint hashkv --cluster`"
-        )
-        return
-    members.sort(key=lambda each: each.id == each.status.leader)
-    lowest = min(member.status.header.revision for member in members)
-    # At the compact revision, some versions return an error, and others the hash from before that compaction.
-    is_compacted = any(each.metrics and each.metrics.value(COMPACT_REVISION) >= lowest for each in members)
-    for revision in (0, lowest) if is_compacted else (lowest, 0):
-        compared = set()
-        try:
-            for member in members:
-                member.hashed = await clients.of(member.endpoint).hash_kv(revision=revision)
-                member.hashed.hash_revision = revision or member.hashed.header.revision  # 3.5.1 does not report it
-                compared.add((member.hashed.hash_revision, member.hashed.compact_revision))
-        except CompactedError:
-            continue
-        except EtcdError as error:
-            state.unknown.append(f"data consistency: {error}")
-            return
-        if len(compared) == 1:
-            return
-    state.unknown.append("data consistency: the members hashed different revisions; run doctor again")
-
-
-async def _compare_auth(clients: _Clients, state: ClusterState, scan: bool) -> None:
-    """Compare the voters' users and roles. Learners do not serve the Auth RPCs.
-
-    The metrics decide whether any call is needed, because calls are Raft log entries on upstream etcd. Without `scan`,
-    calls are made only to confirm that the auth revisions differ.
-    """
-    voters = [each for each in state.answering() if not each.status.isLearner]
-    revisions = {each.metrics.value(AUTH_REVISION) if each.metrics else 0 for each in voters}  # 0 if unknown
-    is_unused = revisions <= {1} and not state.auth_enabled
-    if is_unused or max(len(voters), len(state.voters())) < 2 or not (scan or len(revisions - {0}) > 1):
-        return
-    serving = [each for each in voters if each.agrees]
-    if not state.has_quorum:
-        state.unknown.append(f"{SUBJECT}: reading them requires quorum")
-    elif len(serving) < 2:
-        state.unknown.append(f"{SUBJECT}: only one voter serves requests from here")
-    elif not supports_auth_status([each.status.version for each in state.answering()], len(state.listed())):
-        state.unknown.append(f"{SUBJECT}: the comparison would crash etcd 3.4, which a member runs or may run")
-    else:
-        state.auth = await compare_auth(
-            {each.endpoint: (each.id, clients.of(each.endpoint)) for each in serving}, scan=scan
-        )
-        state.unknown += state.auth.unknown
-        state.unknown += [
-            f"{SUBJECT} of {each.endpoint}: it fails linearizable reads" for each in voters if not each.agrees
-        ]
-
-
-async def _compare_auth_metrics(access: Access, state: ClusterState) -> None:
-    """Compare the auth revisions in the metrics, for the members whose users and roles cannot be read.
-
-    The revisions differ only if they do so in several samples, in each of which all members have applied the same.
-    """
-    unread = [each for each in state.members if each.status.isLearner or _refuses_login(each)]
-    members = [each for each in state.members if each.metrics or _refuses_login(each)]
-    if not unread or all(each.metrics and each.metrics.value(AUTH_REVISION) <= 1 for each in members):
-        return
-    state.unknown += [
-        f"{SUBJECT} of {each.endpoint}: "
-        + ("it refuses credentials that other members accept" if each.refusal else "a learner does not serve them")
-        for each in unread
-    ]
-    statuses: dict[str, Status] = {}
-    for sample in range(REVISION_SAMPLES):
-        await asyncio.sleep(WATCHED_S if sample else 0)
-        latest = [replace(each, metrics=None) for each in members]
-        await asyncio.gather(*[_measure(access, each) for each in latest])
-        found = {each.endpoint: each.metrics for each in latest if each.metrics and each.metrics.has(AUTH_REVISION)}
-        statuses = {endpoint: Status(True, int(each.value(AUTH_REVISION))) for endpoint, each in found.items()}
-        if len({each.value(APPLIED_INDEX) for each in found.values()}) > 1 or len(set(statuses.values())) < 2:
-            return
-    if not state.auth.differs():
-        state.auth.statuses = statuses

@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from quorate.proto import rpc_pb2 as pb
 
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
+AUTH_REVISION = "etcd_debugging_auth_revision"  # 1 until the first user or role is added
+APPLIED_INDEX = "etcd_server_proposals_applied_total"
+COMPACT_REVISION = "etcd_debugging_mvcc_compact_revision"
 # Doctor does not hash a database with more bytes in use. That would keep a Quorate member busy for seconds, and would
 # block writes on upstream etcd.
 HASHED_BYTES, HASHED_UPSTREAM_BYTES = 1 << 30, 100_000_000

@@ -11,6 +11,7 @@ from quorate.base.units import human_bytes
 from quorate.client import methods
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.ops.keys.times import UnknownTimeError
+from quorate.ops.probe.metrics import COMPACT_REVISION
 from quorate.ops.probe.statuses import missing_revisions
 from quorate.ops.repair.session import Session
 from quorate.ops.repair.view import FULL_SHARE, Node, RepairError, UnavailableError, View, labels, reasons
@@ -102,7 +103,7 @@ class Round:
         options, leader = self._options, self.view.coordinator()
         assert leader.status is not None
         newest = leader.status.header.revision
-        known = leader.metrics.value("etcd_debugging_mvcc_compact_revision") if leader.metrics else 0
+        known = leader.metrics.value(COMPACT_REVISION) if leader.metrics else 0
         self._compacted = before = max(int(known), 1)
         is_default = options.keep_s is None and options.keep_revisions is None
         keep = KEEP_REVISIONS if is_default else options.keep_revisions or 0

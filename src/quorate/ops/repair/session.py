@@ -17,7 +17,7 @@ from quorate.client.target import parse_targets
 from quorate.ops.keys.times import revision_at
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.cluster import agrees
-from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.metrics import APPLIED_INDEX, Metrics
 from quorate.ops.probe.ports import accepts_connections
 from quorate.ops.probe.scrape import scrape
 from quorate.ops.repair.view import Node, RepairError, UnavailableError, View, reasons
@@ -207,7 +207,7 @@ def _status_from(metrics: Metrics) -> pb.StatusResponse:
         leader=int(metrics.value("etcd_server_has_leader")),  # not its ID, which nothing needs from a learner
         dbSize=int(metrics.value("etcd_mvcc_db_total_size_in_bytes")),
         dbSizeInUse=int(metrics.value("etcd_mvcc_db_total_size_in_use_in_bytes")),
-        raftAppliedIndex=int(metrics.value("etcd_server_proposals_applied_total")),
+        raftAppliedIndex=int(metrics.value(APPLIED_INDEX)),
     )
 
 

@@ -28,7 +28,8 @@ from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.cluster import ClusterState, fetch_state
+from quorate.ops.probe.cluster import fetch_state
+from quorate.ops.probe.state import ClusterState
 
 if TYPE_CHECKING:
     from quorate.ops.backup.store import Store

@@ -1,0 +1,82 @@
+"""The requests to single members that `cluster` and `compare` both make."""
+
+from __future__ import annotations
+
+import asyncio
+import http
+
+from quorate.client.aio import Client
+from quorate.client.errors import EtcdError
+from quorate.errors import (
+    NOT_SUPPORTED_FOR_LEARNER,
+)
+from quorate.ops.probe.access import Access
+from quorate.ops.probe.certificates import Validity
+from quorate.ops.probe.metrics import (
+    Metrics,
+)
+from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.state import MemberState
+
+
+class Clients:
+    """A cache with one client per set of endpoints, because every new client has to log in."""
+
+    def __init__(self, access: Access) -> None:
+        self.access = access
+        self._open: dict[tuple[str, ...], Client] = {}
+
+    def of(self, *endpoints: str) -> Client:
+        """Return the client for these endpoints. Raises OSError or ValueError for unusable endpoints or TLS files."""
+        if endpoints not in self._open:
+            self._open[endpoints] = self.access.client(*endpoints)
+        return self._open[endpoints]
+
+    async def __aenter__(self) -> Clients:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await asyncio.gather(*[each.close() for each in self._open.values()])
+
+
+async def ask_together(clients: Clients, members: list[MemberState]) -> None:
+    """Fetch all statuses again at the same moment. They will be compared, and the first ones may be seconds apart."""
+
+    async def ask(member: MemberState) -> None:
+        try:
+            status = await clients.of(member.endpoint).status()
+        except EtcdError as error:
+            member.error = str(error)
+        else:
+            if status.header.member_id == member.id:  # a load balancer may have picked another member
+                member.status = status
+
+    await asyncio.gather(*[ask(each) for each in members])
+
+
+async def measure(access: Access, state: MemberState) -> None:
+    """Read a member's metrics, clock and certificate."""
+    try:
+        async with asyncio.timeout(access.timeout_s):
+            found = await scrape(access.target(state.endpoint), access.tls)
+    except (OSError, ValueError) as error:
+        state.metrics_text = f"# {error or 'timed out'}\n"
+        return
+    state.clock_s, state.certificate = found.clock_s, Validity.of_der(found.chain)
+    if found.status != http.HTTPStatus.OK:
+        state.metrics_text = f"# {found.status} {found.reason}\n"
+        return
+    try:
+        metrics = Metrics(found.text)
+    except ValueError:
+        state.metrics_text = "# the response is not in the Prometheus format\n"
+        return
+    if metrics.is_from(state.id):
+        state.metrics_text, state.metrics = found.text, metrics
+    else:
+        state.metrics_text = "# a different member responds at this endpoint\n"
+
+
+def refuses_login(member: MemberState) -> bool:
+    """Return whether a member rejects the credentials that others accept. Upstream's learners reject every login."""
+    return member.refusal is not None or NOT_SUPPORTED_FOR_LEARNER.text in member.error
