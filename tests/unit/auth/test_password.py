@@ -1,11 +1,13 @@
 """The password hashing queue serves clients fairly, rejects logins under load, and skips canceled calls."""
 
+import random
 from typing import Any
 
 import bcrypt
+import pytest
 
 from quorate import errors
-from quorate.auth.password import JOBS_MAX, MAX_BYTES, Passwords, hash_password, matches
+from quorate.auth.password import JOBS_MAX, MAX_BYTES, RANDOM_JOBS, Passwords, hash_password, matches
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.unit.api.fakes import FakeCall, WorkLoop
@@ -89,6 +91,73 @@ def test_full_queue_rejects_the_client_with_most_pending_logins() -> None:
     assert len(queue.refused) < 12 + 2 * JOBS_MAX
     queue.work(JOBS_MAX + 1)
     assert not queue.jobs
+
+
+class Overload(HashQueue):
+    """Clients that retry when their login times out, on a fake clock that counts ticks of 0.1 s."""
+
+    TIMEOUT = 50
+
+    def __init__(self, check_ticks: int, one_connection: bool = False) -> None:
+        super().__init__()
+        self.loop.random_bits = random.Random(1).getrandbits  # type: ignore[method-assign, assignment]
+        self.now = 0
+        self.logged_in: dict[str, int] = {}  # the tick, by client
+        self._check_ticks = check_ticks
+        self._one_connection = one_connection
+        self._calls: dict[str, tuple[Caller, int, bool]] = {}
+
+    def log_in(self, client: str, timeout: int = TIMEOUT, retries: bool = True) -> None:
+        call = Caller("proxy" if self._one_connection else client)
+        self._calls[client] = call, self.now + timeout, retries
+
+        def then(_: bool, error: errors.RpcError | None) -> None:
+            assert error is None
+            if not call.ended:
+                self.logged_in[client] = self.now
+                del self._calls[client]
+
+        self.passwords.check("pw", b"no hash", call, then)
+
+    def tick(self) -> None:
+        self.now += 1
+        for client, (call, deadline, retries) in list(self._calls.items()):
+            if deadline == self.now:
+                call.reset()
+                del self._calls[client]
+                if retries:
+                    self.log_in(client)
+        if self.jobs and self.now % self._check_ticks == 0:
+            self.jobs.pop()[1](True, None)
+
+
+@pytest.mark.parametrize("one_connection", [False, True], ids=["direct", "proxy"])
+@pytest.mark.parametrize("check_ticks", [1, 3, 25])
+def test_rush_of_logins_drains_although_the_oldest_calls_time_out(check_ticks: int, one_connection: bool) -> None:
+    rush = Overload(check_ticks, one_connection)
+    for number in range(300):
+        rush.log_in(f"client{number}")
+        if number % 6 == 5:
+            rush.tick()
+    while rush.now < 1.4 * 300 * check_ticks:
+        rush.tick()
+    assert len(rush.logged_in) == 300
+
+
+@pytest.mark.parametrize("one_connection", [False, True], ids=["direct", "proxy"])
+def test_no_client_starves_in_a_steady_overload(one_connection: bool) -> None:
+    """New clients arrive three times as fast as passwords are checked, and leave when they time out."""
+    load = Overload(3, one_connection)
+    for tick in range(3000):
+        if tick == 500:
+            load.log_in("patient", timeout=10**6)
+            for number in range(20):
+                load.log_in(f"retrying{number}")
+        load.log_in(f"new{tick}", retries=False)
+        load.tick()
+    assert load.logged_in["patient"] <= 500 + Overload.TIMEOUT + 3 * (RANDOM_JOBS + 2)
+    assert {f"retrying{number}" for number in range(20)} <= set(load.logged_in)
+    assert len(load.logged_in) > 0.8 * 1000
 
 
 def test_login_of_unknown_user_also_runs_bcrypt() -> None:
