@@ -38,6 +38,24 @@ FAMILIES = {
         "counter",
         "The total number of actions that this member's autopilot has started, by 'action' and 'reason'.",
     ),
+    "quorate_certificate_not_after_timestamp_seconds": (
+        "gauge",
+        "When a certificate expires. The 'certificate' label is server, client-ca, peer, peer-client or peer-ca.",
+    ),
+    "quorate_certificate_not_before_timestamp_seconds": ("gauge", "When that certificate became valid."),
+    "quorate_client_connections": ("gauge", "The number of open connections on the client ports."),
+    "quorate_client_connections_limit": (
+        "gauge",
+        "The number of client connections that the open-file limit allows, or 0 if there is no limit.",
+    ),
+    "quorate_client_connections_refused_total": (
+        "counter",
+        "The total number of client connections refused because the limit was reached and no connection was idle.",
+    ),
+    "quorate_client_connections_last_refusal_timestamp_seconds": (
+        "gauge",
+        "When a client connection was last refused, or 0.",
+    ),
     "quorate_log_dropped_lines_total": (
         "counter",
         "The total number of log lines dropped because a log output was blocked or failing.",
@@ -59,6 +77,11 @@ FAMILIES = {
         "The total number of WAL fsyncs. The 'where' label is inline (ended while the loop waited) or worker.",
     ),
     "quorate_server_turns_total": ("counter", "The total number of event-loop iterations that did Raft work."),
+    "quorate_volume_free_bytes": (
+        "gauge",
+        "The space that the member may still use on a volume. The 'volume' label is data, or wal if that is separate.",
+    ),
+    "quorate_volume_size_bytes": ("gauge", "The total size of that volume."),
 }
 """etcd's families and Quorate's own. tools/gen_monitoring_doc.py copies the latter to docs/reference/monitoring.md."""
 
@@ -101,6 +124,9 @@ class Metrics:
         self.scrapes = 0
         self.peers: Callable[[], Iterable[tuple[str, Labels, float | Histogram]]] = tuple
         """The samples of the peer network: family, labels and value."""
+
+        self.files: Callable[[], Iterable[tuple[str, Labels, float]]] = tuple
+        """The same for volumes and certificate files."""
 
         self.client_requests: Callable[[], Iterable[tuple[str, bytes, int]]] = tuple
         """Client request counts: (type, API version, count)."""
@@ -157,6 +183,8 @@ class Metrics:
         for values in (self.process, *self._optional):
             for name, value in values().items():
                 out.add(name, value)
+        for name, labels, value in self.files():
+            out.add(name, value, labels)
         quantiles, total, count = self.pauses()
         out.summary("go_gc_duration_seconds", quantiles, total, count)
         python = platform.python_version()

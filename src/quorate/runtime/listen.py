@@ -1,8 +1,9 @@
 """Accepts connections on one listening socket, and detects HTTP/2 or HTTP/1.1 from their first bytes.
 
-A listener holds at most `max_connections`, which leaves file descriptors for storage and peers. At the limit it evicts
-a connection that has never sent a request, or else an idle one, or else one that is still in its TLS handshake. If all
-are busy, it rejects the new connection. (At its limit, etcd makes new clients wait even if others are idle.)
+A listener and its `siblings` together hold at most `max_connections`, which leaves file descriptors for storage and
+peers. At the limit they evict a connection that has never sent a request, or else an idle one, or else one that is
+still in its TLS handshake. If all are busy, the new connection is refused. (At its limit, etcd makes new clients wait
+even if others are idle.)
 """
 
 from __future__ import annotations
@@ -54,6 +55,9 @@ class Listener:
         self.group = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
         self.gate: TlsGate | None = None
         self.max_connections = 0  # 0 means no limit
+        self.siblings: list[Listener] = []  # the listeners whose connections also count against that limit
+        self.min_connections = 0  # accepted even if the siblings have used up the limit
+        self.on_refused: Callable[[], None] | None = None
         self._server: asyncio.Server | None = None
         self._date = b""
         self._date_s = 0
@@ -68,7 +72,9 @@ class Listener:
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol for a newly accepted connection."""
-        if self.max_connections and self._count() >= self.max_connections and not self._evict():
+        if self._is_full() and not self._evict():
+            if self.on_refused is not None:
+                self.on_refused()
             return Refusal()
         if self.gate is None:
             return self._socket()
@@ -79,19 +85,29 @@ class Listener:
         sock.detect = _Detector(self)
         return sock.protocol()
 
-    def _count(self) -> int:
+    def connections(self) -> int:
+        """Count this listener's connections, including those in their TLS handshake."""
         return len(self.group.sockets) + (len(self.gate.waiting) if self.gate is not None else 0)
 
+    def _is_full(self) -> bool:
+        own = self.connections()
+        total = own + sum(each.connections() for each in self.siblings)
+        return own >= self.min_connections and 0 < self.max_connections <= total
+
     def _evict(self) -> bool:
-        """Close one connection to make way for a new one. Return False if all are busy."""
-        candidate = self._eviction_candidate()
-        if candidate is not None:
+        """Close one connection to make way for a new one, preferably on the fullest port. False if all are busy."""
+        listeners = [self, *[each for each in self.siblings if each.connections() > each.min_connections]]
+        listeners.sort(key=Listener.connections, reverse=True)
+        candidates = [sock for each in listeners if (sock := each._eviction_candidate()) is not None]
+        if candidates:
+            candidate = min(candidates, key=lambda sock: _eviction_priority(sock) != UNUSED)
             candidate.abort()
-            self.group.remove(candidate)
+            candidate.group.remove(candidate)
             return True
-        if self.gate is not None and self.gate.waiting:
-            next(iter(self.gate.waiting)).refuse("too many connections")
-            return True
+        for each in listeners:
+            if each.gate is not None and each.gate.waiting:
+                next(iter(each.gate.waiting)).refuse("too many connections")
+                return True
         return False
 
     def _eviction_candidate(self) -> Socket | None:
@@ -102,7 +118,7 @@ class Listener:
         sockets = self.group.sockets
         idle: Socket | None = None
         for sock in list(itertools.islice(sockets, EVICTION_SCAN_MAX)):
-            eviction_priority = sock.endpoint.eviction_priority() if sock.endpoint is not None else UNUSED
+            eviction_priority = _eviction_priority(sock)
             if eviction_priority == UNUSED:
                 return sock
             if eviction_priority == IDLE and idle is None:
@@ -194,6 +210,10 @@ class Refusal(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).abort()
+
+
+def _eviction_priority(sock: Socket) -> int:
+    return sock.endpoint.eviction_priority() if sock.endpoint is not None else UNUSED
 
 
 def _not_found(_: HttpRequest, reply: HttpReply) -> None:

@@ -4,6 +4,9 @@ peers     other members
 clients   gRPC, and also HTTP unless --listen-client-http-urls is set
 web       client HTTP at --listen-client-http-urls
 metrics   /metrics and /health
+
+Peers and metrics each have their own part of the file descriptors, so that clients cannot lock them out. The client and
+web ports share the rest.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.base.start_error import StartError
+from quorate.base.units import MINUTE, SECOND
 from quorate.base.urls import Url
 from quorate.peer.stream import OUTPUT_BYTES
 from quorate.runtime.bind import address_of, listen
@@ -34,7 +38,9 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
 
-RESERVED_DESCRIPTORS: Final = 150
+RESERVED_DESCRIPTORS: Final = 150  # for storage, logs and outgoing connections
+PEER_CONNECTIONS: Final = 128  # or a sixteenth of a large limit, because upstream members forward calls over many
+PORT_CONNECTIONS: Final = 16  # kept for each port, so that an operator can use a local port while another is full
 _EMBED: Final = "embed/etcd.go"
 _SERVE: Final = "embed/serve.go"
 
@@ -80,6 +86,9 @@ class Listeners:
         self._security = security
         self._probes = probes
         self._tasks: set[asyncio.Task[None]] = set()
+        self._refused = 0  # client connections
+        self._refused_s = 0
+        self._next_refusal_log_ns = 0
 
     # Bind
 
@@ -133,11 +142,12 @@ class Listeners:
         for port in (*self.clients, *self.web):
             ports.append((port, web, security.gate_for_clients(port.url, port.allow_plaintext)))
         serving = ExitStack()
+        listeners: dict[Port, Listener] = {}
         for port, handler, gate in ports:
-            listener = Listener(self._loop, router, handler, self._limits(), self._log)
-            listener.max_connections = self._connection_limit(port)
+            listener = listeners[port] = Listener(self._loop, router, handler, self._limits(), self._log)
             serving.callback(listener.close)
             self._spawn(listener.serve(port.sock.dup(), gate))
+        self._share_descriptors(listeners)
         return serving.close
 
     def serve_peers(self, handler: HttpHandler) -> None:
@@ -175,20 +185,36 @@ class Listeners:
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
         budgets = None if port in self.peers else self.budgets
         port.listener = Listener(self._loop, router, handler, self._limits(), self._log, budgets)
-        port.listener.max_connections = self._connection_limit(port)
+        ports = (*self.peers, *self.clients, *self.web, *self.metrics)
+        self._share_descriptors({each: each.listener for each in ports if each.listener is not None})
         self._spawn(port.listener.serve(port.sock, gate))
         return port.listener
 
-    def _connection_limit(self, port: Port) -> int:
-        """Return the listener's share of the unreserved file descriptors. Peer listeners share a quarter of them."""
+    def _share_descriptors(self, listeners: dict[Port, Listener]) -> None:
+        """Set the connection limits of the listeners."""
         soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         if soft == resource.RLIM_INFINITY:
-            return 0
-        quarter = (soft - RESERVED_DESCRIPTORS) // 4
-        if port in self.peers:
-            return max(quarter // len(self.peers), 1)
-        others = len(self.clients) + len(self.web) + len(self.metrics)
-        return max(3 * quarter // others, 1)
+            return
+        available = soft - RESERVED_DESCRIPTORS
+        peers = max(available // 16, min(available // 4, PEER_CONNECTIONS))
+        metrics = peers // 4 if self.metrics else 0
+        clients = [*self.clients, *self.web]
+        for ports, share in ((self.peers, peers), (self.metrics, metrics), (clients, available - peers - metrics)):
+            group = [listeners[port] for port in ports if port in listeners]
+            for listener in group:
+                listener.siblings = [each for each in group if each is not listener]
+                listener.min_connections = max(min(PORT_CONNECTIONS, share // (2 * len(ports))), 1)
+                listener.max_connections = max(share - listener.min_connections * (len(ports) - 1), 1)
+                listener.on_refused = self._client_refused if ports is clients else None
+
+    def _client_refused(self) -> None:
+        self._refused += 1
+        self._refused_s = self._loop.time_ns() // SECOND
+        if self._loop.monotonic_ns() >= self._next_refusal_log_ns:
+            self._next_refusal_log_ns = self._loop.monotonic_ns() + MINUTE
+            text = "refusing client connections: out of file descriptors"
+            advice = "see `quorate doctor --explain descriptors`"
+            self._log.warn("runtime/listeners.py", text, refused_total=self._refused, advice=advice)
 
     def _limits(self) -> Limits:
         settings = self._settings
@@ -222,6 +248,16 @@ class Listeners:
     def client_stats(self) -> list[TransportStats]:
         """Return the transport statistics of the client listeners that serve gRPC."""
         return [port.listener.group.stats for port in self.clients if port.listener is not None]
+
+    def connection_metrics(self) -> dict[str, float]:
+        """Return the values of the metrics about client connections, by name."""
+        listeners = [port.listener for port in (*self.clients, *self.web) if port.listener is not None]
+        return {
+            "quorate_client_connections": sum(each.connections() for each in listeners),
+            "quorate_client_connections_limit": max([each.max_connections for each in listeners], default=0),
+            "quorate_client_connections_refused_total": self._refused,
+            "quorate_client_connections_last_refusal_timestamp_seconds": self._refused_s,
+        }
 
     def flush_peers(self) -> None:
         """Write queued data to peers now, instead of at the end of the loop iteration."""
