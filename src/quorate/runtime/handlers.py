@@ -60,7 +60,11 @@ class Handlers:
             lambda: [self._gateway.stats, *listeners.client_stats()],
             self.health.stats,
             settings.features,
-            lambda: {**process_usage(), "quorate_log_dropped_lines_total": log.dropped()},
+            lambda: {
+                **process_usage(),
+                **listeners.connection_metrics(),
+                "quorate_log_dropped_lines_total": log.dropped(),
+            },
             PAUSES.summary,
             loop.steps.histogram,
         )
