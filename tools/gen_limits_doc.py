@@ -16,7 +16,7 @@ from quorate.gateway import gojson  # noqa: E402
 from quorate.lease.lessor import MAX_TTL_S  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.proto import TIMES_OF_MAX  # noqa: E402
-from quorate.runtime.listeners import RESERVED_DESCRIPTORS  # noqa: E402
+from quorate.runtime.listeners import PEER_CONNECTIONS, RESERVED_DESCRIPTORS  # noqa: E402
 from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
 from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
@@ -259,9 +259,10 @@ def connections() -> list[str]:
     one = CONNECTION
     closed = "The connection is closed."
     rows = [
-        ("Connections", f"3/4 of the open-file limit that remains after {RESERVED_DESCRIPTORS} reserved descriptors, "
-         "divided among the client and metrics listeners", "`ulimit -n`",
-         "An unused or idle connection is closed. If there is none, the new one is refused.", "`os_fd_used`"),
+        ("Connections", f"The open-file limit, less {RESERVED_DESCRIPTORS} descriptors for storage. Of the rest, peers "
+         f"keep 1/16 (at least {PEER_CONNECTIONS}, at most 1/4), and the metrics ports a quarter as many.",
+         "`ulimit -n`", "An unused or idle connection is closed. If there is none, the new one is refused.",
+         "`quorate_client_connections`"),
         ("Concurrent streams", f"{limits.STREAMS_MAX:,}", "`--max-concurrent-streams` can only lower it",
          "Further streams get `REFUSED_STREAM`. gRPC clients wait instead."),
         ("Size of a request's headers", size(one.max_header_list_bytes), "", "The request fails."),
