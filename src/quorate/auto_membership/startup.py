@@ -7,9 +7,11 @@ A decision is stored before it takes effect. A member with data goes straight to
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final, Protocol
 
 from quorate.auto_membership.calls import PATH, ask_all, serve_report
@@ -35,6 +37,7 @@ LISTEN_NS: Final = 3 * SECOND  # before it promises anything, a member lets unli
 FORCE_WAIT_NS: Final = 10 * SECOND  # how long --force-new-cluster looks for a quorum
 CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it was last heard of
 ARCHIVE_RETRY_NS: Final = 10 * SECOND
+SAVE_RETRY_NS: Final = 10 * SECOND
 LOG_MIN_NS: Final = 1 * SECOND
 LOG_REPEAT_NS: Final = 30 * SECOND
 CALLER: Final = "auto_membership/startup.py"
@@ -69,6 +72,7 @@ class Startup(HttpHandler):
 
         self._contacts: dict[str, int] = {}  # peer URLs, and when they were last heard of
         self._stopped = False
+        self._closed = False
         self._began_ns = loop.monotonic_ns()
         self._logged = ("", self._began_ns)
         self._archive_due_ns = 0
@@ -139,7 +143,28 @@ class Startup(HttpHandler):
         # Until its own log lists it, a member may know no peer that could tell it of its removal.
         peers = [] if components.member_id in cluster.members else self._state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
-        self._save(State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag))
+        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag)
+        if self._state.member_id or (self._force_flag and not self._state.force_flag_seen):
+            self._save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
+        else:
+            self._save_when_possible(state, first=True)
+
+    def _save_when_possible(self, state: State, first: bool = False) -> None:
+        """Store a state that Raft need not wait for. While the disk is full, keep the old file and retry."""
+        if self._closed or self._state.removed:
+            return
+        try:
+            self._save(state)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            if first:
+                self._log.warn(CALLER, "failed to update member/auto-membership; retrying", error=str(error))
+            self._loop.later(SAVE_RETRY_NS, partial(self._save_when_possible, state))
+
+    def close(self) -> None:
+        """Stop writing to the data directory."""
+        self._closed = True
 
     def removed(self) -> None:
         """Record that the cluster has removed this member."""

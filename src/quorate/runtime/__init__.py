@@ -9,5 +9,6 @@ Reading order:
 - The member: `member` connects all parts, and `handlers` its HTTP endpoints.
 - Running it: `process` with `signals` for the `etcd` command, `embedded` for a thread.
 - Child processes: `child` (supervision), `console`, `backup` (the backup agent).
-- Observability: `usage` (process metrics), `profile` (/debug/pprof), `tracing` (OpenTelemetry), `audit`.
+- Observability: `usage` (process metrics), `file_metrics` (volumes and certificates), `profile` (/debug/pprof),
+  `tracing` (OpenTelemetry), `audit`.
 """

@@ -17,7 +17,7 @@ A storage failure or corrupt state stops the member immediately, through `Member
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from importlib import import_module
 from typing import Final
@@ -38,6 +38,7 @@ from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from quorate.runtime.audit.sink import open_audit_log
 from quorate.runtime.backup import FAMILIES, PROBLEMS, BackupAgent, lacks_url
 from quorate.runtime.boot import boot, bootstrap_options
+from quorate.runtime.file_metrics import FileMetrics
 from quorate.runtime.handlers import Handlers
 from quorate.runtime.listeners import Listeners
 from quorate.runtime.log.zap import ZapLog
@@ -128,6 +129,7 @@ class Member:
             archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
             self._open.callback(archive.close)
         startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
+        self._open.callback(startup.close)
         if not startup.must_wait():
             self._start_server(options)
             return
@@ -168,6 +170,8 @@ class Member:
         services.register(self.router)
         handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
         handlers.metrics.client_requests = services.requests
+        files = self._open.enter_context(closing(FileMetrics(self.settings, self.loop)))
+        handlers.metrics.files = lambda: files.samples
         if audit is not None:
             audit.attach(components, server)
             handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)

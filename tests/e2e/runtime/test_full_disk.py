@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ import grpc
 import pytest
 
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
+from tests.e2e.cluster.harness import metric_sum
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 
@@ -148,3 +150,25 @@ def test_first_start_fails_on_full_disk_and_succeeds_after_resize(member: Member
     small.resize(4 * SEGMENT)
     member.start()
     check_no_data_loss(member, 0, 0)
+
+
+@pytest.mark.long
+def test_member_with_automatic_features_restarts_and_serves_on_a_full_disk(member: Member, small: SmallDisk) -> None:
+    """As after a migration from upstream etcd, none of the files that only Quorate writes exists yet."""
+    small.mount(SEGMENT + 10 * MEGABYTE)
+    member.data_dir = f"{small.path}/data"
+    member.start()
+    for _ in range(5):
+        member.etcdctl("put", "k", "x" * 50_000)
+    member.etcdctl("compact", "6", "--physical")  # leaves free pages in the database
+    member.stop()
+    Path(member.data_dir, "member/snap/history").unlink()
+    (small.path / "backup").mkdir()
+    small.fill_leaving(0)
+    member.flags = ["--auto-membership", "--autopilot", f"--audit-log={small.path}/audit/log"]
+    member.flags += [f"--backup-url={small.path}/backup"]
+    member.start()
+    assert member.etcdctl("put", "after", "x").stdout == "OK\n"
+    assert "failed to update member/auto-membership" in member.log_tail(50_000)
+    assert metric_sum(member, "quorate_volume_free_bytes") == 0
+    assert metric_sum(member, "quorate_volume_size_bytes") == shutil.disk_usage(small.path).total

@@ -1,0 +1,101 @@
+"""The metrics that need disk access: the space on a member's volumes, and the validity of its certificate files.
+
+A scrape must not wait for a disk, so they are measured periodically in the storage thread. A value that cannot be
+measured is left out.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from quorate.base.units import SECOND
+from quorate.http.metrics import Labels
+from quorate.interfaces import Loop
+from quorate.ops.probe.certificates import Validity, authorities
+from quorate.runtime.settings import MemberSettings
+
+INTERVAL_NS: Final = 5 * SECOND
+
+Sample = tuple[str, Labels, float]
+
+
+class FileMetrics:
+    """Keeps `samples` up to date until it is closed."""
+
+    def __init__(self, settings: MemberSettings, loop: Loop) -> None:
+        self._loop = loop
+        self._directories = {"data": settings.server.snap_dir, "wal": settings.server.wal_dir}
+        self._certificates = _certificate_files(settings)
+        self._versions: list[tuple[int, ...]] = []  # of the certificate files, when they were parsed
+        self._validities: list[Sample] = []
+        self._closed = False
+        self.samples = self._measure()
+        loop.later(INTERVAL_NS, self._refresh)
+
+    def close(self) -> None:
+        self._closed = True
+
+    def _refresh(self) -> None:
+        if not self._closed:
+            self._loop.work(self._measure, self._measured)
+
+    def _measured(self, samples: object, _error: BaseException | None) -> None:
+        self.samples = samples if isinstance(samples, list) else []
+        self._loop.later(INTERVAL_NS, self._refresh)
+
+    def _measure(self) -> list[Sample]:
+        versions = [_version(path) for path in self._certificates.values()]
+        if versions != self._versions:
+            readable = {use: path for use, path in self._certificates.items() if _version(path)}
+            self._versions, self._validities = versions, list(_validities(readable))
+        return [*_volumes(self._directories), *self._validities]
+
+
+def _volumes(directories: dict[str, str]) -> Iterator[Sample]:
+    seen = set()
+    for name, path in directories.items():
+        with suppress(OSError):
+            found = os.statvfs(path)
+            volume = os.stat(path).st_dev, found.f_blocks  # project quotas divide one device
+            if found.f_blocks and volume not in seen:  # some file systems report no size
+                seen.add(volume)
+                yield "quorate_volume_free_bytes", (("volume", name),), found.f_bavail * found.f_frsize
+                yield "quorate_volume_size_bytes", (("volume", name),), found.f_blocks * found.f_frsize
+
+
+def _certificate_files(settings: MemberSettings) -> dict[str, str]:
+    """Return the paths of the certificates in use, by label. Automatic certificates renew themselves."""
+    client, peer = settings.client_tls, settings.peer_tls
+    client_urls = [*settings.listen_client_urls, *settings.listen_client_http_urls, *settings.listen_metrics_urls]
+    files = {}
+    if any(url.is_secure for url in client_urls) and not client.self_signed:
+        files |= {"server": client.cert_file, "client-ca": client.trusted_ca_file}
+    if any(url.is_secure for url in settings.listen_peer_urls) and not peer.self_signed:
+        files |= {"peer": peer.cert_file, "peer-client": peer.client_cert_file, "peer-ca": peer.trusted_ca_file}
+    return {use: path for use, path in files.items() if path}
+
+
+def _version(path: str) -> tuple[int, ...]:
+    """Return what changes with a file's content. It is empty for a missing file, and for a pipe, which would block."""
+    with suppress(OSError):
+        file = os.stat(path)
+        if stat.S_ISREG(file.st_mode):
+            return file.st_ino, file.st_size, file.st_ctime_ns
+    return ()
+
+
+def _validities(files: dict[str, str]) -> Iterator[Sample]:
+    found = {use: Validity.of_file(path) for use, path in files.items() if not use.endswith("-ca")}
+    for use, signed in (("client-ca", ["server"]), ("peer-ca", ["peer", "peer-client"])):
+        if use in files:
+            needed = authorities(files[use], [found.get(each) for each in signed])
+            found[use] = min(needed.values(), key=lambda each: each.end, default=None)
+    for use, validity in found.items():
+        if validity is not None:
+            labels = (("certificate", use),)
+            yield "quorate_certificate_not_before_timestamp_seconds", labels, validity.begin.timestamp()
+            yield "quorate_certificate_not_after_timestamp_seconds", labels, validity.end.timestamp()
