@@ -247,7 +247,7 @@ def test_doctor_history_and_top_work_through_a_grpc_proxy(kind: str) -> None:
             found = run(*ctl, "doctor")
             assert found.stdout == (
                 f"not checked: member list: {proxy.endpoint} is a gRPC proxy; add a member to --endpoints\n"
-                f"1 endpoint, {len(CHECKS)} checks: no problems found\n"
+                f"1 endpoint, {len(CHECKS)} checks: incomplete; see what was not checked above\n"
             )
             assert found.returncode == 0
             result = json.loads(run(*ctl, "history", "a", "-w", "json").stdout)
@@ -307,3 +307,25 @@ def test_doctor_reports_an_intermediate_ca_that_expires_before_its_leaf(kind: st
     found = {each.check: each.text for each in run_checks(state)}
     assert found["client-certificate"].startswith("the intermediate CA CN=middle of this client expires on ")
     assert found["member-certificate"].startswith("the intermediate CA CN=middle of https://127.0.0.1:")
+
+
+@pytest.mark.process
+@pytest.mark.oracle
+@pytest.mark.long
+def test_doctor_names_an_expired_peer_ca_and_an_expired_client_certificate(tmp_path: Path) -> None:
+    authority, expired = Authority(tmp_path), timedelta(minutes=-1)
+    server, client = authority.issue("server", "etcd"), authority.issue("client", "client")
+    peers = Authority(tmp_path / "peers", "peers", valid=expired)
+    flags = [*peers.issue("peer", "etcd").flags("peer-"), f"--peer-trusted-ca-file={peers.cert}"]
+    with tls_cluster(["quorate"], authority, server, client, [*flags, f"--trusted-ca-file={authority.cert}"]) as made:
+        url = f"https://{made.members[0].endpoint}"
+        state = asyncio.run(
+            fetch_state(Access([url], TlsOptions(str(authority.cert), str(client.cert), str(client.key))))
+        )
+        (found,) = [each for each in run_checks(state) if each.severity == "error"]
+        assert found.text.startswith(f"the certificate of the CA in --peer-trusted-ca-file of {url} expired on ")
+        old = authority.issue("old", "client", valid=expired)
+        tls = [f"--cacert={authority.cert}", f"--cert={old.cert}", f"--key={old.key}"]
+        done = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *tls, "--command-timeout=1s", "doctor")
+    assert done.returncode == 2
+    assert "Cause: the certificate of this client expired on " in done.stderr

@@ -96,6 +96,12 @@ def with_metrics(text: str) -> Callable[[ClusterState], None]:
     return inject
 
 
+def volume(free: float, size: float) -> Callable[[ClusterState], None]:
+    return with_metrics(
+        f'quorate_volume_free_bytes{{volume="wal"}} {free}\nquorate_volume_size_bytes{{volume="wal"}} {size}'
+    )
+
+
 def slow(metric: str) -> Callable[[ClusterState], None]:
     buckets = {"0.008": 10, "0.512": 100, "1.024": 1000, "+Inf": 1000}
     lines = [f'{metric}_bucket{{le="{bound}"}} {count}' for bound, count in buckets.items()]
@@ -265,6 +271,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "no-space": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.NOSPACE)])),
     "quota": (WARNING, with_status("dbSizeQuota", 1_200_000)),
     "filling": (WARNING, at_member("growth", Growth(1 << 30, 3 * 86400.0))),
+    "volume-space": (WARNING, volume(500e6, 8e9)),
     "fragmented": (WARNING, _fragmented),
     "history": (WARNING, lambda state: setattr(state.members[1].status.header, "revision", 20_000_000)),
     "many-leases": (WARNING, fault("leases", 20_000)),
@@ -297,6 +304,65 @@ def test_a_healthy_cluster_has_no_finding() -> None:
 
 def test_every_doctor_check_is_covered_by_an_injected_fault() -> None:
     assert list(FAULTS) == [check_id(check) for check in CHECKS]
+
+
+@pytest.mark.parametrize(
+    ("free", "size", "found"),
+    [
+        (160e9, 2e12, []), (6e9, 2e12, []), (4e9, 2e12, [WARNING]), (900e6, 8e9, []), (700e6, 8e9, [WARNING]),
+        (300e6, 1e9, []), (200e6, 1e9, [WARNING]), (100e6, 2e12, [ERROR]), (0, 1e9, [ERROR]),
+    ],
+)  # fmt: skip
+def test_volume_is_low_by_its_share_within_absolute_bounds(free: float, size: float, found: list[str]) -> None:
+    state = healthy()
+    volume(free, size)(state)
+    assert [each.severity for each in run_checks(state)] == found
+
+
+@pytest.mark.parametrize(
+    ("clients", "refused_ago_s", "found"),
+    [(90, 60, [ERROR]), (10, 60, [WARNING]), (90, 3600, [WARNING]), (10, 3600, [])],
+)
+def test_refused_clients_are_reported_for_a_while(clients: int, refused_ago_s: int, found: list[str]) -> None:
+    state, name = healthy(), "quorate_client_connections"
+    refused = f"{name}_last_refusal_timestamp_seconds {NOW.timestamp() - refused_ago_s}"
+    with_metrics(f"{name} {clients}\n{name}_limit 100\n{refused}")(state)
+    assert [each.severity for each in run_checks(state)] == found
+
+
+@pytest.mark.parametrize(
+    ("inject", "outcome"),
+    [
+        (unresponsive(2, down=False), "1 warning"),
+        (at_member("metrics", None), "incomplete; see what was not checked above"),
+        (at_member("error", "x509: certificate has expired or is not yet valid: current time B is after A"), "1 error"),
+        (
+            at_member("error", "x509: certificate has expired or is not yet valid: current time A is before B"),
+            "1 warning",
+        ),
+    ],
+)
+def test_member_that_was_not_checked_prevents_no_problems_found(
+    inject: Callable[[ClusterState], None], outcome: str
+) -> None:
+    state = healthy()
+    inject(state)
+    assert as_text(state, run_checks(state)).endswith(f" checks: {outcome}\n")
+
+
+@pytest.mark.parametrize("use", ["server", "peer", "peer-client", "client-ca", "peer-ca"])
+def test_expired_certificate_in_the_metrics_is_an_error(use: str) -> None:
+    state = healthy()
+    state.members[1].certificate = None  # as on a plaintext port
+    times = {"before": NOW - 366 * DAY, "after": NOW - DAY}
+    lines = [
+        f'quorate_certificate_not_{k}_timestamp_seconds{{certificate="{use}"}} {v.timestamp()}'
+        for k, v in times.items()
+    ]
+    with_metrics("\n".join(lines))(state)
+    (found,) = run_checks(state)
+    assert (found.check, found.severity) == (f"{'authority' if 'ca' in use else 'member'}-certificate", ERROR)
+    assert found.text.endswith(" expired on 2026-05-31")
 
 
 def test_missing_peer_connections_are_not_reported_just_after_startup() -> None:
@@ -629,7 +695,7 @@ def test_running_member_without_client_urls_counts_as_started(responds: bool) ->
         state.others = [third]
     else:
         connected((1, 2), (2, 1), (1, 3), (2, 3))(state)
-    assert run_checks(state) == []
+    assert [each.text for each in run_checks(state)] == ["1 of 3 members could not be checked: member 3"]
     assert (len(state.started_voters()), state.spare_voters()) == (3, 1)
 
 

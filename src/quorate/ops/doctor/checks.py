@@ -34,6 +34,7 @@ from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
 CHECK_LOG = "check its log (`journalctl -u etcd`)"
+CONNECTIONS = "quorate_client_connections"
 SNAPSHOTS = "etcd_disk_backend_snapshot_duration_seconds"
 
 
@@ -115,7 +116,17 @@ def _quorum_effect(spare: int) -> str:
 
 
 def members_unknown(state: ClusterState) -> Found:
-    """Only learners responded, and they do not serve the member list."""
+    """Members that may be running but did not respond, or only learners did, which do not serve the member list."""
+    silent = [each.endpoint for each in state.members if each.error and not each.down and not each.has_expired()]
+    if silent := [*silent, *[f"member {each.ID:x}" for each in state.unlisted()]]:
+        text = (
+            f"{len(silent)} of {len(state.listed() or state.members)} members could not be checked: {', '.join(silent)}"
+        )
+        advice = (
+            "Add an address that works from this machine to --endpoints, and check the TLS flags and the credentials. "
+            f"If other clients fail too, {CHECK_LOG}."
+        )
+        yield WARNING, text, advice
     if state.listed() or any(member.is_proxy for member in state.answering()):
         return
     learners = f"the member list is not available, because only learners responded ({names_of(state.answering())})"
@@ -399,6 +410,23 @@ def filling(state: ClusterState) -> Found:
             yield WARNING, text, "Run `quorate du` to see what uses the space. Compact more often, or raise the quota."
 
 
+def volume_space(state: ClusterState) -> Found:
+    """Data and WAL volumes that are almost full. Upstream etcd does not report them."""
+    for member, metrics in _metrics(state):
+        free_bytes = metrics.parts("quorate_volume_free_bytes", "volume")
+        for volume, size in metrics.parts("quorate_volume_size_bytes", "volume").items():
+            free = int(free_bytes.get(volume, 0))
+            if free < min(
+                max(size * thresholds.VOLUME_SHARE, thresholds.VOLUME_MIN_BYTES), thresholds.VOLUME_MAX_BYTES
+            ):
+                text = (
+                    f"the {'WAL' if volume == 'wal' else volume} volume of {member.endpoint} has only "
+                    f"{human_bytes(free)} of {human_bytes(int(size))} free; the member exits when its files cannot grow"
+                )
+                advice = "Enlarge the volume, or delete other programs' files from it. Never delete WAL files."
+                yield ERROR if free < thresholds.VOLUME_ERROR_BYTES else WARNING, text, advice
+
+
 def fragmented(state: ClusterState) -> Found:
     """Database files that are more than half free space."""
     for member in state.answering():
@@ -517,12 +545,20 @@ def waiting(state: ClusterState) -> Found:
 
 
 def descriptors(state: ClusterState) -> Found:
-    """Members that are close to their file descriptor limit."""
+    """Members that refuse clients, or are close to their limit of client connections or file descriptors."""
+    advice = "Look for clients that leak connections, or raise the open-file limit (LimitNOFILE= in systemd)."
     for member, metrics in _metrics(state):
         used, limit = metrics.value("process_open_fds"), metrics.value("process_max_fds")
-        if limit and used > thresholds.DESCRIPTOR_SHARE * limit:
-            text = f"{member.endpoint} uses {used:.0f} of its {limit:.0f} file descriptors"
-            yield WARNING, text, "Look for clients that leak connections, or raise the limit (LimitNOFILE= in systemd)."
+        clients, allowed = metrics.value(CONNECTIONS), metrics.value(f"{CONNECTIONS}_limit")
+        load = f"{clients:.0f} of the {allowed:.0f} client connections that its {limit:.0f} file descriptors allow"
+        refused_s = metrics.value(f"{CONNECTIONS}_last_refusal_timestamp_seconds")
+        if refused_s and state.now.timestamp() + member.clock_s - refused_s < thresholds.RECENT_REFUSAL_S:
+            severity = ERROR if clients > thresholds.DESCRIPTOR_SHARE * allowed else WARNING
+            yield severity, f"{member.endpoint} has recently refused clients, and now has {load}", advice
+        elif allowed and clients > thresholds.DESCRIPTOR_SHARE * allowed:
+            yield WARNING, f"{member.endpoint} has {load}", advice
+        elif limit and used > thresholds.DESCRIPTOR_SHARE * limit:
+            yield WARNING, f"{member.endpoint} uses {used:.0f} of its {limit:.0f} file descriptors", advice
 
 
 def audit_log(state: ClusterState) -> Found:
@@ -561,8 +597,8 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     histories_differ, members_waiting,
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
-    downgrade_open, corrupt, no_space, quota, filling, fragmented, history, many_leases, hot_key, backups,
-    continuous_backup, stalled_watchers, heavy_listers,
+    downgrade_open, corrupt, no_space, quota, filling, volume_space, fragmented, history, many_leases, hot_key,
+    backups, continuous_backup, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, audit_log, slow_watchers,
     member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
 )  # fmt: skip

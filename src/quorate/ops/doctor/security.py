@@ -54,10 +54,19 @@ def _expiry(state: ClusterState, certificate: Validity | None, owner: str, advic
 
 
 def member_certificate(state: ClusterState) -> Found:
-    for member in state.answering():
-        yield from _expiry(state, member.certificate, member.endpoint)
-        if member.peer_port.certificate != member.certificate:
-            yield from _expiry(state, member.peer_port.certificate, f"the peer port of {member.endpoint}")
+    """The certificates that the members' ports present, and those that only their metrics show."""
+    for member in state.members:
+        reported = member.reported_certificates()
+        server = member.certificate or reported.get("server")
+        peer = member.peer_port.certificate or reported.get("peer")
+        found = list(_expiry(state, server, member.endpoint))
+        if member.has_expired() and (server is None or server.end > state.now):  # a CA, or the probe has failed
+            found = [(ERROR, f"a certificate or CA of {member.endpoint} has expired: {member.error}", RENEW)]
+        yield from found
+        if peer != server:
+            yield from _expiry(state, peer, f"the peer port of {member.endpoint}")
+        if reported.get("peer-client") != reported.get("peer"):
+            yield from _expiry(state, reported.get("peer-client"), f"{member.endpoint} in --peer-client-cert-file")
 
 
 def client_certificate(state: ClusterState) -> Found:
@@ -67,9 +76,17 @@ def client_certificate(state: ClusterState) -> Found:
 
 def authority_certificate(state: ClusterState) -> Found:
     """CA certificates. When one expires, every certificate that it signed becomes invalid."""
-    for name, certificate in state.authorities.items():
+    owners = {f"the CA {name}": certificate for name, certificate in state.authorities.items()}
+    for use, flag in (("client-ca", "--trusted-ca-file"), ("peer-ca", "--peer-trusted-ca-file")):
+        users: dict[Validity, list[str]] = {}
+        for member in state.answering():
+            reported = member.reported_certificates().get(use)
+            if reported is not None and (use == "peer-ca" or reported not in state.authorities.values()):
+                users.setdefault(reported, []).append(member.endpoint)
+        owners |= {f"the CA in {flag} of {', '.join(endpoints)}": each for each, endpoints in users.items()}
+    for owner, certificate in owners.items():
         advice = ADD_CA_FIRST if certificate.end - state.now > RESTART_TIME else REPLACE_TOGETHER
-        yield from _expiry(state, certificate, f"the CA {name}", advice)
+        yield from _expiry(state, certificate, owner, advice)
 
 
 def _is_exposed(url: str) -> bool:

@@ -15,6 +15,10 @@ DATA_LOSS_RELEASES = ("3.5.0", "3.5.1", "3.5.2")
 
 # Space
 QUOTA_WARNING, QUOTA_ERROR = 0.8, 0.95
+# A volume is low below this share of its size, kept within these bounds. The WAL grows by 64 MB at a time. The alert
+# rules in deploy/prometheus have the same values.
+VOLUME_SHARE, VOLUME_MIN_BYTES, VOLUME_MAX_BYTES = 0.1, 256_000_000, 5_000_000_000
+VOLUME_ERROR_BYTES = 128_000_000
 MIN_GROWTH_SAMPLE_S = 600  # a shorter observation does not support a forecast
 FORECAST_FACTOR = 24  # a forecast reaches at most this many times the observed period into the future
 FORECAST_DAYS = 7
@@ -36,6 +40,7 @@ SYNC_S, COMMIT_S, PEER_S = 0.1, 0.25, 0.25
 SLOW_APPLY_SHARE = 0.01
 PENDING_PROPOSALS = 1000
 DESCRIPTOR_SHARE = 0.8
+RECENT_REFUSAL_S = 15 * 60  # as in the alert etcdClientConnectionsRefused
 PENDING_EVENTS = 100_000
 CLOCK_S = 2.0
 

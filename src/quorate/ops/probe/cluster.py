@@ -47,7 +47,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
         requests = [measure(access, each) for each in [*state.answering(), *state.others]]
-        requests += [_probe_ports(access, state, each, compare) for each in state.answering()]
+        requests += [_probe_ports(access, state, each, compare) for each in state.members]
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
         if voters:
             requests.append(_ask_once(clients, voters, state))
@@ -63,13 +63,18 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         await compare_users(clients, state, compare)
         if compare:
             await compare_auth_metrics(access, state)
+    read_local_certificates(access, state)
+    _note_alarms(state)
+    return state
+
+
+def read_local_certificates(access: Access, state: ClusterState) -> None:
+    """Record the validity of the client certificate, and of the CAs that signed the certificates in `state`."""
     if access.tls is not None and access.tls.cert_file:
         state.client_certificate = Validity.of_file(access.tls.cert_file)
     if access.tls is not None and access.tls.ca_file:
-        shown = [one for each in state.answering() for one in (each.certificate, each.peer_port.certificate)]
+        shown = [one for each in state.members for one in (each.certificate, each.peer_port.certificate)]
         state.authorities = authorities(access.tls.ca_file, [*shown, state.client_certificate])
-    _note_alarms(state)
-    return state
 
 
 def _note_alarms(state: ClusterState) -> None:
@@ -244,9 +249,12 @@ async def _note_silent(access: Access, state: ClusterState) -> None:
 
 
 async def _probe_ports(access: Access, state: ClusterState, member: MemberState, intrusive: bool) -> None:
-    """Find out whether a member's TLS ports accept clients without a certificate, and read its peer certificate."""
-    target = access.target(member.endpoint)
-    if target.tls:
+    """Find out whether a member's TLS ports accept clients without a certificate, and read their certificates."""
+    if member.has_expired():
+        member.certificate = (await probe_tls_port(access.target(member.endpoint))).certificate
+    elif member.error:
+        return
+    elif (target := access.target(member.endpoint)).tls:
         has_certificate = access.tls is not None and bool(access.tls.cert_file)
         member.is_open = (
             (await probe_tls_port(target)).is_open if has_certificate and intrusive else not has_certificate

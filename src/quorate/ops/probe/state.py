@@ -51,6 +51,21 @@ class MemberState:
         """Return the member's own explanation if it runs but does not serve, or ""."""
         return self.error.partition(WAITING)[2]
 
+    def has_expired(self) -> bool:
+        """Return whether the connection failed because the member's certificate, or one of its CAs, has expired."""
+        return " is after " in self.error.partition("x509: certificate has expired")[2]
+
+    def reported_certificates(self) -> dict[str, Validity]:
+        """Return the certificates in the member's metrics, by their label. Upstream etcd reports none."""
+        if self.metrics is None:
+            return {}
+        begins = self.metrics.parts("quorate_certificate_not_before_timestamp_seconds", "certificate")
+        ends = self.metrics.parts("quorate_certificate_not_after_timestamp_seconds", "certificate")
+        return {
+            use: Validity(datetime.fromtimestamp(begins.get(use, 0), UTC), datetime.fromtimestamp(end, UTC))
+            for use, end in ends.items()
+        }
+
 
 @dataclass(frozen=True)
 class ArchiveListing:
@@ -121,6 +136,14 @@ class ClusterState:
         """Return the running members that cannot be queried because the member list has no client URL for them."""
         asked = {each.id for each in self.members}
         return [each for each in self.started() if not each.clientURLs and each.ID not in asked]
+
+    def is_complete(self) -> bool:
+        """Return whether the member list, and the status and metrics of every running member, could be read."""
+        return (
+            bool(self.listed())
+            and not self.unlisted()
+            and all(each.metrics and not each.error for each in self.members)
+        )
 
     def spare_voters(self) -> int:
         """Return how many more voters can fail before quorum is lost; see `quorum.spare_voters`."""

@@ -27,9 +27,10 @@ from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
+from quorate.ops.doctor.security import authority_certificate, client_certificate
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.cluster import fetch_state
-from quorate.ops.probe.state import ClusterState
+from quorate.ops.probe.cluster import fetch_state, read_local_certificates
+from quorate.ops.probe.state import ClusterState, MemberState
 
 if TYPE_CHECKING:
     from quorate.ops.backup.store import Store
@@ -44,6 +45,7 @@ TOPICS = {
     "divergence": "corrupt",
     "auth-revision": "corrupt",
     "split-brain": "clusters-differ",
+    "disk-full": "volume-space",
     "fsync": "slow-sync",
     "defrag": "fragmented",
 }
@@ -75,7 +77,7 @@ def run(context: Context) -> None:
     try:
         state = asyncio.run(fetch_state(access) if store is None else _fetch_with_archive(access, store))
     except EtcdError as error:
-        text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(error)}"
+        text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(access, error)}"
         raise ExitError(EXIT_ERRORS, text) from None
     findings = run_checks(state)
     if context.text("bundle"):
@@ -97,12 +99,20 @@ def store_of(context: Context) -> Store | None:
         raise bad_args(f"invalid --backup-url: {clean(str(error))}") from None
 
 
-def _hint(error: EtcdError) -> str:
+def _hint(access: Access, error: EtcdError) -> str:
     """Return what to try when no endpoint responds, unless the error already says so."""
     if isinstance(error, PermissionDeniedError) or "--explain" in str(error):
         return ""
+    state = ClusterState([MemberState(access.endpoints[0], error=str(error))])
+    read_local_certificates(access, state)
+    findings = run_checks(state, [client_certificate, authority_certificate])
+    if expired := [each for each in findings if " expired on " in each.text]:
+        return "".join([f"\nCause: {clean(each.text)}. See `{each.runbook}`." for each in expired])
+    if state.members[0].has_expired():
+        return "\nA certificate has expired. See `quorate doctor --explain member-certificate`."
     return (
-        "\nCheck --endpoints and the TLS flags. If the members are down, see `quorate doctor --explain members-down`."
+        "\nCheck --endpoints and the TLS flags. If the members are down, see `quorate doctor --explain members-down`. "
+        "If they run but close new connections, see `quorate doctor --explain descriptors`."
     )
 
 
@@ -141,7 +151,9 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
         [f"{n} {name}{'s' * (n > 1)}" for n, name in zip(counts, ("error", "warning"), strict=True) if n]
     )
     seen = f"{len(state.members)} {'member' if state.listed() else 'endpoint'}{'s' * (len(state.members) != 1)}"
-    lines.append(f"{seen}, {len(CHECKS)} checks: {outcome or 'no problems found'}\n")
+    if not outcome:
+        outcome = "no problems found" if state.is_complete() else "incomplete; see what was not checked above"
+    lines.append(f"{seen}, {len(CHECKS)} checks: {outcome}\n")
     return "".join(lines)
 
 

@@ -92,19 +92,25 @@ RUNBOOKS = {
         procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_BACKUP, RESTORE_SNAPSHOT, RESUME_BACKUPS),
     ),
     "members-unknown": runbook(
-        "The member list is not available",
+        "Some members could not be checked",
         meaning="""
-            Only learners responded, and a learner does not serve the member list. This is an error if the learners have
-            no peer connection. Otherwise it is a warning.
+            A member may be running, but doctor cannot connect or log in to it. Or only learners responded, and a
+            learner does not serve the member list. This is an error if those learners have no peer connection.
+            Otherwise it is a warning.
         """,
-        impact="Doctor could not check the voters. If the learners have no peer connection, the cluster may be down.",
+        impact="""
+            Doctor cannot see the problems of these members, and other clients may be unable to use them too. If the
+            learners have no peer connection, the cluster may be down.
+        """,
         confirm="""
-            - Look at the IS LEARNER column.
+            - Read the reason in doctor's `not checked:` lines. Then look at the errors and the IS LEARNER column.
               $ etcdctl endpoint status -w table
         """,
         fix="""
-            - Run doctor against the voters.
+            - Run doctor against all voters, with addresses that work from this machine.
               $ ETCDCTL_ENDPOINTS=https://etcd1:2379,https://etcd2:2379,https://etcd3:2379 quorate doctor
+            - If a member closes new connections, it may be out of file descriptors.
+              $ quorate doctor --explain descriptors
             - If no voter responds, start the voters.
               $ quorate doctor --explain members-down
         """,

@@ -109,6 +109,30 @@ RUNBOOKS = {
         """,
         procedures=(RECLAIM_SPACE,),
     ),
+    "volume-space": runbook(
+        "A member's data or WAL volume is almost full",
+        meaning=f"""
+            This is a warning if less than {limit.VOLUME_MIN_BYTES // 10**6} MB is free, or less than both
+            {limit.VOLUME_SHARE:.0%} of the volume and {limit.VOLUME_MAX_BYTES // 10**9} GB. It is an error below
+            {limit.VOLUME_ERROR_BYTES // 10**6} MB. Upstream etcd does not report its free space.
+        """,
+        impact="""
+            The member exits when its database or WAL cannot grow. If all members have volumes of the same size, they
+            exit at about the same time. The quota does not prevent this, because it limits only the database.
+        """,
+        confirm="""
+            - On the member's machine, see what uses the volume. With `--wal-dir`, check that directory too.
+              $ df -h /var/lib/etcd
+              $ du -xh /var/lib/etcd
+        """,
+        fix="""
+            - Enlarge the volume, or delete or move other files, such as logs and saved snapshots. Never delete files in
+              `member/wal`, or `member/snap/db`.
+            - If the database is large, follow "Reclaim space". Free other space first, because defragmentation writes a
+              copy of the data in use.
+        """,
+        procedures=(RECLAIM_SPACE,),
+    ),
     "fragmented": runbook(
         "A database file is mostly free space",
         meaning=f"""

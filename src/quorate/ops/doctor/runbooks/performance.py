@@ -104,12 +104,17 @@ RUNBOOKS = {
     "descriptors": runbook(
         "A member is running out of file descriptors",
         meaning=f"""
-            A member uses more than {limit.DESCRIPTOR_SHARE:.0%} of its file descriptor limit. This is a warning.
+            A member uses more than {limit.DESCRIPTOR_SHARE:.0%} of its file descriptors, or of the client connections
+            that they allow, or it has refused a client in the last {limit.RECENT_REFUSAL_S // 60} minutes. This is an
+            error if it has refused a client and is still that full. Otherwise it is a warning.
         """,
-        impact="At the limit, the member cannot accept connections or open files.",
+        impact="""
+            At the limit, new clients cannot connect, and neither can doctor. Quorate keeps descriptors for its files,
+            its peers and the metrics port, and a few for each other client port. Upstream etcd may fail to open files.
+        """,
         confirm="""
             - On the member's machine, compare the usage with the limit, and count connections by client address.
-              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^process_(open|max)_fds'
+              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^process_(open|max)_fds|^quorate_client_conn'
               $ ss -Htn 'sport = :2379' | awk '{sub(/:[0-9]+$/, "", $5); print $5}' | sort | uniq -c | sort -rn | head
         """,
         fix="""

@@ -51,15 +51,20 @@ RUNBOOKS = {
     ),
     "authority-certificate": runbook(
         "A CA certificate is expiring",
-        meaning=f"A CA in the `--cacert` file that signed a member or client certificate is expiring. {_EXPIRY}",
+        meaning=f"""
+            A CA that signed a member or client certificate is expiring. {_EXPIRY} Doctor checks the CAs in its
+            `--cacert` file, and those in `--trusted-ca-file` and `--peer-trusted-ca-file` of Quorate members. Upstream
+            etcd does not report its CAs, so append its peer CA to the `--cacert` file to have it checked.
+        """,
         impact="When the CA expires, every certificate that it signed becomes invalid at once.",
         confirm="""
-            - Print the expiry date of each CA in the file.
+            - Print the expiry date of each CA in the file. For a member's CA, use the file on that member instead.
               $ openssl crl2pkcs7 -nocrl -certfile "$ETCDCTL_CACERT" | openssl pkcs7 -print_certs -text -noout \\
                   | grep -E 'Subject:|Not After'
         """,
         fix="""
-            - Create a new CA, and append it to the trusted CA files of all members and clients.
+            - Create a new CA, and append it to the trusted CA files of all members and clients. For a peer CA, the
+              file is `peer-ca.pem`, and clients need no change.
               $ cat new-ca.pem >> /etc/etcd/ssl/ca.pem
             - If the old CA is valid for at least another hour, make the members load the file now. Quorate reloads it
               automatically. Restart upstream etcd members one at a time. If the old CA has expired or is about to, do
