@@ -71,7 +71,7 @@ def _certificate_files(settings: MemberSettings) -> dict[str, str]:
     """Return the paths of the certificates in use, by label. Automatic certificates renew themselves."""
     client, peer = settings.client_tls, settings.peer_tls
     client_urls = [*settings.listen_client_urls, *settings.listen_client_http_urls, *settings.listen_metrics_urls]
-    files = {}
+    files: dict[str, str] = {}
     if any(url.is_secure for url in client_urls) and not client.self_signed:
         files |= {"server": client.cert_file, "client-ca": client.trusted_ca_file}
     if any(url.is_secure for url in settings.listen_peer_urls) and not peer.self_signed:

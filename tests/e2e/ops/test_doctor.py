@@ -1208,7 +1208,7 @@ def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(
         assert (alone["check"], alone["advice"]) == ("members-unknown", "Add a voter to --endpoints.")
         for args in ("user add root:r", "role add root", "user grant-role root root", "user add ada:a", "auth enable"):
             made.retry(first, *args.split())
-        assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["learners", *baseline]
+        assert checks_of(doctor(first, "-w", "json", "--user=ada:a")) == ["members-unknown", "learners", *baseline]
         found = doctor(first, "-w", "json", "--user=root:r", f"--endpoints={learner.endpoint},{first.endpoint}")
         assert checks_of(found) == ["learners", *baseline]
 

@@ -117,8 +117,13 @@ def _quorum_effect(spare: int) -> str:
 
 def members_unknown(state: ClusterState) -> Found:
     """Members that may be running but did not respond, or only learners did, which do not serve the member list."""
-    silent = [each.endpoint for each in state.members if each.error and not each.down and not each.has_expired()]
-    if silent := [*silent, *[f"member {each.ID:x}" for each in state.unlisted()]]:
+    failed = [each for each in state.members if each.error and not each.down]
+    # `member_certificate` and `learners` report the others. A learner rejects every login.
+    silent = [
+        each.endpoint for each in failed if not (each.has_expired() or NOT_SUPPORTED_FOR_LEARNER.text in each.error)
+    ]
+    silent += [f"member {each.ID:x}" for each in state.unlisted()]
+    if silent:
         text = (
             f"{len(silent)} of {len(state.listed() or state.members)} members could not be checked: {', '.join(silent)}"
         )
@@ -550,7 +555,7 @@ def descriptors(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         used, limit = metrics.value("process_open_fds"), metrics.value("process_max_fds")
         clients, allowed = metrics.value(CONNECTIONS), metrics.value(f"{CONNECTIONS}_limit")
-        load = f"{clients:.0f} of the {allowed:.0f} client connections that its {limit:.0f} file descriptors allow"
+        load = f"{clients:.0f} client connections; its {limit:.0f} file descriptors allow about {allowed:.0f}"
         refused_s = metrics.value(f"{CONNECTIONS}_last_refusal_timestamp_seconds")
         if refused_s and state.now.timestamp() + member.clock_s - refused_s < thresholds.RECENT_REFUSAL_S:
             severity = ERROR if clients > thresholds.DESCRIPTOR_SHARE * allowed else WARNING
