@@ -297,13 +297,9 @@ class Server(RaftEvents):
         """Serve only what needs no Raft, because the member's files are gone. See `maintenance.lost_files`."""
         if self.raft.detached_ns or self.raft.dead:
             return
-        text = (
-            "etcdserver: this member's data directory was deleted or moved, so it accepts no writes; its open files "
-            "may be the only copy of the data: run `etcdctl snapshot save` on this member before you stop it"
-        )
-        self.log.error(_CALLER, "the member's files are gone", path=path, advice=text)
-        self.raft.detach(RpcError(errors.UNAVAILABLE, text))
-        self._fail_all(self.raft.refusal)
+        self.log.error(_CALLER, "the member's files are gone", path=path, advice=errors.FILES_GONE.text)
+        self.raft.detach()
+        self._fail_all(errors.FILES_GONE)
 
     def _maybe_stop(self) -> None:
         """Stop once no request is in flight, or the drain timeout has passed."""

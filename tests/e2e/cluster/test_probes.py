@@ -13,7 +13,7 @@ import pytest
 from quorate.client import BlockingClient, EtcdError
 from tests.e2e.cluster.harness import cluster
 from tests.e2e.cluster.test_auto_membership import automatic, remove, wait_until_ready
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import QUORATE, Member, free_port, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -95,5 +95,7 @@ def test_a_sole_voter_whose_directory_is_deleted_stays_alive_for_a_snapshot(tmp_
                 with pytest.raises(EtcdError, match="snapshot save"):
                     client.put("key", "lost")
                 client.snapshot(tmp_path / "saved.db")
+            doctor = run(*QUORATE, "doctor", f"--endpoints={member.url}", "--user=root:secret")
+            assert f"the data directory of {member.url} was deleted or moved" in doctor.stdout
         assert b"the only copy" in (tmp_path / "saved.db").read_bytes()
         assert member.stop() == -signal.SIGTERM

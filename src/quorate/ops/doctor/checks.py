@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 
 from quorate.base.units import human_bytes
-from quorate.errors import NOT_SUPPORTED_FOR_LEARNER
+from quorate.errors import FILES_GONE, NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.backup import continuous_backup, own_history, reported_progress
 from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
@@ -143,7 +143,11 @@ def members_unknown(state: ClusterState) -> Found:
 
 
 def no_leader(state: ClusterState) -> Found:
-    lost = [member for member in state.answering() if not member.status.leader]
+    detached = [member for member in state.answering() if FILES_GONE.text in member.status.errors]
+    if detached:
+        text = f"the data directory of {names_of(detached)} was deleted or moved: writes fail there"
+        yield ERROR, text, "Run `etcdctl snapshot save` there before you stop it. Its open files may be the only copy."
+    lost = [member for member in state.answering() if not member.status.leader and member not in detached]
     if lost:
         advice = "Check that a majority of the voters is running and that they can reach each other's peer URLs."
         yield ERROR, f"no leader on {names_of(lost)}: writes and linearizable reads fail there", advice

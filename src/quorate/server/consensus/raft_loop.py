@@ -72,7 +72,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import LEADER_CHANGED, STOPPED, CorruptError, RpcError
+from quorate.errors import FILES_GONE, LEADER_CHANGED, STOPPED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
 from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, ConfChange, ConfState, Entry, Message
@@ -654,10 +654,10 @@ class RaftLoop(SnapshotEvents):
     def transfer_leader(self, to: int) -> None:
         self._call_raft(lambda: self._node.transfer_leader(to))
 
-    def detach(self, refusal: RpcError) -> None:
+    def detach(self) -> None:
         """Take no further part in Raft, and refuse the requests that need it. Entries that are being applied finish."""
         self.stopping = self.halted = True
-        self.refusal = refusal
+        self.refusal = FILES_GONE
         self.detached_ns = self._loop.monotonic_ns()
         self._note_leader(0)
 

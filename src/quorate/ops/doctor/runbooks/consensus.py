@@ -119,7 +119,7 @@ RUNBOOKS = {
         "A member has no leader",
         meaning="""
             A running member reports no leader. Either the cluster has lost quorum, the member is partitioned from the
-            others, or an election is in progress. This is an error.
+            others, its data directory was deleted, or an election is in progress. This is an error.
         """,
         impact="Writes and linearizable reads fail on that member. Its serializable reads may return stale data.",
         confirm="""
@@ -127,6 +127,8 @@ RUNBOOKS = {
               $ quorate top
         """,
         fix="""
+            - If the member's data directory was deleted, do not stop the member before you have saved its data.
+              $ etcdctl snapshot save snapshot.db
             - If members are down, start them. If a majority is permanently lost, recover from quorum loss.
               $ quorate doctor --explain members-down
             - If a majority is running, follow "Test the peer network".
