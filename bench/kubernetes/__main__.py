@@ -40,17 +40,15 @@ from __future__ import annotations
 import argparse
 import math
 import os
-import platform
 import sys
 import textwrap
-import time
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 
 from bench.kubernetes import rows
 from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
-from bench.kubernetes.results import Results, cpu_model
+from bench.kubernetes.results import Results, describe_machine
 from bench.kubernetes.tables import Terminal
 from tests.support.oracle import has_upstream, quorate_command
 
@@ -112,10 +110,7 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     """Measure the selected rows, and return whether all succeeded. A failure ends only its own group of rows."""
     options = rows.Options(args.rounds, args.scale, args.keys, args.growth_keys, args.growth_rounds)
     about = {
-        "date": time.strftime("%FT%TZ", time.gmtime()),
-        "platform": platform.platform(),
-        "cpu": cpu_model(),
-        "cores": len(os.sched_getaffinity(0)),
+        **describe_machine(),
         "quorate": " ".join(quorate_command()),
         "options": {name: value for name, value in vars(args).items() if name != "json"},
     }

@@ -7,7 +7,9 @@
 //	"stop"      only for the workloads that run until they are stopped; they reply {} to "start"
 //
 // The steps are separate so that the driver can exclude the preparation from the servers' CPU time.
-// A wrong or missing response ends the process with status 1.
+// A wrong or missing response ends the process with status 1. Only `endure` counts failed requests and continues.
+//
+// For `python -m bench.adverse`, a process of this program also slows down disks (disk.go) and peers (link.go).
 package main
 
 import (
@@ -33,9 +35,14 @@ type request struct {
 	Count    int    `json:"count"`
 	First    int    `json:"first"` // bulk and insert: the number of the first key
 	Keys     int    `json:"keys"`  // bulk, insert and verify: the number of distinct keys
-	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access
+	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access; disk and pause: the socket
 
 	WriteEndpoint string `json:"write_endpoint"` // event and progress: the watch is on Endpoint, and the writes go here
+
+	Rate           int    `json:"rate"`             // endure: the most requests per second, or 0 for no limit
+	Listen         string `json:"listen"`           // link: the address that is forwarded to Endpoint
+	DelayMs        int    `json:"delay_ms"`         // disk: of each fsync; link: in each direction; pause: its length
+	BytesPerSecond int    `json:"bytes_per_second"` // link: of each connection, or 0 for no limit
 }
 
 // job is a prepared workload. The workers share its calls.
@@ -138,7 +145,11 @@ func main() {
 	flag.IntVar(&size.podMin, "pod-min", 1024, "minimum size of a pod's value")
 	flag.IntVar(&size.podMax, "pod-max", 4096, "maximum size of a pod's value")
 	flag.IntVar(&size.put, "put-size", 256, "size of a plain put's value")
+	diskSocket := flag.String("on-disk", "", "execute the arguments, with the fsyncs of the disk that has this socket")
 	flag.Parse()
+	if *diskSocket != "" {
+		execOnDisk(*diskSocket, flag.Args())
+	}
 	debug.SetGCPercent(800) // the generator shares the cores with the servers
 
 	secure := mutualTLS(*caFile, *certFile, *keyFile)
@@ -156,6 +167,14 @@ func main() {
 		switch r.Workload {
 		case "probe":
 			probe(store.dial(r.Endpoint))
+		case "endure":
+			endure(store.session(ctx, r))
+		case "disk":
+			serveDisk(r)
+		case "pause":
+			pauseDisk(r)
+		case "link":
+			serveLink(r)
 		case "echo":
 			serveEcho(secure, r, record)
 		case "round-trip":

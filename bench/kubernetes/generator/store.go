@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -57,7 +58,7 @@ func newStore(secure *tls.Config, pods int, size sizes) *store {
 
 func (s *store) dial(endpoint string) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
-		Endpoints: []string{endpoint}, TLS: s.secure, Logger: zap.NewNop(),
+		Endpoints: strings.Split(endpoint, ","), TLS: s.secure, Logger: zap.NewNop(),
 		DialTimeout: time.Minute, DialKeepAliveTime: 30 * time.Second, DialKeepAliveTimeout: time.Minute,
 	})
 	failOn(err, "create a client")
@@ -84,7 +85,7 @@ func currentRevision(client *clientv3.Client) int64 {
 	return response.Header.Revision
 }
 
-// session is one workload's access to one member.
+// session is one workload's access to one member, or to several whose endpoints are separated by commas.
 type session struct {
 	*store
 	request
@@ -108,17 +109,22 @@ func (s *session) ownPod(worker int) int {
 	return worker + s.InFlight*rand.IntN(len(s.pods)/s.InFlight)
 }
 
-// compareAndPut is Kubernetes' transaction: a create if `expected` is 0, and otherwise an update.
-func (s *session) compareAndPut(worker int, key, value string, expected int64, options ...clientv3.OpOption) int64 {
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
+// txn is Kubernetes' transaction: a create if `expected` is 0, and otherwise an update.
+func (s *session) txn(ctx context.Context, worker int, key, value string, expected int64, options ...clientv3.OpOption) clientv3.Txn {
 	txn := s.client(worker).Txn(ctx).
 		If(clientv3.Compare(clientv3.ModRevision(key), "=", expected)).
 		Then(clientv3.OpPut(key, value, options...))
 	if expected > 0 {
 		txn = txn.Else(clientv3.OpGet(key))
 	}
-	response, err := txn.Commit()
+	return txn
+}
+
+// compareAndPut commits that transaction, which must succeed.
+func (s *session) compareAndPut(worker int, key, value string, expected int64, options ...clientv3.OpOption) int64 {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	response, err := s.txn(ctx, worker, key, value, expected, options...).Commit()
 	failOn(err, "commit a transaction")
 	if !response.Succeeded || response.Header.Revision <= expected {
 		fail("transaction on %s at mod_revision %d returned %v", key, expected, response)
@@ -126,8 +132,16 @@ func (s *session) compareAndPut(worker int, key, value string, expected int64, o
 	return response.Header.Revision
 }
 
+func (s *store) podValue() string {
+	return s.value(s.size.podMin + rand.IntN(s.size.podMax-s.size.podMin+1))
+}
+
+func (s *store) eventKey(n int) string {
+	return fmt.Sprintf("/registry/events/namespace-%03d/event.%x", n%namespaces, s.unique.Add(1))
+}
+
 func (s *session) writePod(worker, n int) {
-	value := s.value(s.size.podMin + rand.IntN(s.size.podMax-s.size.podMin+1))
+	value := s.podValue()
 	s.pods[n] = pod{s.compareAndPut(worker, podKey(n), value, s.pods[n].revision), value}
 }
 

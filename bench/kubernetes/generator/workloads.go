@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"sync/atomic"
 
@@ -96,8 +95,7 @@ func mixed(s *session) job {
 		case n%20 < 17:
 			s.readPod(worker, s.ownPod(worker))
 		default:
-			key := fmt.Sprintf("/registry/events/namespace-%03d/event.%x", n%namespaces, s.unique.Add(1))
-			s.compareAndPut(worker, key, s.value(eventSize), 0, clientv3.WithLease(clientv3.LeaseID(lease.Load())))
+			s.compareAndPut(worker, s.eventKey(n), s.value(eventSize), 0, clientv3.WithLease(clientv3.LeaseID(lease.Load())))
 		}
 	}
 	return job{s.Count, call, func() int { wait(int(updates.Load())); return s.Count }}
