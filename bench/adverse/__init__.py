@@ -1,0 +1,1 @@
+"""Quorate and upstream etcd on slow disks, in small containers and on slow networks (`make bench-adverse`)."""
