@@ -163,6 +163,9 @@ bench-kubernetes: build .venv/.dev $(ETCD) ## Compare on Kubernetes' workload; A
 bench-large: build .venv/.dev $(ETCD) ## Compare operations on a database of 8 GB; ARGS=--help lists the options
 	$(MODULE) bench.large_database $(ARGS)
 
+bench-adverse: build .venv/.dev $(ETCD) ## Compare on slow disks and in small containers; needs root. ARGS=--short runs one round
+	$(MODULE) bench.adverse $(ARGS)
+
 bench-failover: build .venv/.dev $(ETCD) ## Measure how long writes stop when the leader is killed: ROUNDS=n
 	for kind in quorate upstream; do for members in 3 5; do \
 	$(MODULE) tests.e2e.cluster.failover \
