@@ -7,8 +7,8 @@ Events are appended in blocks. When a block is full, its keys are also sorted:
     deleted          [ a           ]  [ x           ]
 
 A full block is counted by binary search. Only the last block and the block that contains the revision are scanned key
-by key. Long keys fill a block sooner, and the oldest blocks are dropped when the keys exceed `count_log_bytes`,
-because the log may hold the last reference to them.
+by key. The log may hold the last reference to a key. So long keys fill a block sooner, and the oldest blocks are
+dropped when they are compacted, or when the keys exceed `count_log_bytes`.
 """
 
 from __future__ import annotations
@@ -82,13 +82,21 @@ class KeyCountLog:
             self._blocks.append(block)
             self._firsts.append(event)
             while len(self._blocks) > self._kept or self._bytes > thresholds().count_log_bytes:
-                self.since = self._blocks[0].events[-1] >> 1
-                self._bytes -= self._blocks[0].size
-                del self._blocks[0]
-                del self._firsts[0]
+                self._drop_oldest()
         block.events.append(event)
         block.keys.append(key)
         block.size += len(key)
+
+    def compact(self, rev: int) -> None:
+        """Drop the oldest block if it has no event after `rev`. One block per call keeps a compaction's steps short."""
+        if len(self._firsts) > 1 and self._firsts[1] >> 1 <= rev:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        self.since = self._blocks[0].events[-1] >> 1
+        self._bytes -= self._blocks[0].size
+        del self._blocks[0]
+        del self._firsts[0]
 
     def looks(self, rev: int) -> int:
         """Return how many keys and full blocks `net_creates` has to examine."""

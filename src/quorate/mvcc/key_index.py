@@ -18,7 +18,7 @@ entries (a History only when interpreted) nor the containers of keys (see `untra
 
 Live keys, and deleted keys that still have history, are kept in two sorted sets. At the current revision, a count is a
 difference of ranks and a page is a slice. At an older revision R, a page scans both sets until it is full, and a count
-is the current count corrected by the creates and deletes in the range since R. `key_count_log` holds about 131,000
+is the current count corrected by the creates and deletes in the range since R. `key_count_log` holds up to 131,000
 recent ones, which keeps the later pages of a list as cheap as the first. If that log does not reach back to R, the
 range is scanned.
 """
@@ -261,8 +261,9 @@ class KeyIndex:
         """Drop the key's revisions that no read at `rev` or later needs.
 
         Of the revisions with main <= rev, the latest is kept if it is a put. So is everything from a tombstone exactly
-        at rev on, which a watch needs. Does nothing if the key is already compacted or does not exist.
+        at rev on, which a watch needs. The key may be compacted already, or may not exist.
         """
+        self.key_count_log.compact(rev)
         shard = self.entries.shard(key)
         entry = shard.get(key)
         if entry is None or isinstance(entry, int):

@@ -291,23 +291,42 @@ def test_value_cache_never_returns_a_stale_record() -> None:
             assert found is None or found == current[known]
 
 
-def test_deleted_and_compacted_long_keys_use_bounded_memory() -> None:
-    index = KeyIndex()
+def test_key_count_log_of_long_keys_uses_bounded_memory() -> None:
+    log = KeyIndex().key_count_log
     tracemalloc.start()
     try:
         for number in range(100):
             key = b"%03d" % number + bytes(1_000_000)
-            index.put(key, 2 * number + 2, 0)
-            index.tombstone(key, 2 * number + 3, 0)
-            index.compact(key, 2 * number + 4)
+            log.add(key, (2 * number + 2) * 2 + 1)
+            log.add(key, (2 * number + 3) * 2)
         held, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert not index.entries
     assert held < 40_000_000
+    for rev in range(log.since, 202):
+        assert log.net_creates(b"", b"", rev) == (0 if rev % 2 else -1)
+    assert 0 < log.since < 190
+
+
+def test_compaction_frees_deleted_keys_and_keeps_the_counts_of_later_revisions() -> None:
+    index = KeyIndex()
+    index.key_count_log = KeyCountLog(1000, 4)
+    tracemalloc.start()
+    try:
+        keys = [b"%03d" % number + bytes(10_000) for number in range(100)]
+        for number, key in enumerate(keys):
+            index.put(key, 2 * number + 2, 0)
+            index.tombstone(key, 2 * number + 3, 0)
+        while keys:
+            index.compact(keys.pop(), 190)
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(index.entries) == 6
+    assert held < 200_000  # of 1 MB
+    assert index.key_count_log.since <= 190
     for rev in range(index.key_count_log.since, 202):
         assert index.key_count_log.net_creates(b"", b"", rev) == (0 if rev % 2 else -1)
-    assert 0 < index.key_count_log.since < 190
 
 
 def test_key_history_preserves_63_bit_revisions_through_puts_and_compactions() -> None:
