@@ -482,6 +482,20 @@ def test_watches_created_in_quick_succession_share_history_scans() -> None:
     assert member.backend.rows_read - before < 5 * 500
 
 
+def test_cached_batches_of_compacted_revisions_are_dropped() -> None:
+    member = Member()
+    sink, stream = start(member)
+    for number in range(20):
+        member.store.put(b"%d" % number, b"", 0, False)
+        if number == 19:
+            member.store.compact(19, None)
+            member.loop.run()
+        watch(stream, b"%d" % number, rev=number + 2)
+        member.loop.run()
+        assert len(sink.seen(number)) == 1
+    assert [batch.first for batch in member.hub.batches._batches.values()] == [19, 20, 21]
+
+
 @pytest.mark.parametrize("step", [-1, 0, 1])
 def test_many_unsynced_watchers_catch_up_quickly_with_few_scans(step: int) -> None:
     """The watchers' start revisions are descending, equal or ascending, depending on the sign of `step`."""

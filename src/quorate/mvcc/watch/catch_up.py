@@ -293,7 +293,10 @@ class Batches:
             return
         self._cached[identity] = size = _ENTRY_BYTES + len(identity[0]) + len(identity[1]) + batch.allocation.size
         self._cached_bytes += size
-        while self._cached_bytes > min(thresholds().watch_cache_bytes, self._budgets.unsent.limit // 2):
-            oldest, size = self._cached.popitem(last=False)
-            self._cached_bytes -= size
+        limit = min(thresholds().watch_cache_bytes, self._budgets.unsent.limit // 2)
+        while self._cached:
+            oldest = next(iter(self._cached))
+            if self._cached_bytes <= limit and self._batches[oldest].first >= self._history.pins.deleted_rev:
+                break  # it fits, and a watcher can still ask for it
+            self._cached_bytes -= self._cached.pop(oldest)
             del self._batches[oldest]
