@@ -12,11 +12,11 @@ from quorate.client import ops
 from quorate.errors import LEASE_NOT_FOUND, REQUEST_TOO_LARGE
 from quorate.gateway.websocket import _TunneledRequest
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.audit_pb2 import AuditSearchRequest
+from quorate.proto.audit_pb2 import AuditOrigin, AuditSearchRequest
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
 from quorate.runtime.audit.search import search
 from quorate.server.audit.lines import Clock
-from quorate.server.audit.origin import Origin
+from quorate.server.audit.origin import Origin, Origins
 from quorate.server.audit.rules import is_selected, parse_rules, rule_warnings
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.config import ServerConfig
@@ -38,6 +38,19 @@ ODD = [
 @pytest.fixture
 def node(tmp_path: Path) -> Audited:
     return Audited(tmp_path / "audit.log", config=ServerConfig(write_part_keys=3))
+
+
+def test_origins_are_cached_but_those_of_closed_connections_are_not_kept(node: Audited) -> None:
+    proposer, follower = Origins(node.loop, 1), Origins(node.loop, 2)
+    for port in range(600):
+        node.loop.now_ns += SECOND
+        address = f"10.0.0.1:{port}"
+        origin = proposer.of_call(Call(address))
+        encoded = AuditOrigin(member=1, client=address.encode()).SerializeToString()
+        assert follower.of_header(encoded).who("u") == origin.who("u")
+        assert follower.of_header(encoded) is follower.of_header(encoded)
+        assert proposer.of_call(Call(f"10.0.0.1:{port}")) is origin
+        assert max(len(proposer._by_address), len(follower._by_header)) <= 60
 
 
 def test_put_record_identifies_the_client_and_omits_the_value(node: Audited) -> None:

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
 from quorate.base.protowire import bytes_field, message_field, varint_field
-from quorate.base.units import MILLISECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.interfaces import Completion, Loop
 from quorate.proto.audit_pb2 import AuditOrigin
 from quorate.server.audit.lines import text_field
@@ -22,6 +22,7 @@ _HEADER_FIELD: Final = 100
 _ORIGIN_FIELD: Final = 2001
 _TIME_FIELD: Final = 2002
 _CACHED_MAX: Final = 16_384  # origins
+_CACHED_NS: Final = 60 * SECOND
 _CERT_MAX: Final = 256  # characters; X.509 allows 64
 
 
@@ -70,7 +71,7 @@ def _encode(text: str) -> bytes:
 
 
 class Origins:
-    """Finds the origins of calls and entries. Each is encoded once per connection."""
+    """Finds the origins of calls and entries. They are cached, so that few requests have to encode one."""
 
     def __init__(self, loop: Loop, member_id: int) -> None:
         self.unknown = Origin(0, "", None, False)
@@ -84,6 +85,7 @@ class Origins:
         self._last: Origin | None = None
         self._by_header: dict[bytes, Origin] = {}
         self._valid_until_ns = -(1 << 60)
+        self._cached_until_ns = -(1 << 60)
 
     def update_time(self, monotonic_ns: int) -> None:
         """Bring `unix_ms` and `time_header` up to date. The wall clock is read at most once per millisecond."""
@@ -105,8 +107,7 @@ class Origins:
             cert = call.gateway_cert
         origin = self._last if address is self._last_address else self._by_address.get(address)
         if origin is None or (origin.cert is not cert and origin.cert != cert):
-            if len(self._by_address) >= _CACHED_MAX:
-                self._by_address = {}
+            self._expire(len(self._by_address))
             origin = self._by_address[address] = Origin(self._member_id, address, cert, False)
         self._last_address, self._last = address, origin
         return origin
@@ -120,7 +121,14 @@ class Origins:
                 client, cert = found.client.decode(), found.cert.decode("utf-8", "surrogatepass")
             except (DecodeError, UnicodeDecodeError):
                 return self.unknown
-            if len(self._by_header) >= _CACHED_MAX:
-                self._by_header = {}
+            self._expire(len(self._by_header))
             origin = self._by_header[encoded] = Origin(found.member, client, cert, found.internal)
         return origin
+
+    def _expire(self, cached: int) -> None:
+        """Empty the caches if one is full or if they are old, because nothing reports that a connection has closed."""
+        now_ns = self._loop.monotonic_ns()
+        if cached >= _CACHED_MAX or now_ns >= self._cached_until_ns:
+            self._cached_until_ns = now_ns + _CACHED_NS
+            self._by_address = {}
+            self._by_header = {}
