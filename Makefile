@@ -119,6 +119,9 @@ fuzz: build .venv/.dev ## Feed random inputs to every parser: MINUTES=n, TARGETS
 mutation: build .venv/.dev ## Check that the tests find known bugs: NAMES="name ..."
 	$(BIN)/python -m tests.mutation $(NAMES)
 
+soak: build .venv/.dev ## Check that memory, descriptors and threads stay level over 10 million requests; needs Go
+	$(MODULE) bench.soak $(ARGS)
+
 client-churn: build .venv/.dev ## Check that a client's reconnects leak nothing: CHURN=n, QUORATE_SEED=n
 	QUORATE_CHURN=$(or $(CHURN),100000) $(BIN)/python -m pytest -s -o faulthandler_timeout=0 tests/e2e/client/test_churn.py
 
