@@ -6,6 +6,8 @@
 
 Entries are contiguous. Only the term of the entry at `offset` is kept, so that an append after it can be checked. The
 snapshot covers the compacted entries. Its index may be anywhere in [offset, last].
+
+After a start under a memory limit, some entries may be an `UnloadedEntry`. They never leave this module.
 """
 
 from __future__ import annotations
@@ -46,6 +48,14 @@ def limited(entries: list[Entry], start: int, stop: int, max_size: int) -> list[
     return entries[start:stop]
 
 
+class UnloadedEntry(Entry):
+    """A normal entry whose data was left in the WAL."""
+
+    def load(self) -> Entry:
+        """Read the complete entry. Raises CorruptError and OSError."""
+        raise NotImplementedError
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryStorage:
     """The durable log of one member. Entries must be on disk before they are reported to Raft as stored."""
@@ -60,6 +70,8 @@ class MemoryStorage:
         """Total data size of all entries ever appended."""
         self.held_bytes: int = 0
         """Data size of the entries currently held."""
+        self.unloaded_index: int = 0
+        """No later entry is an `UnloadedEntry`."""
 
     def hard_state(self) -> HardState:
         """Return what `set_hard_state` stored last."""
@@ -95,7 +107,23 @@ class MemoryStorage:
         if low <= self._offset:
             raise CompactedError
         assert high <= self.last_index() + 1, f"entries' hi({high}) is out of bound lastindex({self.last_index()})"
+        if low <= self.unloaded_index:
+            return self._load(low - self._offset - 1, high - self._offset - 1, max_size)
         return limited(self._entries, low - self._offset - 1, high - self._offset - 1, max_size)
+
+    def _load(self, start: int, stop: int, max_size: int) -> list[Entry]:
+        """Like `limited`, but read unloaded entries from the WAL. Their data is not kept."""
+        entries: list[Entry] = []
+        size = 0
+        for place in range(start, stop):
+            entry = self._entries[place]
+            if isinstance(entry, UnloadedEntry):
+                entry = entry.load()
+            size += entry_size(entry)
+            if size > max_size and entries:
+                break
+            entries.append(entry)
+        return entries
 
     def last_beyond(self, index: int, size: int) -> int:
         """Return the last entry to drop so that the data of the remaining ones up to `index` fits in `size` bytes."""
@@ -131,6 +159,8 @@ class MemoryStorage:
             if data is not None:
                 self.appended_bytes += len(data)
                 self.held_bytes += len(data)
+            elif isinstance(entry, UnloadedEntry):
+                self.unloaded_index = entry.index
 
     def create_snapshot(self, index: int, conf_state: ConfState | None, data: bytes | None) -> Snapshot:
         """Store and return the snapshot at `index`. Without `conf_state`, the previous configuration is kept.
@@ -153,7 +183,7 @@ class MemoryStorage:
         self._offset = snapshot.index
         self._offset_term = snapshot.term
         self._entries = []
-        self.held_bytes = 0
+        self.held_bytes = self.unloaded_index = 0
 
     def compact(self, index: int) -> None:
         """Drop the entries up to and including `index`, in time linear in the log's length. Raises CompactedError."""

@@ -32,7 +32,7 @@ from quorate.base.histogram import DISK_SECONDS, Histogram
 from quorate.base.units import SECOND
 from quorate.errors import CorruptError, storage_error
 from quorate.interfaces import LOCK_OFD, Disk, File, Log
-from quorate.raft.types import Entry, HardState
+from quorate.raft.types import NO_LIMIT, Entry, HardState
 from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
 from quorate.storage.wal_record import (
@@ -140,12 +140,19 @@ class Wal:
 
     @staticmethod
     def open(
-        disk: Disk, path: str, start: WalSnapshot, log: Log, options: WalOptions | None = None
+        disk: Disk,
+        path: str,
+        start: WalSnapshot,
+        log: Log,
+        options: WalOptions | None = None,
+        load_bytes: int = NO_LIMIT,
     ) -> tuple[Wal, WalContents]:
         """Read the WAL from the snapshot `start`, and prepare to append after its last valid record.
 
         A torn tail is truncated, and a copy of the original segment is kept as `.broken`. Raises CorruptError for
         corruption, BlockingIOError if another process has the WAL open, and OSError.
+
+        Entries beyond `load_bytes` are read from their segments when they are needed, until those are released.
         """
         names = select_segments(list_segments(disk, path, log), path, start.index)
         wal = Wal(disk, path, b"", log, WalOptions() if options is None else options)
@@ -158,7 +165,7 @@ class Wal:
                 if not segment.inherit(LOCK_OFD):
                     raise _locked(segment)
             reader = RecordReader(wal._segments)
-            contents, last_index, torn = read_log(reader, path, start)
+            contents, last_index, torn = read_log(reader, path, start, load_bytes)
             if torn:
                 wal._repair(reader.valid)
             wal._resume(reader, contents, last_index)

@@ -32,7 +32,8 @@ from quorate.base.protowire import FieldScanner, read_varint
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, Log
 from quorate.raft.codec import decode_entry
-from quorate.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, Entry, HardState
+from quorate.raft.storage import UnloadedEntry
+from quorate.raft.types import ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL, NO_LIMIT, Entry, HardState
 from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_record import (
     CRC,
@@ -64,6 +65,46 @@ class WalContents:
         self.entries: list[Entry] = entries
 
 
+class _EntryInFile(UnloadedEntry):
+    """An entry whose record is the `length` bytes at `offset`. The segment must stay open while the entry is needed."""
+
+    def __init__(self, entry: Entry, file: File, offset: int, length: int, crc: int) -> None:
+        """`crc` is the running checksum before the record."""
+        super().__init__(entry.type, entry.term, entry.index, None)
+        self._file: File = file
+        self._offset: int = offset
+        self._length: int = length
+        self._crc: int = crc
+
+    def load(self) -> Entry:
+        """Read the record again, and verify its checksum."""
+        kind, crc, data = _record_fields(self._file.read_at(self._length, self._offset + FRAME_BYTES))
+        if kind != ENTRY or crc != _extend(self._crc, data):
+            raise CorruptError(self._file.path, self._offset, f"wal: entry {self.index} has changed since the start")
+        return decode_entry(data)
+
+
+def _record_fields(record: bytes) -> tuple[int, int, bytes]:
+    """Return a record's type, checksum and data. The type is END if the record is malformed."""
+    kind = 0
+    crc = 0
+    data = b""
+    fields = FieldScanner(record)
+    try:
+        while fields.next():
+            if fields.number == 1:
+                kind = fields.unsigned()
+            elif fields.number == 2:
+                crc = fields.unsigned()
+            elif fields.number == 3:
+                data = fields.content()
+            else:
+                return END, 0, b""
+    except ValueError:
+        return END, 0, b""
+    return kind, crc, data
+
+
 class RecordReader:
     """Reads the records of consecutive segments.
 
@@ -80,6 +121,8 @@ class RecordReader:
         self.valid: int = 0
         self.synced: int = 0
         self._state: int = -1  # the offset of the first hard state after the last entry
+        self._length: int = 0  # of the current record
+        self._crc_before: int = 0
         self._files: list[File] = files
         self._number: int = -1
         self._size: int = 0
@@ -158,22 +201,9 @@ class RecordReader:
 
     def _decode(self, record: bytes) -> int:
         # For a valid record, set `data` and `crc` and return its type. Otherwise return END.
-        kind = 0
-        crc = 0
-        data = b""
-        fields = FieldScanner(record)
-        try:
-            while fields.next():
-                if fields.number == 1:
-                    kind = fields.unsigned()
-                elif fields.number == 2:
-                    crc = fields.unsigned()
-                elif fields.number == 3:
-                    data = fields.content()
-                else:
-                    return END
-        except ValueError:
-            return END
+        kind, crc, data = _record_fields(record)
+        self._length = len(record)
+        self._crc_before = self.crc
         if kind == CRC:
             # The first segment that is read may start anywhere in the checksum chain.
             if data or (crc != self.crc and not (self._number == 0 and self._fresh)):
@@ -186,6 +216,10 @@ class RecordReader:
             self.crc = extended
         self.data = data
         return kind
+
+    def unloaded(self, entry: Entry) -> Entry:
+        """Return the entry of the current record without its data."""
+        return _EntryInFile(entry, self._files[self._number], self.offset, self._length, self._crc_before)
 
     def _check_after_end(self, offset: int) -> None:
         if proves_corruption(self._files[self._number].read_at(WINDOW_BYTES, offset)):
@@ -246,7 +280,7 @@ class _Replay:
     effect, the log continues at or below its index.
     """
 
-    def __init__(self, reader: RecordReader, start: WalSnapshot) -> None:
+    def __init__(self, reader: RecordReader, start: WalSnapshot, load_bytes: int) -> None:
         self.metadata: bytes | None = None
         self.state: HardState = HardState()
         self.entries: list[Entry] = []
@@ -258,6 +292,7 @@ class _Replay:
         self._start_term: int = 0  # the term of the WAL's own entry at the start index; 0 if unknown
         self._replaced: int = 0  # the index of a later snapshot that discards this log if it took effect
         self._top_term: int = 0
+        self._load_bytes: int = load_bytes  # how much more data may be kept in memory
 
     def take(self, kind: int) -> None:
         """Process the reader's current record."""
@@ -299,7 +334,9 @@ class _Replay:
                 )
             if place < len(self.entries):
                 del self.entries[place:]
-            self.entries.append(entry)
+            self._load_bytes -= len(entry.data or b"")
+            unload = self._load_bytes < 0 and entry.type == ENTRY_NORMAL and bool(entry.data)
+            self.entries.append(self._reader.unloaded(entry) if unload else entry)
         if entry.index > self.last_index:
             self.last_index = entry.index
         if entry.term > self._top_term:
@@ -365,12 +402,15 @@ def _decode_state(data: bytes) -> HardState:
     return state
 
 
-def read_log(reader: RecordReader, directory: str, start: WalSnapshot) -> tuple[WalContents, int, bool]:
+def read_log(
+    reader: RecordReader, directory: str, start: WalSnapshot, load_bytes: int = NO_LIMIT
+) -> tuple[WalContents, int, bool]:
     """Read all records. Raises CorruptError.
 
-    Return the contents after `start`, the highest index of any record, and whether the tail is torn.
+    Return the contents after `start`, the highest index of any record, and whether the tail is torn. After `load_bytes`
+    of data, each normal entry is an `UnloadedEntry`.
     """
-    replay = _Replay(reader, start)
+    replay = _Replay(reader, start, load_bytes)
     kind = reader.next()
     while kind > END:
         replay.take(kind)

@@ -47,7 +47,7 @@ from quorate.raft.core import Config
 from quorate.raft.logger import ERROR, INFO, WARN, Logger
 from quorate.raft.node import RawNode
 from quorate.raft.storage import MemoryStorage
-from quorate.raft.types import ConfState, Entry, HardState, Snapshot
+from quorate.raft.types import NO_LIMIT, ConfState, Entry, HardState, Snapshot
 from quorate.sched.thresholds import thresholds
 from quorate.server.boot.corruption_check import check_history
 from quorate.server.boot.dirs import make_path_durable, refuse_half_restored, touch_directory
@@ -95,6 +95,9 @@ from quorate.storage.wal_record import WalSnapshot
 FILLED_ENTRIES_MAX: Final = 100_000
 
 PROPOSING_MEMBERS: Final = 7  # the largest recommended cluster
+# Under a memory limit, a start loads this multiple of `raft_log_bytes`, and leaves the rest in the WAL until it is
+# needed. A WAL has more if it was written by etcd, under a higher limit, or while entries could not be applied.
+LOADED_LOGS: Final = 2
 
 _CALLER: Final = "etcdserver/bootstrap.go"
 _RESTORE_ADVICE: Final = "Restore the database with `etcdutl snapshot restore --skip-hash-check`"
@@ -308,7 +311,8 @@ class Bootstrap:
             if index < snapshot.index:
                 index = self._adopt_received(snapshot, index)
         start = WalSnapshot() if snapshot is None else WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
-        self.wal, contents = Wal.open(self.disk, config.wal_dir, start, self.log, self._wal_options())
+        load_bytes = LOADED_LOGS * config.raft_log_bytes if config.memory_bytes else NO_LIMIT
+        self.wal, contents = Wal.open(self.disk, config.wal_dir, start, self.log, self._wal_options(), load_bytes)
         self._opened.callback(self.wal.close)
         Purge(self.loop, self.disk, config.wal_dir, ".wal", config.max_wals, self.log).purge_now()
         local_id, cluster_id = read_metadata(contents.metadata, config.wal_dir)

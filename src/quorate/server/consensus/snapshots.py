@@ -313,6 +313,8 @@ class Snapshots:
     # -- Old files
 
     def _release_wal(self, index: int) -> None:
+        if self._storage.unloaded_index >= self._storage.first_index():
+            index = min(index, self._storage.first_index())  # the data of these entries is only in the WAL
         self._releasing += 1
         self._loop.work(partial(self._wal.release_to, index), self._released)
 
