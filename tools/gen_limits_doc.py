@@ -21,6 +21,7 @@ from quorate.runtime.mapping import RESERVED_BYTES  # noqa: E402
 from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
 from quorate.sched.thresholds import thresholds  # noqa: E402
+from quorate.server.boot.bootstrap import LOADED_LOGS  # noqa: E402
 from quorate.server.consensus.snapshots import DATABASE_SHARES, HELD_LOGS  # noqa: E402
 from quorate.server.shared.config import ServerConfig  # noqa: E402
 from quorate.server.shared.entry import MAX_TXN_LEVELS  # noqa: E402
@@ -132,7 +133,8 @@ def budgets() -> list[str]:
             {size(BUDGETS.total())}, or less under a [memory limit](#choosing-a-container-memory-limit). The flag's
             minimum is {size(limits.MIN_TOTAL_BYTES)}. Any other total scales all budgets in
             proportion. `--max-response-memory-bytes` sets the size of `responses` before that scaling. Memory is
-            allocated only when clients need it."""),
+            allocated only when clients need it. Under a memory limit, three budgets can
+            [borrow more](#the-shared-pool)."""),
         table(
             ("Budget", "Size", "Holds", "Share of one client", "When it is exhausted"),
             *[(f"`{budget.name}`", mib(budget.limit), *details[budget.name]) for budget in BUDGETS.all],
@@ -159,6 +161,36 @@ def shares(memory_bytes: int) -> tuple[str, ...]:
     return (size(memory_bytes) if memory_bytes else "No limit", *map(size, sizes))
 
 
+def pool() -> list[str]:
+    example = ServerConfig(memory_bytes=256 * MIB).budgets()
+    return [
+        "### The shared pool",
+        text(f"""The budgets `requests`, `proposals` and `responses` may exceed their sizes, and one client its share,
+            while all budgets together use less than 1/{memory_limit.POOL} of the memory. The metrics then show a use
+            above the budget's limit. This pool has {example.pool.limit // MIB} MiB under a limit of 256 MiB.
+            When the pool is full, clients still get the guaranteed sizes."""),
+        table(
+            ("Load", "What it needs from the pool", "If it does not fit"),
+            ("A burst of writes",
+             "About twice the size of the writes that wait. Only the size of `proposals` is replicated at a time. "
+             "While a client's waiting writes exceed that size, HTTP/2 flow control stops its connection from sending "
+             "more. The wait counts toward the request timeout. Partly received requests must fit too, and Go clients "
+             "send parts of all their concurrent requests in turn.",
+             f"{TOO_MANY}, or a refusal that names `requests`"),
+            ("A sorted range", "About twice its size, or three times if it is sorted by value",
+             "A refusal that names `responses`"),
+            ("The response to a transaction",
+             "The size of its ranges, or more if they are sorted. The response to a write may use half of the pool.",
+             "A refusal that names `responses`"),
+            ("A follower that lags or receives a snapshot",
+             "The writes that it has not received yet. The leader keeps them only in memory that clients leave free, "
+             f"but always up to {HELD_LOGS} times the Raft log's size. It never keeps more than without a limit: "
+             f"{size(HELD_LOGS * CONFIG.snapshot_log_bytes)}, or 1/{DATABASE_SHARES} of the database if that is more.",
+             "The follower needs another snapshot."),
+        ),
+    ]  # fmt: skip
+
+
 def sizing() -> list[str]:
     parts = ("Part", "Memory budgets", "Raft log between two snapshots", "Value cache", "Database batch",
              "Entries on their way to one follower")  # fmt: skip
@@ -166,25 +198,29 @@ def sizing() -> list[str]:
     fractions = ("Fraction", *[f"1/{each}" for each in denominators])
     return [
         "## Choosing a container memory limit",
-        text(f"""At its start, `etcd` reads the lowest memory limit of its cgroup and of the ancestors that it can see
-            (cgroup v1 or v2). With `--backup-url` it subtracts {size(memory_limit.AGENT_BYTES)} for the backup agent.
-            Each part gets a fraction of the result, but never more than without a limit:"""),
+        text(f"""At its start, `etcd` reads the lowest memory limit of its cgroup and of the ancestors that it can see:
+            `memory.max` and `memory.high` in cgroup v2, or `memory.limit_in_bytes` in v1.
+            With `--backup-url` it subtracts {size(memory_limit.AGENT_BYTES)} for the backup agent.
+            Each part is guaranteed a fraction of the result, but never more than without a limit:"""),
         table(*zip(parts, fractions, *map(shares, (256 * MIB, GIB, 4 * GIB, 0)), strict=True)),
         items(
             f"""The member logs the result as `following the cgroup's memory limit`. It warns if it has less than
             {size(memory_limit.SMALLEST_BYTES)}. A changed limit takes effect at the next start. An embedded member
             ignores the limit.""",
             """`--max-client-memory-bytes` and `--max-response-memory-bytes` take precedence, unless they have their
-            default values. The member warns if the budgets then exceed the limit.""",
-            f"""For a lagging follower, the Raft log grows to {HELD_LOGS + 1} times its size, or to
-            1/{DATABASE_SHARES} of a large database if that fits in {HELD_LOGS} such fractions. After that the follower
-            needs a snapshot. Under a limit, a follower that applies too slowly pauses its replication.""",
-            f"""Under a limit, once clients hold twice the `requests` budget, each may hold only
+            default values. A budget that a flag sets does not borrow. The member warns if the budgets then exceed the
+            limit.""",
+            f"""A start loads at most {LOADED_LOGS} times the Raft log's size from the WAL. It reads further entries
+            from the disk when it applies or sends them, so a lower limit is safe at any restart.""",
+            """Under a limit, a follower that applies too slowly pauses its replication.""",
+            f"""Under a limit, once clients hold twice the `requests` budget and the pool is full, each may hold only
             {size(limits.STRICT_RESERVE_BYTES)} of requests. While `unsent_responses` is exhausted, a long range waits
             until its previous part is sent.""",
             f"""The cache of watch events has {size(thresholds().watch_cache_bytes)}, or half the size of
             `unsent_responses` if that is less.""",
         ),
+        *pool(),
+        "### What does not follow the limit",
         text("""The key index cannot follow a limit. It grows with the number of keys, uncompacted revisions and leases,
             and a member that installs a snapshot holds two. Choose a limit of at least four times the memory that the
             member uses shortly after a restart, plus the agent's part:"""),
@@ -198,8 +234,6 @@ def sizing() -> list[str]:
             `prev_kv`, deleting a prefix produces events as large as its values. JSON makes them larger still.""",
             """A few messages and the socket buffers of each connection. Small requests are served even when a budget
             is exhausted.""",
-            f"""The first start with a lower limit, or on etcd's data. A start loads all WAL entries after the last
-            snapshot: up to {size(CONFIG.snapshot_log_bytes)} if Quorate wrote large values without a limit.""",
             f"Recently deleted keys, if they are very long: up to {size(thresholds().count_log_bytes)}.",
             """Messages received from peers. Each peer listener has its own budgets, which are not scaled, so allow
             only members to reach the peer port.""",

@@ -1,7 +1,7 @@
 """Memory budgets: how much memory clients can make a member hold, by purpose.
 
 An exhausted budget delays or refuses only requests that need more of that budget. /metrics reports each budget's use,
-limit and rejections.
+limit and rejections. Under a memory limit the budgets are small, so some of them borrow from a `Pool`.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ class Budget:
         self.rejections = 0
         self.strict = False  # under a memory limit: clients may exceed this budget by less
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
+        self.pool: Pool | None = None  # set if this budget may exceed its limit while the pool has free memory
 
     def exhausted(self) -> bool:
-        """Return whether the limit is reached."""
-        return self.used >= self.limit
+        """Return whether the limit is reached, and nothing more can be borrowed."""
+        return self.used >= self.limit and (self.pool is None or not self.pool.lends(1))
 
     def request_reserve(self, connection: limits.Limits) -> int:
         """Return the bytes of requests that a connection may hold although this budget is exhausted."""
@@ -43,6 +44,17 @@ class Budget:
         self.release(client, -size)
         return True
 
+    def borrow(self, client: str, size: int, share: int) -> bool:
+        """Like `take`, but use the pool too. What one client has borrowed does not reduce the others' shares."""
+        if self.pool is None:
+            return self.take(client, size, share)
+        if size > 0 and not self.pool.lends(size):
+            guaranteed = sum([min(held, share) for held in self.clients.values()])
+            if guaranteed + size > self.limit or self.clients.get(client, 0) + size > share:
+                return False
+        self.release(client, -size)
+        return True
+
     def release(self, client: str, size: int) -> None:
         """Return bytes that a client has taken."""
         self.used -= size
@@ -53,11 +65,40 @@ class Budget:
     def reject(self) -> RpcError:
         """Count a rejection and return the error for the client."""
         self.rejections += 1
+        setting = "--max-client-memory-bytes" if self.pool is None else "the member's memory limit"
         return RpcError(
             RESOURCE_EXHAUSTED,
             f'etcdserver: memory budget "{self.name}" ({self.limit} bytes) or this client\'s share of it is exhausted; '
-            "retry later, request less data per call, or raise --max-client-memory-bytes",
+            f"retry later, request less data per call, or raise {setting}",
         )
+
+
+class Pool:
+    """The memory that all budgets share with the Raft log, under a memory limit. Without one, `limit` is 0.
+
+    Clients come first: the log keeps entries for a lagging follower only in the part that they leave free.
+    """
+
+    def __init__(self, budgets: list[Budget]) -> None:
+        self.limit = 0
+        self.log_bytes = 0  # lent to the Raft log
+        self.reclaim: Callable[[], None] | None = None  # asks the Raft log to return them
+        self._budgets = budgets
+
+    def free(self) -> int:
+        """Return the bytes that clients do not use. The result is negative if their guarantees exceed the pool."""
+        free = self.limit
+        for budget in self._budgets:
+            free -= budget.used
+        return free
+
+    def lends(self, size: int) -> bool:
+        """Return whether clients may use `size` more bytes. Reclaim the Raft log's part if they have reached it."""
+        free = self.free()
+        if self.log_bytes > max(free, 0) and self.reclaim is not None:
+            self.log_bytes = 0
+            self.reclaim()
+        return size <= free
 
 
 class Budgets:
@@ -73,6 +114,7 @@ class Budgets:
         self.token_waits = Budget("token_waits", limits.TOKEN_WAITS_BYTES)
         self.all = [self.requests, self.unsent, self.responses, self.watch_revisions]
         self.all += [self.long_keys, self.proposals, self.token_waits]
+        self.pool = Pool(self.all)
         unscaled = self.total()
         for budget in self.all:
             budget.limit = budget.limit * (total or unscaled) // unscaled

@@ -52,6 +52,7 @@ MEMBER_REQUEST_BYTES: Final = 8 * KIB  # of MemberAdd and MemberUpdate, whose UR
 KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
+WAITING_WRITE_BYTES: Final = 2 * KIB  # charged for each write that waits for the budget: the objects of its call
 COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
 DECOMPRESSED_BYTES: Final = 256 * KIB  # per connection and iteration, because gzip can expand 1000:1
 COMPRESSED_BYTES: Final = 256 * KIB  # of responses per listener and iteration; the rest is sent uncompressed

@@ -1,7 +1,9 @@
 """The rule by which a member divides the memory limit of its cgroup.
 
-Each part gets a fixed fraction, but never more than it has without a limit. What remains is for the program, the key
-index, connections and the page cache.
+Each part is guaranteed a fraction, but never more than it has without a limit. The fractions are small, because all
+parts may be full at once. Usually they are not, so a burst, a large response or a lagging follower may use what the
+others leave free of one pool (`budget.Pool`). What remains is for the program, the key index, connections and the page
+cache.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from quorate._typing import Final
 from quorate.sched.limits import MIB
 
 # The denominators of the fractions.
+POOL: Final = 3  # leaves space for the key index, and for the guarantees of others while the pool is full
 CLIENTS: Final = 4  # all memory budgets together
 RAFT_LOG: Final = 32  # entries between two snapshots; the log holds a few times as much while a member lags
 BUFFER: Final = 64  # each of: the value cache, the database batch, and the entries on their way to one follower

@@ -21,6 +21,7 @@ class TransportStats:
         budgets = budgets or Budgets()
         self.requests = budgets.requests
         self.unsent = budgets.unsent
+        self.proposals = budgets.proposals
         self.received_bytes = 0
         self.sent_bytes = 0
         self.compressed_bytes = 0  # of responses, since output was last taken

@@ -6,6 +6,9 @@ before the client has closed its side, RST_STREAM(NO_ERROR) follows it.
 A unary or HTTP request waits in `_waiting` while it is backpressured (see `flow`), when the connection has used its
 time slice, or after the iteration's deadline. Waiting requests are charged to the budget for requests.
 
+While many of a client's writes wait for the budget for proposals, its connection gets no more receive window. Those
+writes are complete, so they end without further input. Each response, and each tick, checks the window again.
+
 grpc-go estimates the bandwidth-delay product (BDP): whenever it receives DATA and has no such ping outstanding, it
 sends a WINDOW_UPDATE and a PING. With one request in flight, that doubles the reads and writes of both sides. So the
 acknowledgment of this ping is delayed until BDP_SAMPLE_BYTES have been sent, data waits for window, or the next tick.
@@ -60,6 +63,7 @@ class ServerConnection(Connection):
         self._served_ns = 0  # when the first of them was served
         self._late = False  # the connection has used its time slice in this iteration
         self._decompressed_bytes = 0  # decompressed bytes in this iteration; gzip can expand 1000:1
+        self._throttled = False  # a window update for the connection is due, but withheld
         # Drain
         self._refuse_after = frames.MAX_STREAM_ID
         self._drain_ns = 0
@@ -192,8 +196,17 @@ class ServerConnection(Connection):
         else:
             stream.reject_over_budget()
 
+    def grant_connection(self) -> None:
+        """Replenish the receive window, unless the client's waiting writes would fill the budget for proposals."""
+        proposals = self.stats.proposals
+        self._throttled = self.recv_window >= 0 and proposals.clients.get(self.peer, 0) > proposals.limit
+        if not self._throttled:
+            super().grant_connection()
+
     def take_output(self) -> bytes:
         """Return the output, then start a new time slice and serve the waiting requests."""
+        if self._throttled and not self.closed:
+            self.grant_connection()
         if self._bdp_left:
             if self.out_bytes >= self._bdp_left or self.queued_bytes:
                 self._acknowledge_bdp()
@@ -278,7 +291,7 @@ class ServerConnection(Connection):
         """Run the timers."""
         super().tick(now_ns)
         self._acknowledge_bdp()
-        if self._waiting and not self.closed:
+        if (self._waiting or self._throttled) and not self.closed:
             self.signal()  # requests may be waiting for budget that other connections have since released
         if self.draining and not self.closed and now_ns - self._drain_ns >= self.limits.drain_ping_ns:
             self.drain_acknowledged()

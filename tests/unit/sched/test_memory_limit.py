@@ -12,10 +12,13 @@ from quorate.sched.limits import KIB, MIB, Limits
 from quorate.server.shared.config import ServerConfig
 
 V1, V2 = "cgroup cgroup rw,cpu,memory", "cgroup2 cgroup2 rw"
-OLD, NEW = "memory.limit_in_bytes", "memory.max"
+OLD, NEW, HIGH = "memory.limit_in_bytes", "memory.max", "memory.high"
 CGROUPS = {
     "v2 container": (V2, "/", "0::/", {NEW: 5}, 5),
     "v2 unlimited": (V2, "/", "0::/", {NEW: "max"}, 0),
+    "v2 throttled first": (V2, "/", "0::/a", {f"a/{NEW}": 9, f"a/{HIGH}": 5}, 5),
+    "v2 only an ancestor throttles": (V2, "/", "0::/a", {f"a/{NEW}": "max", f"a/{HIGH}": "max", HIGH: 5}, 5),
+    "v2 killed first": (V2, "/", "0::/", {NEW: 5, HIGH: 9}, 5),
     "lowest ancestor": (V2, "/", "0::/a/b:c", {NEW: 9, f"a/{NEW}": 5, f"a/b:c/{NEW}": 7, f"x/{NEW}": 1}, 5),
     "nested container": (V2, "/a", "0::/a/b", {NEW: 9, f"b/{NEW}": 5, f"a/b/{NEW}": 1, f"../{NEW}": 1}, 5),
     "another subtree": (V2, "/a", "0::/ab", {NEW: 5}, 0),
@@ -72,6 +75,34 @@ def test_sizes_in_mib(limit: int, agent: bool, flags: dict[str, int], sizes: tup
     found = (config.budgets().total(), config.raft_log_bytes, config.buffer_bytes(16 * MIB))
     assert tuple(size / MIB for size in found) == sizes
     assert log.texts == warnings
+
+
+def test_client_borrows_what_others_leave_free_and_they_keep_their_shares() -> None:
+    budgets = ServerConfig(memory_bytes=288 * MIB).budgets()
+    responses, share = budgets.responses, 9 * MIB
+    budgets.unsent.used = 6 * MIB
+    assert not responses.borrow("a", 91 * MIB, share)
+    assert responses.borrow("a", 90 * MIB, share)
+    assert not responses.borrow("a", 1, share)
+    assert responses.borrow("b", share, share)
+    assert not responses.borrow("c", 1, share)
+    budgets.requests.used = budgets.requests.limit
+    assert budgets.requests.exhausted()
+    responses.release("a", 90 * MIB)
+    assert not budgets.requests.exhausted()
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {},
+        {"memory_bytes": 1024 * MIB, "max_client_memory_bytes": 128 * MIB},
+        {"memory_bytes": 1024 * MIB, "max_response_memory_bytes": MIB},
+    ],
+)
+def test_budget_does_not_borrow_without_a_limit_or_beyond_a_flag(settings: dict[str, int]) -> None:
+    responses = ServerConfig(**settings).budgets().responses
+    assert not responses.borrow("a", responses.limit + 1, responses.limit + 1)
 
 
 @pytest.mark.parametrize(("memory", "reserve"), [(0, 3 * MIB), (256 * MIB, 32 * KIB)])

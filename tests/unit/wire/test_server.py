@@ -1005,3 +1005,17 @@ def test_on_end_callback_runs_even_if_the_stream_handler_raises():
     assert ended == [1]
     assert server.stats.handler_errors == 2
     assert server.conn.streams == {}
+
+
+@pytest.mark.parametrize("client", ["10.0.0.1:5", "10.0.0.2:5"])
+def test_connection_window_is_withheld_only_while_its_own_writes_wait(client):
+    limits = Limits()
+    limits.connection_window = 100_000
+    peer = Peer(Server(limits))
+    proposals = peer.server.stats.proposals
+    proposals.release(client, -proposals.limit - 1)
+    peer.call(bytes(60_000))
+    assert (peer.h2.outbound_flow_control_window < 50_000) == (client == peer.server.conn.peer)
+    proposals.release(client, 1)
+    peer.turn()
+    assert peer.h2.outbound_flow_control_window > 50_000

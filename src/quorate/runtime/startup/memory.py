@@ -17,6 +17,8 @@ from quorate.server.shared.config import ServerConfig
 
 _CALLER: Final = "etcdmain/etcd.go"
 _UNLIMITED: Final = 1 << 62  # for no limit, cgroup v1 reports 2**63 less one page
+# Above memory.high the kernel throttles a process instead of killing it, which makes a member miss its heartbeats.
+_LIMIT_FILES: Final = ("memory.max", "memory.high", "memory.limit_in_bytes")
 _MOUNT: Final = re.compile(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (cgroup2?) \S* (\S+)$", re.MULTILINE)
 _GROUP: Final = re.compile(r"^\d+:([^:\n]*):(.*)$", re.MULTILINE)
 _INHERITED: Final = re.compile(r"^hierarchical_memory_limit (\d+)$", re.MULTILINE)
@@ -28,9 +30,11 @@ def follow_limit(config: ServerConfig, limit: int, has_agent: bool, log: Log) ->
         return
     agent = AGENT_BYTES if has_agent else 0
     config.memory_bytes = max(limit - agent, SMALLEST_BYTES)
-    clients = config.budgets().total()
+    budgets = config.budgets()
+    clients = budgets.total()
     fields = {"memory-limit-bytes": limit, "backup-agent-bytes": agent, "max-client-memory-bytes": clients}
-    log.info(_CALLER, "following the cgroup's memory limit", **fields, raft_log_bytes=config.raft_log_bytes)
+    sizes = {"raft_log_bytes": config.raft_log_bytes, "memory-pool-bytes": budgets.pool.limit}
+    log.info(_CALLER, "following the cgroup's memory limit", **fields, **sizes)
     if limit < agent + SMALLEST_BYTES:
         text = "the memory limit is too low, so the kernel may kill this member; raise the limit"
         log.warn(_CALLER, text, **fields, minimum_bytes=agent + SMALLEST_BYTES)
@@ -46,7 +50,7 @@ def cgroup_limit(process: Path = Path("/proc/self")) -> int:
     """Return the lowest memory limit of a process's cgroup and its ancestors; 0 if none can be read."""
     values: list[str] = []
     for folder in _cgroup_folders(process):
-        values += [_read(folder / name).strip() for name in ("memory.max", "memory.limit_in_bytes")]
+        values += [_read(folder / name).strip() for name in _LIMIT_FILES]
         values += _INHERITED.findall(_read(folder / "memory.stat"))  # v1 also reports ancestors that are not mounted
     return min((int(value) for value in values if value.isdecimal() and int(value) < _UNLIMITED), default=0)
 

@@ -7,10 +7,15 @@ proposal with a different entry.
 Invariant: a proposal is in `_pending` from `add` until it is applied, times out or fails. `queue` holds the entries
 that Raft has not accepted yet, oldest first. `leading` holds those that only the leader of the current term may
 propose. Dicts keep insertion order, so the oldest proposal is first in `_pending`.
+
+Under a memory limit, the budget's own size is a window: it bounds what this member adds to the Raft logs and the
+network buffers of the whole cluster. Further proposals wait in `_waiting`, in memory borrowed from the pool, and enter
+`queue` in order. The wait counts toward their timeout. It also slows their client (`wire.server.grant_connection`).
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -20,11 +25,13 @@ from quorate.interfaces import Completion
 from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
 from quorate.sched.budget import Budget
-from quorate.sched.limits import PROPOSALS_MAX
+from quorate.sched.limits import COUNTED_REQUEST_BYTES, PROPOSALS_MAX, WAITING_WRITE_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.audit.origin import Origin, Origins
-from quorate.server.shared.entry import RequestIds, entry_data
+from quorate.server.kv.key_write import KeyWrite
+from quorate.server.shared.entry import PUT, TXN, RequestIds, entry_data, parse_entry
 from quorate.server.shared.timeouts import Ticks
+from quorate.wire.rpc import ServerCall
 
 # A proposal that no leader accepted fails as if the client's deadline had passed (etcd: parseProposeCtxErr).
 NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
@@ -54,6 +61,21 @@ class Pending:
         self.unix_ms = 0
 
 
+class _Waiting:
+    """A proposal that waits for the window, and the bytes that its client is charged meanwhile."""
+
+    def __init__(self, pending: Pending) -> None:
+        self.pending = pending
+        self.client = pending.done.peer() if isinstance(pending.done, ServerCall) else ""
+        # The call keeps the request too, and has charged it to the budget for requests only if it is long.
+        size = len(pending.data)
+        self.size = WAITING_WRITE_BYTES + (size if size >= COUNTED_REQUEST_BYTES else 2 * size)
+        # A parsed request can be many times larger than its bytes, so it is parsed again after the wait.
+        self.unparsed = pending.kind in (PUT, TXN) and not isinstance(pending.request, KeyWrite)
+        if self.unparsed:
+            pending.request = None
+
+
 class Proposals:
     """All proposals of this member."""
 
@@ -63,6 +85,8 @@ class Proposals:
         self._ticks = ticks
         self._suffix_bytes = ids.suffix_bytes
         self._pending: dict[bytes, Pending] = {}
+        self._waiting: OrderedDict[bytes, _Waiting] = OrderedDict()
+        self._waiting_bytes = 0  # their part of `budget.used`
         self.queue: list[bytes] = []
         self.leading: list[bytes] = []
         self.origins: Origins | None = None  # set if the member has an audit log
@@ -140,12 +164,34 @@ class Proposals:
         pending = self._pending[suffix] = Pending(kind, request, done, data, self._ticks.now, info, arrived_ns)
         pending.origin, pending.unix_ms = origin, unix_ms
         done.waits(arrived_ns)
-        self.budget.used += len(data)
+        budget = self.budget
+        if budget.pool is not None and not leading and (self._waiting_bytes > 0 or budget.used >= budget.limit):
+            waiting = self._waiting[suffix] = _Waiting(pending)
+            self._waiting_bytes += waiting.size
+            budget.release(waiting.client, -waiting.size)
+            return True
+        budget.used += len(data)
         if leading:
             self.leading.append(data)
         else:
             self.queue.append(data)
         return True
+
+    def _admit(self) -> None:
+        """Queue waiting proposals while the window has capacity."""
+        while self._waiting_bytes > 0 and self.budget.used - self._waiting_bytes < self.budget.limit:
+            self.queue.append(self._end_wait(next(iter(self._waiting))))
+
+    def _end_wait(self, suffix: bytes, expired: bool = False) -> bytes:
+        """Make a waiting proposal like any other, and return its entry."""
+        waiting = self._waiting.pop(suffix)
+        pending = waiting.pending
+        self._waiting_bytes -= waiting.size
+        self.budget.release(waiting.client, waiting.size)
+        self.budget.used += len(pending.data)
+        if waiting.unparsed and not expired:
+            pending.request = parse_entry(pending.data, 0).request
+        return pending.data
 
     def withdraw(self, error: RpcError) -> None:
         """Fail the leader-only proposals that Raft has not accepted."""
@@ -156,6 +202,7 @@ class Proposals:
             if pending is not None:
                 self.budget.used -= len(pending.data)
                 pending.done.resolve(error)
+        self._admit()
 
     def take(self, data: bytes) -> Pending | None:
         """Remove and return the proposal of this entry, or None if it was not proposed here."""
@@ -167,6 +214,10 @@ class Proposals:
             return None
         del self._pending[suffix]
         self.budget.used -= len(data)
+        if self._waiting_bytes > 0:
+            if suffix in self._waiting:  # another member has proposed the same bytes
+                self._end_wait(suffix)
+            self._admit()
         return pending
 
     def expire(self, max_ticks: int, reason: Callable[[int], RpcError]) -> int:
@@ -182,6 +233,8 @@ class Proposals:
         failed: list[tuple[Pending, RpcError]] = []
         for suffix in old:
             pending = self._pending.pop(suffix)
+            if suffix in self._waiting:
+                queued.add(self._end_wait(suffix, expired=True))
             self.budget.used -= len(pending.data)
             if pending.data in queued:
                 queued.discard(pending.data)
@@ -190,6 +243,7 @@ class Proposals:
                 failed.append((pending, reason(pending.tick)))
         self.queue = [data for data in self.queue if data in queued]
         self.leading = [data for data in self.leading if data in queued]
+        self._admit()
         # Do this last, because a callback may propose again immediately.
         for pending, error in failed:
             pending.done.resolve(error)
@@ -198,7 +252,9 @@ class Proposals:
     def fail_all(self, error: RpcError) -> None:
         pendings = list(self._pending.values())
         self._pending = {}
-        self.budget.used = 0
+        self._waiting.clear()
+        self.budget.clients.clear()
+        self.budget.used = self._waiting_bytes = 0
         self.queue = []
         self.leading = []
         for pending in pendings:

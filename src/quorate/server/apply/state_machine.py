@@ -66,7 +66,7 @@ class StateMachine:
         self.changes: list[Change] | None = None  # if set, collects executed operations for the audit log
         self.part_keys = config.write_part_keys
         self._request_max = config.max_request_bytes
-        self._response_max = min(MESSAGE_MAX, max(thresholds().whole_response_bytes, config.budgets().responses.limit))
+        self._response_max = min(MESSAGE_MAX, max(thresholds().whole_response_bytes, config.write_response_bytes))
 
     def put(self, request: pb.PutRequest) -> bytes:
         """Execute a put. Raises CORRUPT, NO_SPACE, auth errors, LEASE_NOT_FOUND, KEY_NOT_FOUND."""

@@ -124,9 +124,12 @@ class Proposer:
         self.submit(kind, request, raw, done)
 
     def _overloaded(self, kind: int) -> bool:
-        """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts."""
-        budget = self._proposals.budget
-        if self._proposals.full() or self._node.raft.uncommitted_size >= budget.limit:
+        """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts.
+
+        A leader refuses writes while Raft can still accept the ones that are already queued.
+        """
+        budget, raft = self._proposals.budget, self._node.raft
+        if self._proposals.full() or raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size:
             budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
             return True
         urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request

@@ -47,8 +47,9 @@ from quorate.storage.wal_record import WalSnapshot
 
 _CALLER: Final = "etcdserver/server.go"
 
-# For lagging followers, the log may grow to this multiple of `raft_log_bytes`. Beyond that they need another
-# snapshot, so that a slow link cannot exhaust the leader's memory.
+# For lagging followers, the log may grow to this multiple of `snapshot_log_bytes`. Beyond that they need another
+# snapshot, so that a slow link cannot exhaust the leader's memory. Under a memory limit, this multiple of
+# `raft_log_bytes` is guaranteed, and the rest must fit in what clients leave free of the pool.
 HELD_LOGS: Final = 2
 # A large snapshot takes minutes, and is useless without the entries written meanwhile. If the memory limit allows it,
 # the log may therefore also grow to this fraction of the database.
@@ -96,6 +97,8 @@ class Snapshots:
         self._cluster = components.cluster
         self._transport = components.transport
         self._applier = applier
+        self._pool = components.budgets.pool
+        self._pool.reclaim = lambda: self._loop.soon(self._return_memory)
         self.index = components.raft_storage.snapshot().index  # of the newest snapshot, finished or not
         self.busy = False
         self.wanted = False  # take a snapshot even if few entries have been applied
@@ -180,9 +183,17 @@ class Snapshots:
         size = storage.held_bytes + _ENTRY_BYTES * (storage.last_index() + 1 - storage.first_index())
         droppable = self._droppable(index)
         wanted = max(self._config.snapshot_log_bytes, self._backend.size() // (DATABASE_SHARES * HELD_LOGS))
+        self._pool.log_bytes = 0
         if size > HELD_LOGS * share(self._config.memory_bytes, RAFT_LOG, wanted):
-            return droppable
+            if size > min(HELD_LOGS * wanted, self._pool.free()):
+                return droppable
+            self._pool.log_bytes = size
         return min(droppable, self._replicated_index())
+
+    def _return_memory(self) -> None:
+        """Drop the entries that are kept for lagging followers, if clients now need that memory."""
+        if not self._closed:
+            self._compact(self._storage.snapshot().index)
 
     def _replicated_index(self) -> int:
         """Return the last entry that no connected follower needs, including followers that are receiving a snapshot.

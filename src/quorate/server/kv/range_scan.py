@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import Final
 
 from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.record import without_value
@@ -19,6 +20,8 @@ from quorate.mvcc.store import Store
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.thresholds import thresholds
 from quorate.server.kv.ranges import selection_of
+
+_ROW_BYTES: Final = 128  # the objects of a row, in addition to their data
 
 
 class Position:
@@ -84,9 +87,15 @@ class RangeScan:
         """Return the approximate work of all steps so far, in units of one record read."""
         return self._cursor.work
 
-    def grown(self) -> int:
-        """Return by how many bytes the records waiting to be sorted exceed their previous peak."""
-        more = max(0, self._waiting - self.held)
+    def grown(self, overhead: bool) -> int:
+        """Return by how many bytes the records waiting to be sorted exceed their previous peak.
+
+        `overhead` adds their objects and sort keys, which matter when a sort may use most of a member's free memory.
+        """
+        size = self._waiting
+        if overhead:
+            size += _ROW_BYTES * self._passed + (size if self._selection.target == VALUE else 0)
+        more = max(0, size - self.held)
         self.held += more
         return more
 

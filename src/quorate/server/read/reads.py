@@ -248,11 +248,12 @@ class _RangeJob(Response):
                 self._left = place
             if self._left is not None:
                 self.length += kvs_length(records)
-            self.charge(scan.grown())
+            self.charge(scan.grown(self.shared.memory.pool is not None))
         if not scan.finished:
             return self.length > self.portion and self.call is not None and not self.call.wants_length()
         shared = self.shared
         shared.stats.range_seconds.observe((shared.loop.monotonic_ns() - self.started_ns) / 1e9)
+        self.release(scan.held)
         end = range_end_fields(scan.more, scan.count)
         if self._left is None:
             self.add(end)
@@ -341,7 +342,7 @@ class _TxnJob(Response):
                 records = scan.step()
                 rows += max(len(records), scan.work() - before) + 1
                 fields = kvs_fields(records)
-                self.charge(len(fields) + scan.grown())
+                self.charge(len(fields) + scan.grown(self.shared.memory.pool is not None))
                 self._fields.append(fields)
             if scan.finished:
                 self._end_range(scan)

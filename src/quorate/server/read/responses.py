@@ -5,7 +5,8 @@
     send      first the buffered part, then the rest, which is read again; pauses while the client has unread data
 
 A range of any length therefore costs little memory. Transactions and sorted ranges must be buffered completely. They
-are charged to the budget `responses`, of which one client may use half. Short responses are not charged.
+are charged to the budget `responses`, of which one client may use half, plus what the budget can borrow. Short
+responses are not charged.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class Responses:
 
     def keep(self, call: ServerCall, client: str, size: int) -> None:
         """Charge a complete response to the budget for as long as its call is still sending it."""
-        if not call.ended and self.memory.take(client, size, self.memory.limit):
+        if not call.ended and self.memory.borrow(client, size, self.memory.limit):
             self.loop.later(RETRY_NS, lambda: self._poll(call, client, size))
 
     def _poll(self, call: ServerCall, client: str, size: int) -> None:
@@ -182,14 +183,16 @@ class Response(Job):
 
     def charge(self, size: int) -> None:
         """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
-        if not self.try_charge(size, self.shared.memory.limit // RESPONSES_SHARES):
+        if not self.try_charge(size, self.shared.memory.limit // RESPONSES_SHARES, borrow=True):
             raise self.shared.memory.reject()
 
-    def try_charge(self, size: int, share: int) -> bool:
+    def try_charge(self, size: int, share: int, borrow: bool = False) -> bool:
         """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
         more = max(0, self.needed + size - self.short) - self.held
-        if more > 0 and not self.shared.memory.take(self.client, more, share):
-            return False
+        if more > 0:
+            memory = self.shared.memory
+            if not (memory.borrow(self.client, more, share) if borrow else memory.take(self.client, more, share)):
+                return False
         self.needed += size
         self.held += more
         return True
@@ -340,7 +343,7 @@ class _ReadyResponse(Response):
         self.length = response.length
         self.length_max = response.length_max
         self._written = written
-        self._fits = self.try_charge(response.length, shared.memory.limit)
+        self._fits = self.try_charge(response.length, shared.memory.limit, borrow=True)
 
     def note(self, now_ns: int) -> None:
         """Record nothing, because this is not a range or a read-only transaction."""

@@ -10,7 +10,7 @@ from quorate.base.flag import flag
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESPONSES_BYTES, WATCH_STEP_COST
-from quorate.sched.memory_limit import BUFFER, CLIENTS, RAFT_LOG, share
+from quorate.sched.memory_limit import BUFFER, CLIENTS, POOL, RAFT_LOG, share
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
 DEFAULT_SNAPSHOT_COUNT: Final = 10_000
@@ -136,7 +136,7 @@ class ServerConfig:
 
     max_client_memory_bytes: int = flag("max-client-memory-bytes", "int64", 0,
         "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
-        "budgets are scaled to this sum. Set to 0 to use a quarter of the cgroup's memory limit, at most 4294967296.")
+        "budgets are scaled to this sum. Set to 0 to follow the cgroup's memory limit, or for 4294967296 without one.")
     max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
         "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
@@ -158,12 +158,18 @@ class ServerConfig:
 
     def budgets(self) -> Budgets:
         """Return new memory budgets of the configured sizes. A flag takes precedence over the memory limit."""
+        pool = self.memory_bytes // POOL
         if self.max_client_memory_bytes:
             budgets = Budgets(self.max_client_memory_bytes, self.max_response_memory_bytes)
+            budgets.pool.limit = max(pool - budgets.total(), 0)  # only the Raft log borrows
         else:
             budgets = Budgets(share(self.memory_bytes, CLIENTS, Budgets().total()))
+            budgets.pool.limit = pool
+            if pool:
+                budgets.requests.pool = budgets.proposals.pool = budgets.responses.pool = budgets.pool
             if self.max_response_memory_bytes != RESPONSES_BYTES:
                 budgets.responses.limit = max(self.max_response_memory_bytes, 0)
+                budgets.responses.pool = None
         budgets.requests.strict = budgets.unsent.strict = self.memory_bytes > 0
         return budgets
 
@@ -175,6 +181,12 @@ class ServerConfig:
     def raft_log_bytes(self) -> int:
         """`snapshot_log_bytes`, reduced to fit the memory limit."""
         return share(self.memory_bytes, RAFT_LOG, self.snapshot_log_bytes)
+
+    @property
+    def write_response_bytes(self) -> int:
+        """The largest response to a write. It is charged only after it is built, so it gets at most half the pool."""
+        responses = self.budgets().responses
+        return max(responses.limit, responses.pool.limit // 2 if responses.pool is not None else 0)
 
     @property
     def fragment_bytes(self) -> int:

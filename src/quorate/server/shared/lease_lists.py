@@ -106,7 +106,7 @@ class ListJob(Job):
         """Charge the budget, unless the list is short."""
         self._length += size
         if self._length > SHORT_RESPONSE_BYTES:
-            if not self._memory.take(self.client, size, self._memory.limit // RESPONSES_SHARES):
+            if not self._memory.borrow(self.client, size, self._memory.limit // RESPONSES_SHARES):
                 raise self._memory.reject()
             self._held += size
 
