@@ -415,9 +415,9 @@ class KeyIndex:
         found, rest = self.part_at(start, b"", rev, 1, limit)
         if not found:
             return False, b"" if not start and self.quick_count_at(b"", b"", rev) == 0 else rest
-        key, main, sub = found[0]
+        key, _, sub = found[0]
         entry = self.entries[key]
-        if isinstance(entry, int) or entry.before(main, sub)[0] != rev:
+        if isinstance(entry, int) or not entry.deleted_by(rev, sub):
             return True, b""
         return False, rest
 
