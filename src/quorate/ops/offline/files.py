@@ -10,7 +10,7 @@ from typing import Final
 from quorate.errors import CorruptError, path_error
 from quorate.interfaces import Disk, Log
 from quorate.storage.bolt.db import BOTH_METAS_INVALID, Db
-from quorate.storage.bolt.freelist import FREE, USED, Freelist
+from quorate.storage.bolt.freelist import Freelist
 from quorate.storage.bolt.tree import Scan, Tree
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.schema import META
@@ -72,15 +72,15 @@ def leaves(tree: Tree | None) -> Iterator[Scan]:
             yield scan
 
 
-def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None], reached: bytearray | None = None) -> None:
+def change(disk: Disk, path: str, log: Log, edit: Callable[[WriteTx], None], states: bytearray | None = None) -> None:
     """Open a database, commit one transaction, and close it. Raises CorruptError, OSError and errors of `edit`.
 
-    With `reached` from `Db.check`, the file is not read again to find its free pages.
+    With `states` from `Db.check`, the file is not read again to find its free pages.
     """
-    db = Db.open(disk, path, log, search=reached is None)
+    db = Db.open(disk, path, log, search=states is None)
     try:
-        if reached is not None:
-            db.freelist = Freelist(reached.translate(bytes.maketrans(b"\0\1", bytes([FREE, USED]))))
+        if states is not None:
+            db.freelist = Freelist(states)
         tx = db.begin_write()
         edit(tx)
         commit = tx.prepare()

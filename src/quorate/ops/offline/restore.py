@@ -35,6 +35,7 @@ from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.boot.initial_entries import first_entries
 from quorate.server.boot.url_compare import Resolve, no_address
 from quorate.storage import schema
+from quorate.storage.bolt.freelist import all_free
 from quorate.storage.bolt.tx import ReadTx, WriteTx
 from quorate.storage.snapfile import save as save_snap
 from quorate.storage.wal_reader import WalContents
@@ -159,7 +160,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     found = _copy(disk, options.path, paths.db, size, options.progress)
     if not options.skip_hash_check and found != digest:
         raise BackupError(f"expected sha256 {_go_bytes(digest)}, got {_go_bytes(found)}")
-    last, reached = _check(disk, paths.db, options.skip_hash_check, log)
+    last, states = _check(disk, paths.db, options.skip_hash_check, log)
     if options.bump_revision > _REVISION_MAX - last:
         raise BackupError(
             f"--bump-revision {options.bump_revision} is too large: the maximum here is {_REVISION_MAX - last}"
@@ -174,7 +175,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
         meta.put(schema.CONSISTENT_INDEX, schema.encode_u64(len(cluster.members)))
         meta.put(schema.TERM, schema.encode_u64(_TERM))
 
-    change(disk, paths.db, log, edit, reached)
+    change(disk, paths.db, log, edit, states)
     disk.sync_dir(paths.snap)
     member = cluster.member_by_name(options.name)
     assert member is not None, options.name
@@ -233,13 +234,13 @@ def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[i
 def _check(disk: Disk, path: str, hash_skipped: bool, log: Log) -> tuple[int, bytearray]:
     """Check the pages, and the records too if the checksum was skipped. Return the last revision and the used pages."""
     with reading(disk, path, log) as (db, tx):
-        reached = bytearray(db.meta.high_water)
-        raise_if_corrupt(db.check(reached))
+        states = all_free(db.meta.high_water)
+        raise_if_corrupt(db.check(states))
         tree = tx.bucket(schema.KEY)
         last = tree.last() if tree is not None else None
         if hash_skipped:
             _check_records(tx)
-        return main_of(last[0]) if last is not None and len(last[0]) >= 17 else 0, reached
+        return main_of(last[0]) if last is not None and len(last[0]) >= 17 else 0, states
 
 
 def _check_records(tx: ReadTx) -> None:

@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from quorate.errors import CorruptError
+from quorate.storage.bolt.freelist import FREE, USED, all_free
 from quorate.storage.bolt.page import (
     BUCKET,
     BUCKET_FLAG,
@@ -40,12 +41,12 @@ from quorate.storage.bolt.page import (
 from quorate.storage.bolt.tree import NO_PAGE
 
 
-def check_state(pages: Pages, meta: Meta, freed: bytearray | None, reached: bytearray | None = None) -> Iterator[str]:
+def check_state(pages: Pages, meta: Meta, freed: bytearray | None, states: bytearray | None = None) -> Iterator[str]:
     """Yield every inconsistency. `freed` is nonzero for each free page; if it is None, unreachable pages are free.
 
-    `reached` has a zero for each page, which is set to 1 if the page is in use.
+    `states` comes from `all_free`. The pages in use are marked in it, as `Reach` marks them.
     """
-    checker = _Checker(pages, meta, reached or bytearray(meta.high_water))
+    checker = _Checker(pages, meta, states or all_free(meta.high_water))
     yield from checker.run(freed)
 
 
@@ -61,10 +62,10 @@ class _Visit:
 
 
 class _Checker:
-    def __init__(self, pages: Pages, meta: Meta, reached: bytearray) -> None:
+    def __init__(self, pages: Pages, meta: Meta, states: bytearray) -> None:
         self.pages = pages
         self.meta = meta
-        self.reached = reached
+        self.states = states
         self.problems: list[str] = []
         self.todo: list[_Visit] = [_Visit(meta.root, b"", None, (), True)]
 
@@ -76,11 +77,11 @@ class _Checker:
             self.problems.clear()
         if freed is not None:
             for pgid in range(self.meta.high_water):
-                if not self.reached[pgid] and not freed[pgid]:
+                if self.states[pgid] == FREE and not freed[pgid]:
                     yield f"page {pgid}: unreachable unfreed"
 
     def _mark_fixed(self, freed: bytearray | None) -> None:
-        self.reached[0] = self.reached[1] = 1
+        self.states[0] = self.states[1] = USED
         if self.meta.freelist == NO_FREELIST:
             return
         try:
@@ -89,7 +90,7 @@ class _Checker:
             self.problems.append(f"freelist: {error.text}")
             return
         for pgid in range(self.meta.freelist, self.meta.freelist + count):
-            self.reached[pgid] = 1
+            self.states[pgid] = USED
             if freed is not None and freed[pgid]:
                 self.problems.append(f"page {pgid}: reachable freed")
 
@@ -121,10 +122,10 @@ class _Checker:
         seen = False
         overflow: int = HEADER.unpack_from(page)[3]
         for used in range(pgid, pgid + overflow + 1):
-            if self.reached[used]:
+            if self.states[used] == USED:
                 self.problems.append(f"page {used}: multiple references (stack: {_ids(stack)})")
                 seen = True
-            self.reached[used] = 1
+            self.states[used] = USED
             if freed is not None and freed[used]:
                 self.problems.append(f"page {used}: reachable freed")
         return seen

@@ -178,7 +178,7 @@ class Db:
                     freed[pgid] = 1
             except CorruptError:
                 freed = None  # `check_state` reports this
-        yield from check_state(self.pages, self.meta, freed, reached)
+        yield from check_state(self.pages, self.meta, freed, states)
 
     def move(self, disk: Disk, path: str) -> None:
         """Rename the file to `path` durably, keeping it locked throughout. Raises OSError.

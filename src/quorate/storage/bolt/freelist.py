@@ -30,6 +30,11 @@ WAITING: Final = 2
 _FREE_BYTE: Final = b"\x01"
 
 
+def all_free(pages: int) -> bytearray:
+    """Return the states with which a search for the pages in use begins."""
+    return bytearray(_FREE_BYTE) * pages
+
+
 class Freelist:
     """The state of every page below the high-water mark."""
 

@@ -6,9 +6,7 @@ Headers, page references and bucket headers are checked on the way (CorruptError
 
 from __future__ import annotations
 
-from typing import Final
-
-from quorate.storage.bolt.freelist import FREE, USED
+from quorate.storage.bolt.freelist import FREE, USED, all_free
 from quorate.storage.bolt.page import (
     BUCKET_FLAG,
     NO_FREELIST,
@@ -22,8 +20,6 @@ from quorate.storage.bolt.page import (
 )
 from quorate.storage.bolt.tree import NO_PAGE, bucket_at
 
-_FREE_BYTE: Final = bytes([FREE])
-
 
 class Reach:
     """An incremental traversal. When it has finished, `states` has one byte per page, FREE or USED, for `Freelist`.
@@ -33,7 +29,7 @@ class Reach:
     """
 
     def __init__(self, pages: Pages, meta: Meta) -> None:
-        self.states: bytearray = bytearray(_FREE_BYTE) * meta.high_water
+        self.states: bytearray = all_free(meta.high_water)
         self.states[0] = self.states[1] = USED
         self.pairs = 0  # in the visited leaves
         self._pages: Pages = pages
