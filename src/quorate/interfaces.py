@@ -158,6 +158,10 @@ class Loop:
         """Like `work`, for bulk reads of the database. In the reader thread, if any, they do not wait for commits."""
         self.work(job, done)
 
+    def read_for_apply(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+        """Like `read`, for a job that writes wait for. It does not queue behind the jobs of `read`."""
+        self.read(job, done)
+
     def random_bits(self, bits: int) -> int:
         """Return an integer of that many random bits."""
         raise NotImplementedError
@@ -237,7 +241,10 @@ class File:
         return b""
 
     def prefetch(self, extents: list[tuple[int, int]]) -> None:
-        """Read parts (offset, length) into the page cache. Does nothing beyond the file's end, or if it is closed."""
+        """Try to read parts (offset, length) into the page cache. This is advice, so it reports no errors."""
+
+    def advise_random(self) -> None:
+        """From now on, let a page fault in a view read only its own page."""
 
     def drop_cache(self) -> None:
         """Remove the file's durable pages from the page cache, because they will not be read soon."""
