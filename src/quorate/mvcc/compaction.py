@@ -11,7 +11,9 @@ separate long scan.
 A commit writes each changed page to a new place before the old one is free, so deletions can grow the file. A
 compaction therefore waits for a commit whenever the records that it kept between its deletions reach a share of the
 space that is left below the quota. Far from the quota, that rarely or never happens. An open view, such as a
-snapshot download, keeps the old pages in use, so near the quota a compaction also waits for it to close.
+snapshot download, keeps the old pages in use, so near the quota a compaction also waits for it to close. But pages that
+were written after the view are free as soon as they are replaced, so it does not wait if it, or a compaction queued
+after it, may free many of those.
 
 Progress is stored for crash recovery:
     meta/scheduledCompactRev     written when a compaction is accepted
@@ -101,6 +103,7 @@ class _Job:
         self.end = revision_key(rev + 1, 0)
         self.ahead = ReadAhead(loop, self.end)
         self.progress = Progress(loop, log, "compacting", backend.size_in_use())
+        self.new_bytes = backend.added_after_views(revision_key(rev, 0))  # that it may free despite open views
         self.read_bytes = 0
         self.since_pause = 0  # entries
         self.slice_bytes = 0  # of the records that the current slice has read and not deleted
@@ -194,9 +197,9 @@ class Compactor:
                 self._loop.fatal(error)
 
     def _waits_for_views(self, backend: Backend) -> bool:
-        """Return whether the quota is near, and open views keep many of the replaced pages from being reused."""
+        """Return whether the quota is near, and compacting would use space instead of freeing it, because of views."""
         quota = self.quota_bytes
-        if quota < 0 or backend.open_read_txs == 1:
+        if quota < 0 or backend.open_read_txs == 1 or self._jobs[-1].new_bytes > quota // 100:
             return False
         if backend.size() >= quota - quota // 100:
             return False  # writes are about to be refused, and only a defragmentation after the compaction helps

@@ -47,6 +47,7 @@ from quorate.storage.bolt.tx import Commit, ReadTx
 from quorate.storage.commit_builder import CommitBuilder
 from quorate.storage.nosync import NoSyncDisk
 from quorate.storage.purge import Eraser
+from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
 BATCH_INTERVAL_NS: Final = 100_000_000
@@ -99,6 +100,8 @@ class BatchedDb:
         self.spill_seconds: Histogram = Histogram(DISK_SECONDS)
         self.write_seconds: Histogram = Histogram(DISK_SECONDS)
         self.options: BackendOptions = options
+        self._viewed_key: bytes = b""  # the last revision in the first of the views that have been open without a break
+        self._added_bytes: int = 0  # of data, since that view was opened
         self._loop: Loop = loop
         self._disk: Disk = disk
         self._log: Log = log
@@ -123,6 +126,7 @@ class BatchedDb:
         self._commit: Commit | None = None
         self._commit_waiters: list[Callable[[], None]] = []
         self._commit_views: list[Callable[[ReadView], None]] = []
+        self._size_of_data: int = 0  # before the commit in flight
         self._started_ns: int = 0
         self._prepared_ns: int = 0
 
@@ -267,6 +271,13 @@ class BatchedDb:
         """Return the bytes in use, less the pages that only open views need."""
         return self._db.size_of_data
 
+    def added_after_views(self, end: bytes) -> int:
+        """Return about how many bytes below the revision `end` are newer than the open views, erring on the high side.
+
+        Deleting those frees pages at once. Older pages stay in use until the views close.
+        """
+        return self._added_bytes if self.open_read_txs > 1 and end > self._viewed_key else 0
+
     @property
     def open_read_txs(self) -> int:
         """The number of open read transactions, including the backend's own."""
@@ -343,6 +354,7 @@ class BatchedDb:
         if self._pending == 0:
             return False
         self._started_ns = self._loop.monotonic_ns()
+        self._size_of_data = self._db.size_of_data
         batch = self._batch
         self._in_flight = batch
         self._batch = Batch()
@@ -403,6 +415,7 @@ class BatchedDb:
 
     def _finish(self, commit: Commit) -> None:
         self._db.finish(commit)
+        self._added_bytes += max(0, self._db.size_of_data - self._size_of_data)
         if self._in_flight is not None:
             _OldBatch(self._loop, self._in_flight).shrink()
         self._in_flight = None
@@ -420,7 +433,10 @@ class BatchedDb:
             for waiter in waiters:
                 waiter()
             for callback in views:
-                callback(ReadView(self._db.begin_read(), self._reap))
+                view = ReadView(self._db.begin_read(), self._reap)
+                if self.open_read_txs == 2:
+                    self._viewed_key, self._added_bytes = view.last_key(KEY), 0
+                callback(view)
         except CorruptError as error:
             self.fail(error)
             return

@@ -107,6 +107,9 @@ class FakeBackend(Buckets, Backend):
     def size_in_use(self) -> int:
         return 0
 
+    def added_after_views(self, end: bytes) -> int:
+        return 0
+
     def residency(self) -> Residency:
         return Residency(self.tx.file, reused=True)
 

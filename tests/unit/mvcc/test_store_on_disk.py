@@ -146,11 +146,8 @@ def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: 
     assert hash_now(machine) == before
 
 
-def compact_with_quota(value_bytes: int, percent: int, with_view: bool = False) -> tuple[float, int, tuple[int, int]]:
-    """Compact a fifth of a file that fills `percent` of its quota (negative: no quota).
-
-    Return the growth factor of the file, the number of commits, and the hash with the number of deleted revisions.
-    """
+def filled_store(value_bytes: int, percent: int) -> tuple[FakeLoop, Backend, Store]:
+    """Fill `percent` of a quota (negative: no quota). A fifth of the records, evenly spread, are history."""
     loop, disk = FakeLoop(), SimDisk(0)
     disk.make_dirs("d")
     backend = Backend(loop, disk, "d/db", NullLog())
@@ -162,8 +159,14 @@ def compact_with_quota(value_bytes: int, percent: int, with_view: bool = False) 
         store.put(b"k%d" % (number if number % 5 else 0), bytes(value_bytes), 0, False)
     backend.commit()
     loop.run()
+    store.compactor.quota_bytes = backend.size() * 100 // percent
+    return loop, backend, store
+
+
+def compact_with_quota(value_bytes: int, percent: int, with_view: bool = False) -> tuple[float, int, tuple[int, int]]:
+    """Return the growth factor of the file, the number of commits, and the hash with the number of deletions."""
+    loop, backend, store = filled_store(value_bytes, percent)
     size, commits = backend.size(), backend.commits
-    store.compactor.quota_bytes = size * 100 // percent
     if with_view:
         backend.read_view(lambda view: loop.later(10**9, view.close))
     done: list[bool] = []
@@ -184,6 +187,44 @@ def test_compaction_near_the_quota_waits_for_an_open_view() -> None:
     growth, _, result = compact_with_quota(2500, 90, with_view=True)
     assert growth < 100 / 90
     assert result == compact_with_quota(2500, -1)[2]
+
+
+def write_and_commit(loop: FakeLoop, store: Store, size: int) -> None:
+    done: list[bool] = []
+    for number in range(size // 1000):
+        store.put(b"hot%d" % number, bytes(1000), 0, False)
+    store.backend.commit(lambda: done.append(True))
+    loop.run_until(lambda: done)
+
+
+def test_compactions_near_the_quota_free_what_is_written_while_a_view_is_open() -> None:
+    loop, backend, store = filled_store(2500, -1)
+    store.compact(store.current_rev, None)
+    loop.run()
+    backend.defragment(lambda _error: None)
+    loop.run()
+    quota = store.compactor.quota_bytes = backend.size() * 100 // 88
+    write_and_commit(loop, store, quota // 50)
+    backend.read_view(lambda _view: None)
+    loop.run()
+    for _ in range(10):
+        write_and_commit(loop, store, quota // 50)
+        store.compact(store.current_rev, None)
+        loop.advance(10**9)
+    assert backend.size() < 0.99 * quota
+
+
+@pytest.mark.parametrize(("written", "covered"), [(1000, True), (50_000, False)])
+def test_compaction_that_frees_little_waits_for_an_open_view_despite_writes(written: int, covered: bool) -> None:
+    loop, backend, store = filled_store(2500, 90)
+    before = store.current_rev
+    backend.read_view(lambda _view: None)
+    loop.run()
+    write_and_commit(loop, store, written)
+    store.compact(store.current_rev if covered else before, None)
+    loop.advance(10**9)
+    assert store.compactor.busy()
+    assert backend.size() < store.compactor.quota_bytes
 
 
 @pytest.mark.parametrize("percent", [10, 101])
