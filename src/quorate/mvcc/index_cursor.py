@@ -78,7 +78,8 @@ class IndexCursor:
         `bare` omits the values. The search may cost as much as reading `limit` or `part` records, whichever is more.
         """
         self.check()
-        return self.prefetcher.attempt(lambda: self._read(limit, bare, part), lambda: self._upcoming(limit)) or []
+        rows = min(limit, self.prefetcher.window)
+        return self.prefetcher.attempt(lambda: self._read(rows, bare, part), lambda: self._upcoming(rows)) or []
 
     def _upcoming(self, limit: int) -> list[bytes]:
         most = thresholds().range_prefetch_records
@@ -127,7 +128,7 @@ class IndexCursor:
     def records(self, keys: list[bytes]) -> list[bytes]:
         """Return the records for a prefix of `keys`, which were offered earlier; at most about one page."""
         self.check()
-        store, rev = self._store, self.rev
+        store, rev, keys = self._store, self.rev, keys[: self.prefetcher.window]
         found = self.prefetcher.attempt(lambda: store.some_records_at(keys, rev), lambda: store.revisions_at(keys, rev))
         return found or []
 

@@ -22,6 +22,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.base.gil import let_threads_run
@@ -59,19 +60,20 @@ class Store(StoreReader):
         self.watch = watch
         self.compactor = Compactor(options.compaction_batch_limit, options.compaction_sleep_ns, loop, log, self.pins)
         self.hashes: list[RevisionHash] = self.compactor.hashes
-        self.write_prefetcher = Prefetcher(self)  # of the transaction in progress
+        self.write_prefetcher = Prefetcher(self, for_apply=True)  # of the transaction in progress
         self._log = log
         watch.attach(self)
 
     # Start
 
-    def restore(self) -> None:
+    def restore(self, memory_bytes: int = 0) -> None:
         """Build the index from the backend, attach keys to their leases, and resume an unfinished compaction.
 
-        The lessor must be recovered first. Raises CorruptError if the `key` bucket holds an invalid record.
+        The lessor must be recovered first. `memory_bytes` is the member's memory limit, if it has one. Raises
+        CorruptError if the `key` bucket holds an invalid record.
         """
         backend = self.backend
-        loading, ahead = Loading(backend, self.leases), ReadAhead.of_whole_file(self.loop, backend.tx)
+        loading, ahead = Loading(backend, self.leases), ReadAhead.of_load(self.loop, backend.tx, memory_bytes)
         progress = Progress(self.loop, self._log, "loading the database", backend.size())
         more = True
         while more:
@@ -284,17 +286,21 @@ class WriteTxn:
         if not keys:
             return
         store = self._store
-        watch = store.watch
-        if watch.synced.size:
-            store.residency = store.backend.residency() if len(keys) > 1 else None
-            for key in keys:
-                watchers = watch.synced.match(key)
-                if watchers:
-                    watch.collect(watchers, key, None, watch.previous(watchers, key))
-            store.residency = None
+        if store.watch.synced.size:
+            if len(keys) == 1:
+                self._collect_deletions(keys)
+            else:  # if a previous value is not cached, the watchers read the events from the history later
+                store.write_prefetcher.cached_only(partial(self._collect_deletions, keys))
         store._delete(keys, self.rev + 1, self._sub)
         self._sub += len(keys)
         self.changed = True
+
+    def _collect_deletions(self, keys: list[bytes]) -> None:
+        watch = self._store.watch
+        for key in keys:
+            watchers = watch.synced.match(key)
+            if watchers:
+                watch.collect(watchers, key, None, watch.previous(watchers, key))
 
     def range(self, key: bytes, end: bytes, rev: int, limit: int, count_only: bool) -> RangeResult:
         """Read as `Store.range` does; without a revision it sees what the transaction has written so far."""
@@ -372,4 +378,5 @@ class Deletion:
 
     def _records(self, keys: list[bytes]) -> list[bytes] | None:
         store, rev = self._txn._store, self._txn.latest()
+        keys = keys[: store.write_prefetcher.window]
         return store.write_prefetcher.attempt(lambda: store.some_records(keys), lambda: store.revisions_at(keys, rev))

@@ -8,7 +8,7 @@
 - Directories are created with mode 0700, and files with the requested mode. The umask applies.
 
 The methods block. They are called from the loop's thread and from worker threads. Only locking, `map`,
-`write_behind` and `close` change the state of an `OsFile`.
+`advise_random`, `prefetch`, `write_behind` and `close` change the state of an `OsFile`.
 """
 
 from __future__ import annotations
@@ -44,6 +44,9 @@ _SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_
 _WAIT_BEFORE_AND_WRITE: Final = 3
 _WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
 _SHORT_EXTENT: Final = 256 << 10
+_QUEUE_DEPTH: Final = 32  # extents that a prefetch requests at once; a page fault may have to wait behind them
+_FUTILE_READS: Final = 4  # consecutive reads that cache nothing, after which prefetching pauses
+_PAUSE_S: Final = 60.0
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -73,6 +76,9 @@ class OsFile(File):
         self._locked = 0
         self._writebacks = 0
         self._mapping: Mapping | None = None
+        self._random = False
+        self._futile_reads = 0
+        self._paused_until_s = 0.0
 
     @_storage
     def named(self) -> bool:
@@ -239,30 +245,48 @@ class OsFile(File):
         if self._mapping is None or self._mapping.length < size:
             writable = fcntl.fcntl(self._fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
             self._mapping = Mapping(self._fd, size, may_grow=writable)
+            if self._random:
+                self._mapping.advise_random()
         return self._mapping.view(size)
 
-    def cached(self, offset: int, length: int) -> bytes:
-        mapping = self._mapping
-        return b"" if mapping is None else mapping.cached(offset, length)
+    def advise_random(self) -> None:
+        self._random = True
+        if self._mapping is not None:
+            self._mapping.advise_random()
 
-    @_storage
+    def cached(self, offset: int, length: int) -> bytes:
+        """Report no misses while prefetching is paused, so that nobody asks for it."""
+        mapping = self._mapping
+        return b"" if mapping is None or time.monotonic() < self._paused_until_s else mapping.cached(offset, length)
+
     def prefetch(self, extents: list[tuple[int, int]]) -> None:
-        """Request all short extents first, so that the disk reads them in parallel. Then read what has not arrived."""
-        try:
-            for offset, length in extents:
-                if length < _SHORT_EXTENT and hasattr(os, "posix_fadvise"):
-                    os.posix_fadvise(self._fd, offset, length, os.POSIX_FADV_WILLNEED)
-            for offset, length in extents:
-                if 0 in self.cached(offset, length):
-                    self._read_and_discard(offset, length)
-        except OSError as error:
-            if self._fd >= 0:
-                error.filename = self.path
-                raise
+        """Request short extents ahead, so that the disk reads them in parallel. Then read what has not arrived."""
+        for extent in extents[:_QUEUE_DEPTH]:
+            self._request(*extent)
+        for ahead, extent in enumerate(extents, _QUEUE_DEPTH):
+            self._complete(*extent)
+            if ahead < len(extents):
+                self._request(*extents[ahead])
+
+    def _request(self, offset: int, length: int) -> None:
+        if length < _SHORT_EXTENT and hasattr(os, "posix_fadvise"):
+            with suppress(OSError):
+                os.posix_fadvise(self._fd, offset, length, os.POSIX_FADV_WILLNEED)
+
+    def _complete(self, offset: int, length: int) -> None:
+        """Read an extent unless it is cached. Pause prefetching if reads fail, or bypass the page cache as on ZFS."""
+        missing = self.cached(offset, length).count(0)
+        if not missing:
+            return
+        with suppress(OSError):
+            self._read_and_discard(offset, length)
+        self._futile_reads = self._futile_reads + 1 if self.cached(offset, length).count(0) >= missing else 0
+        if self._futile_reads >= _FUTILE_READS:
+            self._paused_until_s = time.monotonic() + _PAUSE_S
 
     def _read_and_discard(self, offset: int, length: int) -> None:
         if length >= _SHORT_EXTENT:
-            # Linux does this without a copy. If it fails, the reads below report any real error.
+            # Linux does this without a copy.
             with suppress(OSError), open(os.devnull, "wb", buffering=0) as null:
                 os.sendfile(null.fileno(), self._fd, offset, length)
                 return

@@ -178,7 +178,19 @@ class UvLoop(Loop):
 
     def read(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         """Run a job in the reader thread."""
-        self._submit("reader", job, done)
+        self._read_in("reader", job, done)
+
+    def read_for_apply(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+        """Run a job in a second reader thread, which clients' scans do not use."""
+        self._read_in("apply-reader", job, done)
+
+    def _read_in(
+        self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
+    ) -> None:
+        try:
+            self._submit(name, job, done)
+        except RuntimeError:  # the process may not start another thread
+            self.work(job, done)
 
     def _submit(
         self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
@@ -187,8 +199,8 @@ class UvLoop(Loop):
         if known is None:
             jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()
             thread = threading.Thread(target=self._work, args=(jobs,), name=name, daemon=True)
-            self._threads[name] = known = (thread, jobs)
             thread.start()
+            self._threads[name] = known = (thread, jobs)
         known[1].put((job, done))
 
     def _work(self, jobs: queue.SimpleQueue[Job | None]) -> None:

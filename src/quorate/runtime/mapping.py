@@ -77,6 +77,10 @@ class Mapping:
         self._region.used = max(self._region.used, size)
         return self._view[:size]
 
+    def advise_random(self) -> None:
+        """Turn off the kernel's read-ahead for page faults, as bbolt does. An error is ignored."""
+        _LIBC.madvise(self._region.address, self.length, mmap.MADV_RANDOM)
+
     def cached(self, offset: int, length: int) -> bytes:
         """Return the result of mincore(2) for a part of the largest view; empty if it fails."""
         start = offset - offset % mmap.PAGESIZE

@@ -56,6 +56,7 @@ class Thresholds:
         self.range_rows = 1_000  # read per step in a transaction; up to this limit a sort keeps only the best rows
         self.range_first_rows = 100  # read in a first step that must be short
         self.range_prefetch_records = 1_000
+        self.range_faulting_records = 16  # read per step if prefetched pages are evicted before they are used
         self.range_kept_bytes = 32 * MIB  # of a long range are buffered; the rest is measured, then read again
         self.list_step_elements = 1_000  # of a lease's keys, or of all leases
         self.list_step_bytes = 256 * KIB  # unless a single element is larger
@@ -103,7 +104,8 @@ class Thresholds:
         self.db_cursor_bytes = 32 * KIB  # copied at once; a copy for each leaf spent a tenth of a compaction in malloc
         self.db_abridged_bytes = 4 * KIB  # a shorter value is copied as fast as it is cut
         self.db_branch_cache_bytes = 16 * MIB  # the branch pages of about 400,000 leaves
-        self.db_prefetch_bytes = 16 * MIB  # per round
+        self.db_prefetch_bytes = 4 * MIB  # at once for one reader; many readers must fit in a small page cache
+        self.db_long_value_bytes = 32 * KIB  # a get of a shorter value does not ask whether it is cached
         self.db_hash_pages = 64  # leaf pages hashed per step
         self.db_search_pages = 64  # per step of the search for free pages, when each may have to be read from the disk
 

@@ -27,6 +27,7 @@ from quorate.storage.bolt.reach import Reach
 from quorate.storage.bolt.residency import Misses, Residency
 from quorate.storage.defrag import CLOSED, REPLACED, Defragmentation
 from quorate.storage.read_ahead import ReadAhead
+from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView, ViewHash
 
 __all__ = ["Backend", "BackendOptions"]
@@ -59,9 +60,13 @@ class Backend(BatchedDb):
         self._residency_ns = 0  # when it was created
 
     def search_free(self, reach: Reach) -> None:
-        """Take the free pages from a traversal of the file, unless they are known. Raises CorruptError."""
+        """Take the free pages from a traversal of the file, unless they are known. Raises CorruptError.
+
+        This ends the load, and with it the kernel's read-ahead. Later scans prefetch the pages that they need.
+        """
         if self._db.freelist is None:
             self._db.search_free(reach, self._log)
+        self.tx.file.advise_random()
 
     def residency(self) -> Residency:
         """Return what was recently found out about the file's cached pages."""
@@ -70,14 +75,15 @@ class Backend(BatchedDb):
             self._residency, self._residency_ns = Residency(self.tx.file, reused=True), now_ns
         return self._residency
 
-    def prefetch(self, bucket: bytes, keys: list[bytes], then: Callable[[], None]) -> None:
-        """Read pages of the first keys into the page cache, and call `then`. It may take several rounds."""
-        misses, tree = Misses(self.tx.pages, self.residency()), self.tx.bucket(bucket)
-        for key in keys:
-            if tree is None or misses.size >= thresholds().db_prefetch_bytes:
-                break
-            tree.visit(misses, key, key, thresholds().db_prefetch_bytes)
-        self._loop.read(misses.load, lambda _result, error: then() if error is None else self.fail(error))
+    def misses(self, revisions: list[bytes], requested: dict[int, int]) -> tuple[Misses, int]:
+        """Return the uncached pages of the first revisions, up to `db_prefetch_bytes`, and how many those are."""
+        misses, tree = Misses(self.tx.pages, self.residency(), requested), self.tx.bucket(KEY)
+        most = thresholds().db_prefetch_bytes
+        for count, revision in enumerate(revisions):
+            if tree is None or misses.size >= most:
+                return misses, count
+            tree.visit(misses, revision, revision, most)
+        return misses, len(revisions)
 
     def snapshot_view(self, done: Callable[[ReadView], None]) -> None:
         """Like `read_view`, for sending the whole database. Measures how long the view stays open."""

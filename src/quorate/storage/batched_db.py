@@ -188,7 +188,7 @@ class BatchedDb:
             if changes and key in changes:
                 return changes[key]
         tree = self.tx.bucket(bucket)
-        return None if tree is None else tree.get(key)
+        return None if tree is None else tree.get(key, self.tx.file)
 
     def get_many(self, bucket: bytes, keys: list[bytes], residency: Residency | None = None) -> list[bytes | None]:
         """Return the values of ascending keys, None for those that are absent. See `Tree.get_many`."""
@@ -475,6 +475,7 @@ class BatchedDb:
         self._retired.append(self._db)
         self._db = db
         self.tx = db.begin_read()
+        self.tx.file.advise_random()
         self._reap()
 
     def _reap(self) -> None:

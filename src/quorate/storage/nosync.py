@@ -74,6 +74,9 @@ class NoSyncFile(File):
     def prefetch(self, extents: list[tuple[int, int]]) -> None:
         self._file.prefetch(extents)
 
+    def advise_random(self) -> None:
+        self._file.advise_random()
+
     def evict_map(self) -> None:
         self._file.evict_map()
 

@@ -17,61 +17,70 @@ from quorate.storage.bolt.residency import Misses, Residency
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.schema import KEY
 
-# One round for each level of the tree, and some for the leaves. If pages are evicted as fast as they are read, the scan
-# then continues anyway.
-ROUNDS_MAX: Final = 8
-
 _NEEDED_WINDOWS: Final = 2
 _AHEAD_WINDOWS: Final = 16
+_REQUEST_BYTES: Final = 32 << 10  # at least, because a scan usually needs the following pages too
 _QUEUED_CHUNKS: Final = 2
+_LEAD_BYTES: Final = 2 << 30
+_PRELOAD_FACTOR: Final = 4
 
 
 class Preload:
-    """Reads a file from start to end beside a scan that needs all of it, which is twice as fast as following the tree.
+    """Reads a file from its start beside a scan of all its data, which is twice as fast as following the tree.
 
-    It stays at most `lead` bytes ahead of the scan, because the file may be larger than the page cache. Chunks are
-    large because the reader thread waits for the GIL several times for each.
+    The free pages are unknown until the scan ends, and may be most of the file. So it reads only a few times as much as
+    the scan has found. It also stays at most `lead` bytes ahead, because the file may be larger than the page cache.
+    Chunks grow up to `chunk`, because the reader thread waits for the GIL several times for each.
     """
 
-    def __init__(self, loop: Loop, tx: ReadTx, chunk: int = 128 << 20, lead: int = 2 << 30) -> None:
+    def __init__(self, loop: Loop, tx: ReadTx, chunk: int = 128 << 20, lead: int = _LEAD_BYTES) -> None:
         self._loop = loop
         self._file = tx.file
         self._size = tx.size
         self._chunk = chunk
         self._lead = lead
-        self._requested = 0  # bytes
+        self._offset = 0  # of the next chunk
+        self._requested = 0  # chunks
         self._loaded = 0  # set in the reader thread
 
     def advance(self, scanned: int) -> None:
-        """Request the next chunks. Errors are ignored, because the scan reports those of the pages it needs."""
-        while self._requested < min(self._size, scanned + self._lead, self._loaded + _QUEUED_CHUNKS * self._chunk):
-            self._loop.read(partial(self._load, self._requested), lambda _result, _error: None)
-            self._requested += self._chunk
+        """Request the next chunks."""
+        end = min(self._size, scanned + self._lead, scanned * _PRELOAD_FACTOR)
+        while self._offset < end and self._requested < self._loaded + _QUEUED_CHUNKS:
+            length = min(self._chunk, scanned, self._size - self._offset)
+            self._loop.read_for_apply(partial(self._load, self._offset, length), lambda _result, _error: None)
+            self._offset += length
+            self._requested += 1
 
-    def _load(self, offset: int) -> None:
-        self._file.prefetch([(offset, min(self._chunk, self._size - offset))])
-        self._loaded += self._chunk
+    def _load(self, offset: int, length: int) -> None:
+        self._file.prefetch([(offset, length)])
+        self._loaded += 1
 
 
 class ReadAhead:
     """The read-ahead of one ascending scan of the bucket `key`, up to the key `end` (b"": no end)."""
 
-    def __init__(self, loop: Loop, end: bytes = b"", preload: Preload | None = None) -> None:
+    def __init__(self, loop: Loop, end: bytes = b"") -> None:
         self._loop = loop
-        self._preload = preload
+        self._for_apply = False
+        self._preload: Preload | None = None
         self._end = end
         self._windows: deque[bytes] = deque()  # the end keys of the cached windows
         self._size = 0  # of all windows so far
         self._wanted = _NEEDED_WINDOWS
         self._complete = False  # the rest of the range is cached
-        self._rounds = 0  # reads for the next window
+        self._requested: dict[int, int] = {}  # for the next window: see `Misses`
         self._reading: Misses | None = None  # the latest job of the reader thread
         self._then: Callable[[], None] | None = None
 
     @staticmethod
-    def of_whole_file(loop: Loop, tx: ReadTx) -> ReadAhead:
-        """Return the read-ahead of a scan that needs the whole database."""
-        return ReadAhead(loop, preload=Preload(loop, tx))
+    def of_load(loop: Loop, tx: ReadTx, memory_bytes: int) -> ReadAhead:
+        """Return the read-ahead for loading a whole database, in a member with this memory limit (0: none)."""
+        ahead = ReadAhead(loop)
+        ahead._for_apply = True
+        if not memory_bytes or min(tx.size, _LEAD_BYTES) <= memory_bytes // 2:  # or it would evict its own pages
+            ahead._preload = Preload(loop, tx)
+        return ahead
 
     def ready(self, tx: ReadTx, start: bytes, then: Callable[[], None] | None = None) -> bool:
         """Return whether the step that begins at `start` can run. If not, call `then` when it is time to ask again.
@@ -87,7 +96,7 @@ class ReadAhead:
         return False
 
     def wait(self, tx: ReadTx, start: bytes) -> None:
-        """A blocking `ready`, used during startup. Raises CorruptError, OSError."""
+        """A blocking `ready`, used during startup. Raises CorruptError."""
         while not self.ready(tx, start):
             assert self._reading is not None
             self._reading.load()  # the loop cannot report the thread's progress yet
@@ -105,21 +114,21 @@ class ReadAhead:
         wanted = min(self._wanted, len(windows) + _NEEDED_WINDOWS)  # a few at a time, to keep the step short
         window_bytes = 2 * thresholds().db_part_bytes  # what a step reads, from pages that may be half empty
         while not self._complete and len(windows) < wanted:
-            misses = Misses(tx.pages, Residency(tx.file, reused=False))
+            misses = Misses(tx.pages, Residency(tx.file, reused=False), self._requested, _REQUEST_BYTES)
             end = tree.visit(misses, windows[-1] if windows else start, self._end, window_bytes)
-            if misses.extents and self._rounds < ROUNDS_MAX:
-                self._rounds += 1
+            if misses.extents:
                 self._reading, self._wanted = misses, _AHEAD_WINDOWS
-                self._loop.read(misses.load, self._loaded)
+                if self._for_apply:
+                    self._loop.read_for_apply(misses.load, self._loaded)
+                else:
+                    self._loop.read(misses.load, self._loaded)
                 return
-            self._rounds = 0
+            self._requested = {}
             self._complete = not end
             self._size += misses.size
             windows.append(end)
 
-    def _loaded(self, _result: object, error: BaseException | None) -> None:
+    def _loaded(self, _result: object, _error: BaseException | None) -> None:
         then, self._then = self._then, None
-        if error is not None:
-            self._loop.fatal(error)
-        elif then is not None:
+        if then is not None:
             then()

@@ -75,6 +75,26 @@ def test_jobs_run_in_order_in_one_thread_and_complete_on_the_loop(loop):
     assert main_thread not in threads
 
 
+def test_read_for_apply_does_not_wait_for_other_reads(loop):
+    applied, results = threading.Event(), []
+    loop.read(lambda: applied.wait(30), lambda result, _error: (results.append(result), loop.stop()))
+    loop.read_for_apply(applied.set, lambda *_: None)
+    loop.run()
+    assert results == [True]
+
+
+def test_read_uses_the_storage_thread_if_no_thread_can_be_started(loop, monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    names = []
+    loop.work(int, lambda *_: None)
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    loop.read(lambda: threading.current_thread().name, lambda name, _error: (names.append(name), loop.stop()))
+    loop.run()
+    assert names == ["storage"]
+
+
 @pytest.mark.parametrize("where", ["soon", "later", "work"])
 def test_uncaught_exception_in_callback_stops_member(loop, where):
     def bad(*_):

@@ -131,7 +131,7 @@ def gate(tmp_path: Path) -> Iterator[Gate]:
     with ExitStack() as running, pytest.MonkeyPatch.context() as patch:
         for kind in (OsDisk, OsFile):
             for name, method in list(vars(kind).items()):
-                if not name.startswith("_") and name != "cached":  # which never waits for the disk
+                if not name.startswith("_") and name not in ("cached", "advise_random"):  # which never wait
                     patch.setattr(kind, name, gate.wrap(name, method))
         for member in gate.members:
             member.thread.begin(LIMIT_S)

@@ -2,16 +2,18 @@
 
 import mmap
 import random
+from collections import Counter
 
 import pytest
 
 from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
 from quorate.server.shared.entry import DELETE_RANGE, TXN
 from quorate.sim.disk import OpenFile, SimDisk
 from quorate.storage.bolt.tree import Leaves
-from quorate.storage.read_ahead import Preload
+from quorate.storage.read_ahead import Preload, ReadAhead
 from quorate.storage.schema import KEY
 from tests.unit.mvcc.fakes import Sink
 from tests.unit.server.harness import SECOND, Answer, Node
@@ -30,6 +32,8 @@ class ColdFile(OpenFile):
     """An evicted page is garbage in the mapping until it is prefetched or read."""
 
     def pages(self, offset, length):
+        if self._inode is not self._disk.node(DB):
+            return []
         return [n for n in range(offset // PAGE, (offset + length - 1) // PAGE + 1) if n in self._disk.evicted]
 
     def cached(self, offset, length):
@@ -42,6 +46,9 @@ class ColdFile(OpenFile):
         for number in {n for extent in extents for n in self.pages(*extent)}:
             self._inode.put(self._disk.evicted.pop(number), number * PAGE)
 
+    def advise_random(self):
+        self._disk.advised.append(self)
+
     def read_at(self, length, offset):
         self.prefetch([(offset, length)])
         return super().read_at(length, offset)
@@ -51,10 +58,11 @@ class ColdDisk(SimDisk):
     def __init__(self):
         super().__init__()
         self.evicted = {}
+        self.advised = []  # the files that got `advise_random`
 
     def open(self, path, create=False, read_only=False, mode=0o600):
         file = super().open(path, create, read_only, mode)
-        if path == DB:
+        if path.startswith(DB):
             file.__class__ = ColdFile
         return file
 
@@ -203,20 +211,104 @@ def test_write_that_waits_for_the_disk_is_invisible_and_delays_later_writes(file
     assert node.range(b"k").kvs[0].version == 2
 
 
-def test_preload_queues_two_chunks_and_stays_within_its_lead(files):
-    node, held, chunk = started(files), [], 1 << 20
+def test_write_does_not_wait_for_the_prefetch_of_a_range(files):
+    node, answer, held = started(files), Answer(), []
+    node.loop.advance(2 * SECOND)
+    node.disk.evict(node)
+    node.loop.read, node.loop.read_for_apply = lambda *job: held.append(job), node.loop.work
+    node.server.reads.range(ALL, answer)
+    assert node.submit(DELETE_RANGE, DELETE_ALL)
+    assert (len(held), answer.done) == (1, False)
+
+
+@pytest.mark.parametrize("name", ["range", "deletion", "watch", "hashkv"])
+def test_page_that_never_stays_cached_is_prefetched_about_once(files, name, monkeypatch):
+    node, requests = started(files), Counter()
+    node.loop.advance(2 * SECOND)
+    monkeypatch.setattr(ColdFile, "cached", lambda _file, _offset, length: bytes(length // PAGE + 1))
+    monkeypatch.setattr(ColdFile, "prefetch", lambda _file, extents: requests.update(dict(extents)))
+    if name == "watch":  # each batch has its own read-ahead, which this test leaves out
+        monkeypatch.setattr(ReadAhead, "ready", lambda *_: True)
+    SCANS[name](node)
+    assert 0 < requests.total() < 3 * node.server.backend.size()
+
+
+def test_range_that_waits_for_page_faults_reads_few_records_in_a_step(files, monkeypatch):
+    node, counts = started(files), []
+    node.loop.advance(2 * SECOND)
+    store = node.server.store
+    page = store.page
+
+    def noting_page(start, end, limit, keep):
+        if store.residency is None:
+            counts.append(limit)
+        return page(start, end, limit, keep)
+
+    node.disk.cache_misses = 1.0
+    monkeypatch.setattr(store, "page", noting_page)
+    node.range(b"k", b"l")
+    assert max(counts) == thresholds().range_faulting_records
+
+
+def test_nothing_is_prefetched_if_every_page_is_reported_as_cached(files, monkeypatch):
+    node, held = started(files), []
+    monkeypatch.setattr(ColdFile, "cached", lambda _file, _offset, length: b"\1" * (length // PAGE + 1))
+    node.loop.read = lambda *job: held.append(job)
+    for name in ("range", "hashkv", "deletion"):
+        assert SCANS[name](node)
+    assert not held
+
+
+def test_failed_prefetch_fails_neither_the_scan_nor_the_member(files):
+    node = started(files)
+    expected = node.range(b"k0", b"k05")
+    node.loop.advance(2 * SECOND)
+    node.disk.cache_misses = 1.0
+    node.loop.read = lambda _job, done: node.loop.soon(lambda: done(None, MemoryError()))
+    same = node.range(b"k0", b"k05") == expected
+    assert same
+
+
+def test_get_reads_a_long_value_with_one_request(files, monkeypatch):
+    node, requests = started(files), []
+    key = next(kv.key for kv in node.range(b"k", b"l").kvs if len(kv.value) == 50_000)
+    node.disk.cache_misses = 1.0
+    monkeypatch.setattr(ColdFile, "prefetch", lambda _file, extents: requests.extend(extents))
+    node.range(key)
+    assert [length // 1000 for _, length in requests] == [50]
+
+
+def test_kernel_read_ahead_is_off_after_the_load_and_after_a_defragmentation(files):
+    node = started(files)
+    assert node.disk.advised == [node.server.backend.tx.file]
+    defragmentation(node)
+    assert len(node.disk.advised) == 2
+
+
+def test_preload_queues_two_chunks_and_stays_near_the_scan(files):
+    node, held, chunk = started(files), [], 1 << 19
     tx = node.server.backend.tx
     node.disk.evict(node)
     evicted = set(node.disk.evicted)
     node.loop.read = lambda job, _done: held.append(job)
-    preload = Preload(node.loop, tx, chunk, lead=3 * chunk)
-    for scanned in (0, 2 * chunk, tx.size):
+    preload = Preload(node.loop, tx, chunk, lead=6 * chunk)
+    for scanned, end in ((chunk // 8, chunk // 2), (7 * chunk // 2, 19 * chunk // 2), (tx.size, tx.size)):
         preload.advance(scanned)
         assert len(held) == 2
         while held:
             held.pop(0)()
             preload.advance(scanned)
-        assert set(node.disk.evicted) == {page for page in evicted if page * PAGE >= scanned + 3 * chunk}
+        assert set(node.disk.evicted) == {page for page in evicted if page * PAGE >= end}
+
+
+@pytest.mark.parametrize(("files_of_memory", "preloads"), [(0, True), (2, True), (1, False)])
+def test_load_preloads_only_a_file_that_fits_in_half_of_the_memory(files, files_of_memory, preloads, monkeypatch):
+    node, advances = started(files), []
+    tx = node.server.backend.tx
+    node.disk.evict(node)
+    monkeypatch.setattr(Preload, "advance", lambda _preload, scanned: advances.append(scanned))
+    ReadAhead.of_load(node.loop, tx, files_of_memory * tx.size).wait(tx, b"")
+    assert bool(advances) == preloads
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,8 @@ import random
 import subprocess
 import sys
 import tempfile
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -322,8 +324,14 @@ def test_simulated_power_failure_can_interrupt_a_write() -> None:
         assert set(disk.content("f")) <= set(b"abc")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can drop a file from the page cache")
-def test_prefetch_reads_short_and_long_extents_into_the_page_cache() -> None:
+SCATTERED = [(offset, 4096) for offset in range(4 << 20, 7 << 20, 64 << 10)]
+
+
+@pytest.fixture
+def cold_file() -> Iterator[File]:
+    """A mapped file of 8 MiB, of which nothing is in the page cache."""
+    if sys.platform != "linux":
+        pytest.skip("only Linux can drop a file from the page cache")
     with tempfile.NamedTemporaryFile(dir="/var/tmp") as temporary:  # /tmp may be in memory
         file = OsDisk().open(temporary.name)
         file.write_at(bytes(8 << 20), 0)
@@ -331,9 +339,45 @@ def test_prefetch_reads_short_and_long_extents_into_the_page_cache() -> None:
         file.sync()
         file.map()
         file.drop_cache()
-        extents = [(4096, 20_000), (3 << 20, 1_000_000), (7 << 20, 5 << 20)]
-        assert all(0 in file.cached(*extent) for extent in extents)
-        file.prefetch(extents)
-        assert all(0 not in file.cached(*extent) for extent in extents)
+        yield file
         file.close()
-        file.prefetch(extents)  # the reader thread may still have a job for a replaced file
+
+
+def test_prefetch_reads_short_and_long_extents_into_the_page_cache(cold_file: File) -> None:
+    extents = [(4096, 20_000), (3 << 20, 1_000_000), (7 << 20, 5 << 20), *SCATTERED]
+    assert all(0 in cold_file.cached(*extent) for extent in extents)
+    cold_file.prefetch(extents)
+    assert all(0 not in cold_file.cached(*extent) for extent in extents)
+    cold_file.close()
+    cold_file.prefetch(extents)  # the reader thread may still have a job for a replaced file
+
+
+def test_page_fault_reads_one_page_after_advise_random(cold_file: File) -> None:
+    cold_file.advise_random()
+    assert cold_file.map()[4 << 20] == 0
+    assert cold_file.cached(0, 8 << 20).count(1) == 1
+
+
+def fail(*_arguments: object) -> None:
+    raise OSError(errno.EIO, "injected")
+
+
+def test_prefetch_reads_even_if_advice_fails(cold_file: File, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "posix_fadvise", fail)
+    cold_file.prefetch(SCATTERED)
+    assert 0 not in cold_file.cached(*SCATTERED[-1])
+
+
+@pytest.mark.parametrize("outcome", [fail, lambda: b""], ids=["error", "ZFS"])
+def test_prefetching_pauses_if_reads_cache_nothing(
+    cold_file: File, outcome: Callable[[], object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reads: list[object] = []
+    monkeypatch.setattr(os, "posix_fadvise", fail)
+    monkeypatch.setattr(os, "pread", lambda *arguments: (reads.append(arguments), outcome()))
+    monkeypatch.setattr(time, "monotonic", lambda: 1000.0)
+    cold_file.prefetch(SCATTERED)
+    assert len(reads) == 4
+    assert 0 not in cold_file.cached(0, 8 << 20)
+    monkeypatch.setattr(time, "monotonic", lambda: 1061.0)
+    assert 0 in cold_file.cached(0, 8 << 20)

@@ -17,7 +17,7 @@ from heapq import heappop, heappush
 from typing import Final
 
 from quorate.errors import CorruptError
-from quorate.mvcc.prefetcher import Prefetcher
+from quorate.mvcc.prefetcher import UNLIMITED, Prefetcher
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of, record_fields
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
@@ -140,7 +140,7 @@ class Batch:
         self._history = history
         self._step_cost = step_cost
         self._part_bytes = part_bytes
-        self._prefetcher = Prefetcher(history)
+        self.prefetcher = Prefetcher(history)
         self._prefetching = False
         self._restart()
 
@@ -163,10 +163,10 @@ class Batch:
         start = changes.cost
         if self._prefetching:
             return 0
-        self._prefetcher.attempt(lambda: self._read_rows(changes), self._upcoming)
-        if self._prefetcher.stalls:
+        self.prefetcher.attempt(lambda: self._read_rows(changes), self._upcoming)
+        if self.prefetcher.stalls:
             self._prefetching = True
-            self._prefetcher.prefetch(self._prefetched)
+            self.prefetcher.prefetch(self._prefetched)
         if self.parts.size // thresholds().watch_evict_bytes > size // thresholds().watch_evict_bytes:
             history.backend.evict_map()
         return changes.cost - start
@@ -179,7 +179,7 @@ class Batch:
                 revision, key, record = left[-1]
                 self._add(main_of(revision), key, None if is_tombstone(revision) else record)
                 left.pop()  # only now, because `_add` is repeated after NotResidentError
-                self._prefetcher.stalls = 0
+                self.prefetcher.stalls = 0
                 continue
             if not changes.ready():
                 break
@@ -250,6 +250,7 @@ class Batches:
         self._cached: OrderedDict[_Identity, int] = OrderedDict()  # the sizes of the unused ones, oldest first
         self._cached_bytes = 0
         self._large: Batch | None = None  # the large batch that is being read
+        self._window = UNLIMITED  # of the latest batch's prefetcher, because one batch is too short to find it
 
     def open(self, watcher: Watcher) -> Batch:
         """Return a watcher's next batch, perhaps incomplete. The caller must let go of its allocation."""
@@ -261,6 +262,7 @@ class Batches:
         middle = (first + self._history.current_rev) // 2
         if batch is None or (0 < batch.next <= middle and not batch.full):
             batch = self._batches[identity] = Batch(self._history, identity, self._step_cost, self._part_bytes)
+            batch.prefetcher.window = self._window
         batch.allocation.on_release = partial(self._released, identity, batch)
         batch.allocation.keep(self._budgets.unsent)
         return batch
@@ -276,9 +278,11 @@ class Batches:
                 return -1
             self._large, batch.allocation.budget = batch, budget
         try:
-            return batch.read()
+            cost = batch.read()
         except ValueError as error:
             raise CorruptError("db", -1, f"a record at or after revision {batch.first}: {error}") from error
+        self._window = batch.prefetcher.window
+        return cost
 
     def _released(self, identity: _Identity, batch: Batch) -> None:
         """Cache or forget a batch that no stream or connection holds any longer."""

@@ -523,7 +523,7 @@ class Bootstrap:
         hub = WatchHub(budgets, config.watch_step_cost, config.fragment_bytes)
         store = Store(backend, lessor, hub, self.options.store, self.loop, self.log)
         store.compactor.quota_bytes = config.quota_bytes
-        store.restore()
+        store.restore(config.memory_bytes)
         store.backend.evict_map()
         alarms = Alarms(backend)
         alarms.recover()

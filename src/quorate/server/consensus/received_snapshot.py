@@ -109,7 +109,7 @@ class ReceivedSnapshot:
         else:
             loop, tx = self._loop, self._received.view().tx
             progress = Progress(loop, self._components.log, "loading the leader's snapshot", tx.size)
-            self._load(progress, ReadAhead.of_whole_file(loop, tx))
+            self._load(progress, ReadAhead.of_load(loop, tx, self._components.config.memory_bytes))
 
     def _load(self, progress: Progress, ahead: ReadAhead) -> None:
         """Load a slice of the leases, then of the keys."""

@@ -153,19 +153,19 @@ class Db:
         if commit.view is not None:
             self.file_size = commit.grow_to
             view = commit.view
-        branches = self.pages.branches
+        branches, leaf_bytes = self.pages.branches, self.pages.leaf_bytes
         if branches:
             for image in commit.images:
                 if image.pgid in branches:
                     branches.pop(image.pgid, None)
         self.pages = Pages(self.path, view, self.meta.page_size, self.meta.high_water)
-        self.pages.branches = branches
+        self.pages.branches, self.pages.leaf_bytes = branches, leaf_bytes
 
     def evict_map(self) -> None:
         """Release the resident memory of the mapping. This blocks, and may run in any thread."""
         self._file.evict_map()
 
-    def check(self, reached: bytearray | None = None) -> Iterator[str]:
+    def check(self, states: bytearray | None = None) -> Iterator[str]:
         """Yield every inconsistency of the current state; see `check_state`. Nothing may be committed meanwhile."""
         assert self._in_flight() is None, "a commit is in flight"
         freed: bytearray | None = None

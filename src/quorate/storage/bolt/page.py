@@ -147,6 +147,7 @@ class Pages:
         self.page_size = page_size
         self.high_water = high_water
         self.branches: dict[int, bytes] = {}  # cached branch pages by id
+        self.leaf_bytes = page_size  # the moving average of the leaves that `Misses` has seen
 
     def fault(self, offset: int, why: str) -> CorruptError:
         """Return the error for corruption at an offset in the file."""

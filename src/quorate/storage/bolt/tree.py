@@ -14,6 +14,7 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.interfaces import File
 from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.page import (
     BUCKET,
@@ -25,7 +26,7 @@ from quorate.storage.bolt.page import (
     count_of,
     is_branch,
 )
-from quorate.storage.bolt.residency import Misses, Residency
+from quorate.storage.bolt.residency import Misses, NotResidentError, Residency
 
 NO_PAGE: Final = 0
 
@@ -40,11 +41,21 @@ class Tree:
         self.inline = inline
         self.base = base
 
-    def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key; None when there is none, or when it names a bucket."""
+    def get(self, key: bytes, file: File | None = None) -> bytes | None:
+        """Return the value of a key; None when there is none, or when it names a bucket.
+
+        With `file`, a long value that is not cached is read with one request, instead of a page fault for each page.
+        """
         leaf = self._leaf_of(key)
         index, found = leaf.search(key)
-        return leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None
+        if not found or leaf.flags(index) & BUCKET_FLAG:
+            return None
+        _, start, end = leaf.span(index)
+        if file is not None and end - start >= thresholds().db_long_value_bytes:
+            offset, length = leaf.base + start, end - start
+            if 0 in file.cached(offset, length):
+                file.prefetch([(offset, length)])
+        return leaf.read(start, end)
 
     def get_many(self, keys: list[bytes], residency: Residency | None = None) -> list[bytes | None]:
         """Return the values of ascending keys, as `get` does. A key that follows the previous one needs no search.
@@ -122,13 +133,14 @@ class Tree:
 
     def _visit(self, misses: Misses, pgid: int, start: bytes, end: bytes, size: int, depth: int) -> bytes:
         pages = self.pages
-        page, base = misses.visit(pgid), pgid * pages.page_size
+        page, base = misses.visit(pgid, depth), pgid * pages.page_size
         if page is None:
             return b""
         if depth == MAX_DEPTH:
             raise pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
         first = pages.child_index(page, base, start)
-        for index in range(first, pages.child_index(page, base, end) + 1 if end else count_of(page)):
+        last = count_of(page) - 1 if not end else first if end == start else pages.child_index(page, base, end)
+        for index in range(first, last + 1):
             if index > first and misses.size >= size:
                 return pages.branch_keys(page, base)[index]
             rest = self._visit(misses, pages.child(page, base, index), start, end, size, depth + 1)
@@ -148,15 +160,16 @@ class Tree:
         pages = self.pages
         base = 0
         for _ in range(MAX_DEPTH):
-            if residency is not None and pgid not in pages.branches:
-                residency.require(pgid * pages.page_size, pages.page_size)
+            size = pages.page_size
+            if residency is not None and pgid not in pages.branches and not residency.has(pgid * size, size):
+                raise NotResidentError(key)
             page = pages.cached_head(pgid)
             if not is_branch(page):
                 leaf = pages.leaf(page, pgid)
-                if residency is not None and leaf.size > pages.page_size:
-                    residency.require(leaf.base, leaf.size)
+                if residency is not None and leaf.size > size and not residency.has(leaf.base, leaf.size):
+                    raise NotResidentError(key)
                 return leaf
-            base = pgid * pages.page_size
+            base = pgid * size
             index = max(count_of(page) - 1, 0) if key is None else pages.child_index(page, base, key)
             pgid = pages.child(page, base, index)
         raise pages.fault(base, f"the tree is deeper than {MAX_DEPTH} pages")
