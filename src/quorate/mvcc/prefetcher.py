@@ -61,7 +61,14 @@ class Prefetcher:
 
     def prefetch(self, then: Callable[[], None]) -> None:
         """After a stall, read the missing pages in a thread, and call `then` in a later event-loop iteration."""
-        self._round({}, then)
+        self._schedule_round({}, then)
+
+    def _schedule_round(self, requested: dict[int, int], then: Callable[[], None]) -> None:
+        """Finding the pages takes about as long as a step of the read, so clients' rounds take turns."""
+        if self._for_apply:
+            self._round(requested, then)
+        else:
+            self._store.loop.scheduler.submit(CLIENT, partial(self._round, requested, then))
 
     def _round(self, requested: dict[int, int], then: Callable[[], None]) -> None:
         loop = self._store.loop
@@ -69,10 +76,16 @@ class Prefetcher:
         if count < len(self._revisions):
             self.window = count
             del self._revisions[count:]
-        after: Callable[[], None] = partial(self._round, requested, then) if misses.guessed else then
+
+        def loaded(_result: object, _error: BaseException | None) -> None:
+            if misses.guessed:
+                self._schedule_round(requested, then)
+            else:
+                then()
+
         if not misses.extents:
             loop.soon(then)
         elif self._for_apply:
-            loop.read_for_apply(misses.load, lambda _result, _error: after())
-        else:  # many rounds may end together, so the next ones take turns
-            loop.read(misses.load, lambda _result, _error: loop.scheduler.submit(CLIENT, after))
+            loop.read_for_apply(misses.load, loaded)
+        else:
+            loop.read(misses.load, loaded)
