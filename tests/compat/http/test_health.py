@@ -37,6 +37,7 @@ class FakeServer:
     local: RpcError | None = None
     quorum: RpcError | None = None
     refusal: RpcError | None = None
+    detached_ns: int = 0
 
     @property
     def history(self) -> FakeServer:

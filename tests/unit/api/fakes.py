@@ -258,6 +258,7 @@ class FakeServer(Server):
         self.responses = self._responses = Responses(parts, slow)
         self.times = RevisionTimes()
         self.raft = self.applier = self.proposer = self.reads = self.members = self.versions = self.transfers = self
+        self.detached_ns = 0
         self.leasing = self._applier = self.autopilot = self
         self.audit = None
         self._loop, self._lessor = self.loop, self.lessor
