@@ -586,7 +586,8 @@ def test_members_reachable_only_by_their_peers_are_not_shown_as_down(browser: Br
     """Through `kubectl port-forward`, the console can reach only one member, although the other members are running."""
     with cluster(["quorate"] * 3, [NOWHERE]) as made, console(made.members[0].endpoint) as served:
         browser.open(served.next_address())
-        browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('No problems found')")
+        browser.until(f"{TEXT}.includes('tolerates 1 member failure') && {TEXT}.includes('1 warning found')")
+        browser.until(f"{TEXT}.includes('2 of 3 members could not be checked')")
         browser.run("location.hash = '#/members'")
         browser.until(f"{TEXT}.split('Unreachable from the console').length === 3")
         made.members[2].kill()

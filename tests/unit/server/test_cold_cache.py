@@ -16,7 +16,7 @@ from quorate.storage.bolt.tree import Leaves
 from quorate.storage.read_ahead import Preload, ReadAhead
 from quorate.storage.schema import KEY
 from tests.unit.mvcc.fakes import Sink
-from tests.unit.server.harness import SECOND, Answer, Node
+from tests.unit.server.harness import SECOND, Answer, Node, interpreted_only
 from tests.unit.server.test_long_reads import Reader
 from tests.unit.server.test_range_stream import StreamReader
 from tests.unit.storage.loop import Lines
@@ -221,7 +221,7 @@ def test_write_does_not_wait_for_the_prefetch_of_a_range(files):
     assert (len(held), answer.done) == (1, False)
 
 
-@pytest.mark.parametrize("name", ["range", "deletion", "watch", "hashkv"])
+@pytest.mark.parametrize("name", ["range", "deletion", pytest.param("watch", marks=interpreted_only), "hashkv"])
 def test_page_that_never_stays_cached_is_prefetched_about_once(files, name, monkeypatch):
     node, requests = started(files), Counter()
     node.loop.advance(2 * SECOND)
@@ -233,6 +233,7 @@ def test_page_that_never_stays_cached_is_prefetched_about_once(files, name, monk
     assert 0 < requests.total() < 3 * node.server.backend.size()
 
 
+@interpreted_only
 def test_range_that_waits_for_page_faults_reads_few_records_in_a_step(files, monkeypatch):
     node, counts = started(files), []
     node.loop.advance(2 * SECOND)
@@ -301,6 +302,7 @@ def test_preload_queues_two_chunks_and_stays_near_the_scan(files):
         assert set(node.disk.evicted) == {page for page in evicted if page * PAGE >= end}
 
 
+@interpreted_only
 @pytest.mark.parametrize(("files_of_memory", "preloads"), [(0, True), (2, True), (1, False)])
 def test_load_preloads_only_a_file_that_fits_in_half_of_the_memory(files, files_of_memory, preloads, monkeypatch):
     node, advances = started(files), []

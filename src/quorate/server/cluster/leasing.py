@@ -160,6 +160,11 @@ class Leasing:
         """Return the time until which this leader may act on leases without a further confirmation by a quorum."""
         return self._raft.led_at_ns() + self._extension_ns
 
+    def _is_trusted(self) -> bool:
+        """Return whether this member leads, and may act on leases now."""
+        leads = self._lessor.is_primary() and self._raft.leads_now()
+        return leads and self._loop.monotonic_ns() < self._trusted_until_ns()
+
     def _least_extension_ns(self) -> int:
         """Return what any successor would add to a lease. Upstream etcd and older releases add one election timeout."""
         cluster = self._cluster
@@ -180,9 +185,8 @@ class Leasing:
 
     def _scan(self) -> None:
         self._find_expired()
-        now_ns = self._loop.monotonic_ns()
-        if self._config.lease_checkpoint and self._raft.leads_now() and now_ns < self._trusted_until_ns():
-            due = self._lessor.due_checkpoints(now_ns, CHECKPOINTS_PER_ENTRY)
+        if self._config.lease_checkpoint and self._is_trusted():
+            due = self._lessor.due_checkpoints(self._loop.monotonic_ns(), CHECKPOINTS_PER_ENTRY)
             if due:
                 self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints(due))
 
@@ -339,7 +343,7 @@ class Leasing:
 
         def here() -> None:
             complete = self._applier.applied_index >= self._raft.committed_index
-            if self._lessor.is_primary() and self._raft.leads_now() and complete:
+            if self._is_trusted() and complete:
                 self._look_up(lease_id, keys, client, then)
             else:
                 self._reads.when_current(lambda: self._look_up(lease_id, keys, client, then), fail)
