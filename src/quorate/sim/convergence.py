@@ -52,6 +52,7 @@ def _ask(world: World, members: list[Node], states: dict[str, State]) -> Wait:
     def answered(node: Node, found: int, rev: int, compact_rev: int) -> None:
         """Take a member's hash, and with it the rest of its state."""
         if (components := node.components) is not None:
+            world.observer.look(node)  # it may have applied entries earlier in this event
             world.observer.compare_state(node)
             states[node.name] = (f"{found:08x}", rev, compact_rev, str(components.cluster.version))
 

@@ -16,6 +16,7 @@ from quorate.server.shared.config import ServerConfig
 
 _COUNTS: Final = (1, 1, 2, 3, 5, 20)
 _BYTES: Final = (1, 100, 1_000, 10_000, 100_000)
+_MEMORY_BYTES: Final = (1 << 20, 4 << 20)
 # Whole files pass through these, which in smaller steps would take longer than a run.
 _LEAST: Final = {"snapshot_piece_bytes": 1_000, "erase_step_bytes": 100_000}
 
@@ -37,6 +38,8 @@ def draw_settings(config: ServerConfig, options: BootstrapOptions, rng: random.R
     _shrink(options.backend, ["build_steps", "defrag_slice_pairs", "defrag_short_pass_pairs"], rng, share)
     if rng.random() < share:
         config.snapshot_log_bytes = _BYTES[-1]
+    if rng.random() < share:  # writes wait for the pool, and a start leaves entries in the WAL
+        config.memory_bytes = rng.choice(_MEMORY_BYTES)
     if rng.random() < share:  # whole entries and reads in one step, as with the defaults
         for name in steps:
             setattr(config, name, getattr(ServerConfig(), name))

@@ -601,6 +601,7 @@ def _max_uncommitted_bytes(config: ServerConfig) -> int:
 
 def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, storage: MemoryStorage) -> RawNode:
     """Create the Raft node. It delivers every entry after the storage's snapshot."""
+    inflight_bytes = config.buffer_bytes(thresholds().raft_inflight_bytes)
     raft_config = Config(
         member_id,
         storage,
@@ -608,11 +609,11 @@ def _make_raft(loop: Loop, log: Log, config: ServerConfig, member_id: int, stora
         election_tick=config.election_ticks,
         heartbeat_tick=1,
         applied=storage.snapshot().index,
-        max_size_per_msg=min(thresholds().raft_message_bytes, thresholds().raft_inflight_bytes),
+        max_size_per_msg=min(thresholds().raft_message_bytes, inflight_bytes),
         max_committed_size_per_ready=thresholds().committed_bytes,
         max_uncommitted_size=_max_uncommitted_bytes(config),
         max_inflight_msgs=thresholds().raft_inflight_messages,
-        max_inflight_bytes=config.buffer_bytes(thresholds().raft_inflight_bytes),
+        max_inflight_bytes=inflight_bytes,
         check_quorum=True,
         thrifty=True,
         pre_vote=config.pre_vote,
