@@ -29,7 +29,7 @@ LONG = (
 
 # These files take the longest. They start first, so that no worker is left running one of them alone at the end.
 FIRST = (
-    "e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/packaging/test_distributions.py",
+    "e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/backup/test_restore.py",
     "e2e/cluster/test_auto_membership.py", "e2e/cluster/test_histories.py",
 )  # fmt: skip
 

@@ -142,7 +142,7 @@ def disturb(number, cluster, client, agent, work):
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "upstream"])
+@pytest.mark.parametrize("kind", ["quorate", pytest.param("upstream", marks=pytest.mark.slow)])
 def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind, tmp_path):
     recipient, checkpoints = keygen(tmp_path / "key"), []
     with ExitStack() as stack:

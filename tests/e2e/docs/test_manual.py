@@ -273,7 +273,7 @@ def versions(lab: Lab) -> set[str]:
 
 
 @pytest.mark.oracle
-@pytest.mark.parametrize("release", ["3.7", "3.6", "3.5"])
+@pytest.mark.parametrize("release", ["3.7", "3.6", pytest.param("3.5", marks=pytest.mark.slow)])
 def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, release: str) -> None:
     lab = unstarted
     start_upstream(lab, release)

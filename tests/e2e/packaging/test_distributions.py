@@ -58,25 +58,23 @@ def sdist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-@pytest.fixture(scope="module")
-def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The wheel, built in pip's isolated environment. The build reuses any object files left by `make build`."""
-    folder = tmp_path_factory.mktemp("dist")
-    run("tar", "-xf", sdist, "-C", folder)
-    (tree,) = folder.iterdir()
-    cached = [*ROOT.glob("build/c-*"), *ROOT.glob("build/temp.*")]
-    for each in cached:
-        shutil.copytree(each, tree / "build" / each.name)
-    variables = {} if cached else {"QUORATE_OPT": "0"}
-    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", folder, tree, **variables)
+def build_wheel(sdist: Path, folder: Path, **variables: str) -> Path:
+    """Build a wheel in pip's isolated environment."""
+    run(sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", folder, sdist, **variables)
     (made,) = folder.glob("*.whl")
     return made
 
 
-def install(env: Path, package: Path, **variables: str) -> None:
+@pytest.fixture(scope="module")
+def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The wheel without compilation. The other process tests use the compiled one that `make build` installs."""
+    return build_wheel(sdist, tmp_path_factory.mktemp("dist"), QUORATE_PURE="1")
+
+
+def install(env: Path, package: Path) -> None:
     """Install a package into a new virtual environment. To save time, skip installing pip and compiling bytecode."""
     run(sys.executable, "-m", "venv", "--without-pip", env)
-    run(sys.executable, "-m", "pip", "--python", env / "bin/python", "install", "--no-compile", package, **variables)
+    run(sys.executable, "-m", "pip", "--python", env / "bin/python", "install", "--no-compile", package)
 
 
 def serves(env: Path, folder: Path) -> bool:
@@ -135,9 +133,6 @@ def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
         scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
     others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
     assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
-    assert any(re.fullmatch(r"quorate/server/consensus/raft_loop\.[^/]*\.(so|pyd)", name) for name in names), (
-        "the wheel is not compiled"
-    )
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
     assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)
@@ -147,8 +142,10 @@ def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
     assert plugins.strip() == "quorate_pytest = quorate_pytest"
 
 
-def test_sdist_installs_and_serves_without_compilation(sdist: Path, tmp_path: Path) -> None:
-    install(tmp_path / "env", sdist, QUORATE_PURE="1")
+@pytest.mark.slow
+def test_sdist_compiles_into_a_wheel_that_serves(sdist: Path, tmp_path: Path) -> None:
+    install(tmp_path / "env", build_wheel(sdist, tmp_path, QUORATE_OPT="0"))
+    assert list(tmp_path.glob("env/lib/*/site-packages/quorate/server/consensus/raft_loop.*.so"))
     assert serves(tmp_path / "env", tmp_path)
 
 
