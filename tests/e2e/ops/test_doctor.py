@@ -302,6 +302,13 @@ def test_a_healthy_cluster_has_no_finding() -> None:
     assert run_checks(healthy()) == []
 
 
+def test_it_is_an_error_if_all_members_fail_after_the_member_list_was_read() -> None:
+    state = healthy()
+    for number in range(3):
+        unresponsive(number, down=True)(state)
+    assert [(each.check, each.severity) for each in run_checks(state)] == [("members-down", ERROR)]
+
+
 def test_every_doctor_check_is_covered_by_an_injected_fault() -> None:
     assert list(FAULTS) == [check_id(check) for check in CHECKS]
 

@@ -79,6 +79,9 @@ def members_down(state: ClusterState) -> Found:
     if running == voters:  # only learners are down
         spare, effect = 1, "learners do not affect quorum"
     reasons = "; ".join([f"{member.endpoint}: {member.error}" for member in down])
+    if not state.answering():  # they failed after one had sent the member list, so it is unknown who votes
+        yield ERROR, f"no member responds any longer ({reasons})", f"Start each member, or {CHECK_LOG}."
+        return
     if divergence_check(state):
         advice = (
             "Members may have diverged. Back up this member's data directory before starting it, because the others "
@@ -132,7 +135,7 @@ def members_unknown(state: ClusterState) -> Found:
             f"If other clients fail too, {CHECK_LOG}."
         )
         yield WARNING, text, advice
-    if state.listed() or any(member.is_proxy for member in state.answering()):
+    if state.listed() or not state.answering() or any(member.is_proxy for member in state.answering()):
         return
     learners = f"the member list is not available, because only learners responded ({names_of(state.answering())})"
     reported = [metrics.peers() for _, metrics in _metrics(state)]
@@ -146,7 +149,8 @@ def no_leader(state: ClusterState) -> Found:
     detached = [member for member in state.answering() if FILES_GONE.text in member.status.errors]
     if detached:
         text = f"the data directory of {names_of(detached)} was deleted or moved: writes fail there"
-        yield ERROR, text, "Run `etcdctl snapshot save` there before you stop it. Its open files may be the only copy."
+        advice = "Stop no member before you have run `etcdctl snapshot save` on each: it may have the only copy."
+        yield ERROR, text, advice
     lost = [member for member in state.answering() if not member.status.leader and member not in detached]
     if lost:
         advice = "Check that a majority of the voters is running and that they can reach each other's peer URLs."

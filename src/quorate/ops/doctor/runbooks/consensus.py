@@ -127,7 +127,7 @@ RUNBOOKS = {
               $ quorate top
         """,
         fix="""
-            - If the member's data directory was deleted, do not stop the member before you have saved its data.
+            - If a data directory was deleted, save a snapshot of every member before you stop one.
               $ etcdctl snapshot save snapshot.db
             - If members are down, start them. If a majority is permanently lost, recover from quorum loss.
               $ quorate doctor --explain members-down
