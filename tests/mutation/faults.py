@@ -469,7 +469,7 @@ HISTORY: Final = (
     Fault(
         "deposed-leader-ends-leases",
         "A deposed leader revokes leases that were renewed on the new leader (etcd's issue 15247).",
-        Seeds(1, "--faults isolate-leader,pause"),
+        Seeds(9, "--faults isolate-leader,pause"),
         (
             Edit("server/cluster/leasing.py", "        self._lessor.demote()\n", ""),
             Edit("server/cluster/leasing.py", "self._raft.led_at_ns() + self._extension_ns", "1 << 62"),
@@ -495,7 +495,7 @@ HISTORY: Final = (
     Fault(
         "timers-run-during-fsync",
         "Raft's timers run during a member's own fsync, so slow or paused disks cause elections.",
-        Seeds(1),
+        Seeds(2),
         (
             Edit(
                 "server/consensus/raft_loop.py",
