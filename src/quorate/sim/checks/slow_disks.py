@@ -32,14 +32,14 @@ def check_slow_disks(world: World) -> None:
 
 def _all_pause(world: World, leader: Node) -> None:
     """All disks pause for longer than any election timeout. The write is late, and the leader stays."""
-    term = leader.member()[0].raft.term
+    term = _term(leader)
     pause_ns = 5 * world.plan.election_ns // 2
     for node in world.members():
         node.disk.paused_until_ns = world.clock.now_ns + pause_ns
     put = _put(world, leader)
     world.clock.run_until(world.clock.now_ns + pause_ns + world.plan.election_ns)
     world.wait(_PUT_NS, lambda: put.done)
-    if put.response is None or any(node.member()[0].raft.term != term for node in world.voters()):
+    if put.response is None or any(_term(node) != term for node in world.voters()):
         raise Violation(f"a pause of all disks caused an election, or failed a write: {put!r}")
 
 
@@ -47,7 +47,7 @@ def _leader_stalls(world: World, leader: Node) -> None:
     """Only the leader's disk stalls, so the others replace it."""
     leader.disk.slow_ns = 2 * _ELECTIONS * world.plan.election_ns
     _put(world, leader)
-    _require_successor(world, leader, "the leader's disk stalled")
+    _require_successor(world, _term(leader), "the leader's disk stalled")
     leader.kill()
 
 
@@ -55,20 +55,31 @@ def _all_slow(world: World, leader: Node) -> None:
     """Every fsync takes longer than the shortest election timeout, and the leader dies."""
     for node in world.members():
         node.disk.slow_ns = 11 * world.plan.election_ns // 10
+    term = _term(leader)
     leader.kill()
-    _require_successor(world, leader, "the leader died on slow disks")
+    _require_successor(world, term, "the leader died on slow disks")
 
 
-def _require_successor(world: World, old: Node, event: str) -> None:
-    world.wait(_ELECTIONS * world.plan.election_ns, lambda: _leader(world) not in (None, old))
-    if _leader(world) in (None, old):
+def _require_successor(world: World, term: int, event: str) -> None:
+    """Require a leader of a later term. It may be the old leader, if that has been restarted."""
+
+    def elected() -> bool:
+        leader = _leader(world)
+        return leader is not None and _term(leader) > term
+
+    world.wait(_ELECTIONS * world.plan.election_ns, elected)
+    if not elected():
         raise Violation(f"no new leader within {_ELECTIONS} election timeouts after {event}")
 
 
 def _leader(world: World) -> Node | None:
     """Return the latest leader that has applied an entry of its term."""
     leaders = [node for node in world.voters() if node.server is not None and node.server.raft.term_begun]
-    return max(leaders, key=lambda node: node.member()[0].raft.term, default=None)
+    return max(leaders, key=_term, default=None)
+
+
+def _term(node: Node) -> int:
+    return node.member()[0].raft.term
 
 
 def _is_idle(world: World) -> bool:
