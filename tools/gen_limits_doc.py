@@ -261,6 +261,8 @@ def requests() -> list[str]:
          "The NOSPACE alarm is raised; see [operations.md](../operate/operations.md).",
          "`etcd_mvcc_db_total_size_in_bytes`"),
         ("Pending writes", f"{limits.PROPOSALS_MAX:,}", "", TOO_MANY, "`etcd_server_proposals_pending`"),
+        ("Followers' writes that a leader holds during a leadership transfer", size(limits.HELD_PROPOSAL_BYTES), "",
+         "Further writes are dropped. If the transfer fails, they time out.", "`etcd_server_proposals_failed_total`"),
         ("Committed entries that are not applied yet", f"{limits.APPLY_BACKLOG:,}", "",
          f"{TOO_MANY}. With the feature gate `PriorityRequest`, lease revocations are accepted up to "
          f"{limits.PRIORITY_APPLY_BACKLOG:,}.",

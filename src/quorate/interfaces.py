@@ -67,6 +67,10 @@ class Completion:
 
         return wrapper
 
+    def is_canceled(self) -> bool:
+        """Return whether the caller no longer waits for the outcome."""
+        return False
+
     # Progress, for `quorate slow`. By default it is not recorded.
 
     def waits(self, now_ns: int) -> None:

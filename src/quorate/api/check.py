@@ -7,8 +7,8 @@ checked later. If a call's token comes from an entry that this member has not ap
 entry. Anonymous methods do not wait, because after a restore a client sends the old cluster's token when it logs in
 again.
 
-A stream with `hasleader: true` is closed with NO_LEADER after three election timeouts without a leader, so that the
-client fails over to a member on the majority side of a partition.
+A call with `hasleader: true` is refused or closed with NO_LEADER if this member has no leader or cannot reach it, so
+that the client fails over to a member on the majority side of a partition. See `server.consensus.contact`.
 
 A member whose cluster has another history (`server.history`) refuses all calls.
 
@@ -66,7 +66,9 @@ class Guard:
         self.stream_calls: dict[bytes, int] = {}
         self._needing_leader: dict[ServerCall, None] = {}
         self._sweep_at = _SWEEP_MIN
-        server.no_leader_calls.append(self._close_leaderless)
+        server.contact.on_leaderless.append(self._close_leaderless)
+        server.contact.on_cut_off = self._close_leaderless
+        server.contact.is_required = self._requires_leader
 
     def refuse(self, call: ServerCall, learner: int, raw: bytes, counts: dict[bytes, int]) -> RpcError | None:
         """Return the error that refuses a call, or None."""
@@ -81,14 +83,14 @@ class Guard:
             counts[version] = count + 1
         elif not _count_first(counts, version):
             return errors.INVALID_CLIENT_API_VERSION
-        return None if server.raft.leader != 0 else self._refuse_leaderless(call, learner)
+        return None if server.contact.has_leader() else self._refuse_leaderless(call, learner)
 
     def _refuse_leaderless(self, call: ServerCall, learner: int) -> RpcError | None:
         refusal = self.server.history.refusal
         if refusal is None:
             # A detached member serves logins and snapshots, and has a more helpful error for other calls.
             required = call.metadata(b"hasleader") == b"true" and not self.server.raft.detached_ns
-            return errors.NO_LEADER if required else None
+            return errors.NO_LEADER if required and not self.server.contact.expects_leader() else None
         # Calls about this member, such as Status, do not fail over.
         return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
 
@@ -117,6 +119,9 @@ class Guard:
                 then()
 
         access.wait(access.token_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
+
+    def _requires_leader(self) -> bool:
+        return any(not call.ended for call in self._needing_leader)
 
     def _close_leaderless(self) -> None:
         calls = list(self._needing_leader)

@@ -47,7 +47,7 @@ class NoQuorumMode:
         self._serve = serve
         self._restricted: list[_Restricted] = []
         self._waiting = True
-        server.no_leader_calls.append(self._begin)
+        server.contact.on_leaderless.append(self._begin)
         server.history.on_refusal.append(self._begin)
 
     def _lacks_auth(self) -> bool:

@@ -72,6 +72,10 @@ FAMILIES = {
     ),
     "quorate_info": ("gauge", "The Quorate version. 1 for the 'version' label."),
     "quorate_server_entries_total": ("counter", "The total number of Raft log entries written to the WAL."),
+    "quorate_server_proposals_repeated_total": (
+        "counter",
+        "The total number of proposals that were lost in a leader change, and were proposed again.",
+    ),
     "quorate_server_syncs_total": (
         "counter",
         "The total number of WAL fsyncs. The 'where' label is inline (ended while the loop waited) or worker.",
@@ -287,6 +291,7 @@ def _server(out: Exposition, server: Server) -> None:
     out.add("etcd_debugging_server_lease_expired_total", stats.lease_expired_total)
     out.add("quorate_server_turns_total", stats.turns_total)
     out.add("quorate_server_entries_total", stats.entries_total)
+    out.add("quorate_server_proposals_repeated_total", stats.proposals_repeated_total)
     out.add("quorate_server_syncs_total", stats.syncs_inline_total, (("where", "inline"),))
     out.add("quorate_server_syncs_total", stats.syncs_worker_total, (("where", "worker"),))
     for (action, cause), count in server.autopilot.journal.counts.items():

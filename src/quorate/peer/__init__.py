@@ -8,6 +8,7 @@ Reading order:
     owner                  callbacks from streams and pipelines to their peer
     stream, pipeline       long-lived Raft streams, and single messages sent by POST
     probing, peer          health probes, and all connections to one member
+    renewals               lease renewals in batches, on the Raft streams
     snapsend, network      outgoing snapshots, and the server's `Transport` to all members
     inbox, snapreceive     incoming messages and snapshots
     handler, web           HTTP handlers of the peer port

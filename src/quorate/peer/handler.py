@@ -32,6 +32,7 @@ from quorate.peer.versions import (
     MIN_VERSION,
     RAFT_TO,
     VERSION,
+    has_extensions,
     history_of,
     id_of,
     urls_of,
@@ -196,7 +197,7 @@ class PeerHandler(HttpHandler):
             return
         reply.start(200, more)
         peer.history_header = history_header
-        peer.attach(kind, reply)
+        peer.attach(kind, reply, has_extensions(request.headers))
 
     # -- POST /raft/snapshot
 

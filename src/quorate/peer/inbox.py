@@ -44,7 +44,7 @@ class Inbox:
         """Pass a message to Raft if `check` accepts it. Return the result of the check."""
         status, text = self.check(message, database)
         if status == 204:
-            self._network.server.raft.step(message)
+            self._network.deliver(message)
         return status, text
 
     def respond(self, reply: HttpReply, status: int, text: str) -> None:

@@ -12,7 +12,8 @@ Incoming messages get the checks that Raft cannot make: the sender has not been 
 heartbeats, which tell it that this history has a leader.
 
 The network also sends requests that are not Raft messages: lease and promotion requests to the leader, and hash
-requests and autopilot polls to any member. A lease request or a poll may be delivered twice.
+requests and autopilot polls to any member. A lease request or a poll may be delivered twice. Between Quorate members,
+renewals travel with the Raft messages instead (`renewals`).
 
 Source: etcd server/etcdserver/api/rafthttp/transport.go, server/etcdserver/raft.go (processMessages),
 server/lease/leasehttp/http.go, server/etcdserver/cluster_util.go (promoteMemberHTTP) and corrupt.go.
@@ -37,6 +38,7 @@ from quorate.membership.version import Version
 from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Field, WholeReply, request_of
 from quorate.peer.peer import Peer, PeerOwner, PeerStats
 from quorate.peer.pool import ConnectionPool
+from quorate.peer.renewals import MSG_RENEW, MSG_RENEWED, Renewals
 from quorate.peer.snapsend import REMOVED, SnapshotSend
 from quorate.peer.versions import CLUSTER_ID, FROM_REMOVED, OTHER_HISTORY, UNKNOWN_HISTORY, Identity
 from quorate.proto.lease_pb2 import LeaseInternalRequest
@@ -105,6 +107,7 @@ class Network(PeerOwner):
         self.snapshots_received: dict[int, TransferStats] = {}
         self.flush_sockets: Callable[[], None] | None = None  # writes the queued output of the peer port's connections
         self._pool = ConnectionPool(loop, dialer)
+        self._renewals = Renewals(loop, identity.member_id, self.peers)
         self._sends: dict[SnapshotSend, None] = {}
         self._timer: Timer | None = None  # set by `start`
         self._probe_ns = 0
@@ -132,7 +135,7 @@ class Network(PeerOwner):
             send.cancel()
         for peer in list(self.peers.values()):
             peer.stop()
-        self.peers = {}
+        self.peers.clear()
         self._pool.stop()
 
     def _tick(self) -> None:
@@ -142,6 +145,7 @@ class Network(PeerOwner):
         now_ns = self.loop.monotonic_ns()
         for peer in list(self.peers.values()):
             peer.tick(now_ns)
+        self._renewals.tick(now_ns)
         if not self.server.history.id:
             active = [each for each in self.peers.values() if each.active_since_ns]
             self.server.history.check_unrecorded([each.id for each in active if each.history_header == UNKNOWN_HISTORY])
@@ -266,6 +270,10 @@ class Network(PeerOwner):
         peer = self.peers.get(leader_id)
         return peer is None or peer.has_capacity(then)
 
+    def obeys_marks(self, leader_id: int) -> bool:
+        peer = self.peers.get(leader_id)
+        return peer is not None and peer.obeys_marks()
+
     def flush(self) -> None:
         if self.flush_sockets is not None:
             self.flush_sockets()
@@ -328,10 +336,19 @@ class Network(PeerOwner):
         for message in messages:
             refusal = self.refusal(message)
             if not refusal:
-                self.server.raft.step(message)
+                self.deliver(message)
             elif refusal != OTHER_HISTORY:  # that is logged once for each peer
                 fields = {"remote-peer-id": hex_id(peer_id), "error": refusal}
                 self.log.warn("rafthttp/peer.go", "failed to process Raft message", **fields)
+
+    def deliver(self, message: Message) -> None:
+        """Pass on a message that has no `refusal`."""
+        if message.type == MSG_RENEW:
+            self._renewals.serve(message, self.server.leasing.renew_for_peer)
+        elif message.type == MSG_RENEWED:
+            self._renewals.answered(message)
+        else:
+            self.server.raft.step(message)
 
     def unreachable(self, peer_id: int) -> None:
         """Report to Raft after the current call, because the failure may have happened inside Raft's own send."""
@@ -354,6 +371,15 @@ class Network(PeerOwner):
     # -- Requests other than Raft messages
 
     def renew_lease(
+        self, leader_id: int, lease_id: int, limit_ns: int, then: Callable[[int, RpcError | None], None]
+    ) -> None:
+        peer = self.peers.get(leader_id)
+        if peer is not None and peer.serves_renewals() and leader_id not in self._foreign:
+            self._renewals.ask(leader_id, lease_id, limit_ns, then)
+        else:
+            self._post_renewal(leader_id, lease_id, limit_ns, then)
+
+    def _post_renewal(
         self, leader_id: int, lease_id: int, limit_ns: int, then: Callable[[int, RpcError | None], None]
     ) -> None:
         def ended(status: int, body: bytes, error: str) -> None:

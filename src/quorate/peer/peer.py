@@ -3,8 +3,12 @@
 Messages with client data (MsgApp, MsgProp) use the msgapp stream, and all others the message stream, so that heartbeats
 never wait behind a large value on a slow link. (etcd writes proposals to the message stream, but reads them from both.)
 If the msgapp stream is down, everything uses the message stream. If that is down too, the pipeline is used. When a
-queue is full, the message is dropped and the member is reported to Raft as unreachable. Dropped proposals are never
-retried, so the proposer must call `has_capacity` first.
+queue is full, the message is dropped and the member is reported to Raft as unreachable. Dropped proposals time out,
+so the proposer must call `has_capacity` first.
+
+A marked proposal travels only on a stream whose reader has announced the extensions. A stream ends with its process,
+whereas a POST could reach an older release that has replaced that process. After such a stream has ended, proposals
+wait for up to STREAM_WAIT_NS for another stream or leader, because an unmarked proposal could not be repeated.
 
 A member is active from the first success (an established stream or a successful POST) until the next failure. A
 `remote` is a new member that contacts this one before its membership entry has arrived. It has no streams and only gets
@@ -21,6 +25,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.base.histogram import Histogram
+from quorate.base.units import SECOND
 from quorate.interfaces import Log, Loop
 from quorate.membership.member import hex_id
 from quorate.membership.version import Version
@@ -37,6 +42,7 @@ from quorate.server.shared.transport import Transport
 from quorate.wire.web import HttpReply
 
 RTT_SECONDS: Final = tuple([0.0001 * 2**step for step in range(16)])
+STREAM_WAIT_NS: Final = 2 * SECOND
 
 _REFUSED: Final = "connection refused"
 _CALLER: Final = "rafthttp/peer.go"
@@ -111,6 +117,7 @@ class Peer(Owner):
         self._failure = ""  # the last failure that was logged
         self._other_cluster = ""  # the peer's cluster ID, once a mismatch has been logged
         self._waiting: Callable[[], None] | None = None  # called when there is capacity for proposals again
+        self._wait_until_ns = 0  # without a stream, proposals do not use the pipeline before this time
         self.pipeline = Pipeline(loop, owner.dialer, identity, self)
         self.apps = StreamWriter(loop, identity, MSGAPP, self, owner.runs)
         self.messages = StreamWriter(loop, identity, MESSAGE, self, owner.runs)
@@ -146,6 +153,9 @@ class Peer(Owner):
     def send(self, message: Message) -> None:
         """Add a message to the next `flush`, or drop it and report the member as unreachable."""
         writer = self._stream(message.type == MSG_APP or message.type == MSG_PROP)
+        if message.is_marked() and not self.obeys_marks():
+            self._drop()
+            return
         if writer is None:
             if not self.pipeline.post(encode_message(message)):
                 self._drop()
@@ -163,6 +173,15 @@ class Peer(Owner):
             return self.apps
         return self.messages if self.messages.attached else None
 
+    def obeys_marks(self) -> bool:
+        """Return whether the stream for proposals may carry marked ones."""
+        writer = self._stream(True)
+        return writer is not None and writer.extended
+
+    def serves_renewals(self) -> bool:
+        """Return whether the message stream may carry `renewals`."""
+        return self.messages.attached and self.messages.extended
+
     def has_capacity(self, then: Callable[[], None]) -> bool:
         """Return whether proposals can be queued. If not, `then` is called as soon as they can."""
         if self._accepts_proposals():
@@ -172,7 +191,9 @@ class Peer(Owner):
 
     def _accepts_proposals(self) -> bool:
         writer = self._stream(True)
-        return self.pipeline.accepts_proposals() if writer is None else writer.accepts_proposals()
+        if writer is not None:
+            return writer.accepts_proposals()
+        return self.pipeline.accepts_proposals() and self._loop.monotonic_ns() >= self._wait_until_ns
 
     def drained(self) -> None:
         """Notify the waiting proposer if there is capacity now."""
@@ -189,12 +210,12 @@ class Peer(Owner):
         self.stats.sent_failures += 1
         self._owner.unreachable(self.id)
 
-    def attach(self, kind: int, reply: HttpReply) -> None:
-        """The peer has opened a stream."""
+    def attach(self, kind: int, reply: HttpReply, extended: bool = False) -> None:
+        """The peer has opened a stream. `extended` says whether it has announced the extensions."""
         writer = self.apps if kind == MSGAPP else self.messages
         if writer.attached:
             self._owner.unreachable(self.id)  # undelivered messages of the previous stream are lost
-        writer.attach(reply)
+        writer.attach(reply, extended)
         self.drained()
         self._established("writer", kind)
 
@@ -203,6 +224,7 @@ class Peer(Owner):
         self.apps.tick(now_ns)
         self.messages.tick(now_ns)
         self._probing.tick(now_ns)
+        self.drained()
 
     def probe(self) -> None:
         """Send a health probe, unless the peer is a `remote`."""
@@ -261,6 +283,8 @@ class Peer(Owner):
     def writer_down(self, kind: int, reason: str) -> None:
         if self._stopped:
             return
+        if (self.apps if kind == MSGAPP else self.messages).extended:
+            self._wait_until_ns = self._loop.monotonic_ns() + STREAM_WAIT_NS
         self.stats.sent_failures += 1
         self._lost("writer", kind, reason)
         self._deactivate("write", KINDS[kind], reason)

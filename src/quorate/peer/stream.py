@@ -13,7 +13,7 @@ History: the response has the writer's history ID in a header. If the ID changes
 link heartbeat carries the new one ahead of all later messages. Only readers that have sent the header get that.
 
 Backpressure: above MAX_QUEUED_BYTES, messages are dropped and Raft is notified. Proposals are held back above
-PROPOSAL_QUEUE_BYTES, because a dropped proposal is never retried. Entries that are still queued are not queued again.
+PROPOSAL_QUEUE_BYTES, because a dropped proposal times out. Entries that are still queued are not queued again.
 Raft resends them with each heartbeat until they are acknowledged, so a slow link would otherwise carry only duplicates.
 
 Source: etcd server/etcdserver/api/rafthttp/stream.go.
@@ -177,6 +177,7 @@ class StreamWriter:
         self._runs = runs
         self._encoder = AppEncoder(runs)
         self._reply: HttpReply | None = None
+        self.extended = False  # the reader of the latest stream supports the extensions (`versions.EXTENSIONS`)
         self._parts: list[bytes] = []
         self._queue: deque[bytes] = deque()  # chunks not yet passed to the reply
         self._queued = 0
@@ -191,9 +192,10 @@ class StreamWriter:
     def attached(self) -> bool:
         return self._reply is not None
 
-    def attach(self, reply: HttpReply) -> None:
+    def attach(self, reply: HttpReply, extended: bool = False) -> None:
         """Switch to a new stream. `reply` must have been started."""
         self.close()
+        self.extended = extended
         self._reply = reply
         self._encoder = AppEncoder(self._runs)
         self._stuck_ns = 0

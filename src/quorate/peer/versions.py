@@ -24,6 +24,8 @@ CLUSTER_ID: Final = b"X-Etcd-Cluster-ID"
 PEER_URLS: Final = b"X-PeerURLs"
 RAFT_TO: Final = b"X-Raft-To"
 HISTORY: Final = b"X-Quorate-History"  # see `server.history`; upstream etcd ignores it
+# The reader of a stream says with this header that it obeys the marks of proposals, and serves `renewals`.
+EXTENSIONS: Final[Field] = (b"X-Quorate-Extensions", b"1")
 UNKNOWN_HISTORY: Final = b"unknown"
 
 INCOMPATIBLE: Final = "incompatible version"
@@ -62,6 +64,7 @@ class Identity:
             (CLUSTER_ID, self.cluster_text),
             (PEER_URLS, ",".join(peer_urls).encode()),
             (HISTORY, self.history),
+            EXTENSIONS,
         ]
 
     def set_history(self, history: str) -> None:
@@ -116,6 +119,11 @@ def id_of(headers: list[Field], name: bytes) -> int:
 def history_of(headers: list[Field]) -> str:
     """Return the sender's history ID, or "" if it is unknown."""
     return parse_id(value_of(headers, HISTORY))
+
+
+def has_extensions(headers: list[Field]) -> bool:
+    """Return whether the sender supports Quorate's extensions of the Raft streams."""
+    return bool(value_of(headers, EXTENSIONS[0]))
 
 
 def urls_of(headers: list[Field]) -> list[str]:

@@ -145,7 +145,7 @@ def _propose(raft: Raft, message: Message) -> None:
     if raft.config.disable_proposal_forwarding:
         raft.info(f"{raft.id:x} not forwarding to leader {raft.lead:x} at term {raft.term}; dropping proposal")
         raise ProposalDropped
-    _forward(raft, message)
+    raft.send(Message(MSG_PROP, to=raft.lead, frm=message.frm, log_term=message.log_term, entries=message.entries))
 
 
 def _read_index(raft: Raft, message: Message) -> None:

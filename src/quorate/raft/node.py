@@ -161,8 +161,11 @@ class RawNode:
         """Start an election now."""
         step(self.raft, Message(MSG_HUP))
 
-    def propose(self, data: list[bytes]) -> None:
-        """Propose a batch of entries, in this order, all or none. Raises ProposalDropped."""
+    def propose(self, data: list[bytes], marked: bool = False) -> None:
+        """Propose a batch of entries, in this order, all or none. Raises ProposalDropped.
+
+        A leader appends them in the current term. With `marked`, a follower's entries can be appended in no other.
+        """
         if not data:
             return
         raft = self.raft
@@ -170,7 +173,7 @@ class RawNode:
             leader.propose_data(raft, data)
             return
         entries = [Entry(ENTRY_NORMAL, 0, 0, item) for item in data]
-        step(raft, Message(MSG_PROP, frm=raft.id, entries=entries))
+        step(raft, Message(MSG_PROP, frm=raft.id, log_term=raft.term if marked else 0, entries=entries))
 
     def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
         """Propose a change of the configuration. Raises ProposalDropped.
@@ -236,6 +239,8 @@ class RawNode:
         if message.frm == self.raft.id and kind not in _OF_SELF and not (self._async and kind in _AFTER_APPEND):
             raise StepError(f"raft: {MESSAGE_NAMES[kind]} from this member itself")
         _check(message, self.raft.term)
+        if message.is_marked() and (self.raft.role != LEADER or self.raft.term != message.log_term):
+            return  # its sender proposes the entries again, once it knows that they are lost
         step(self.raft, message)
 
     def read_index(self, context: bytes) -> None:

@@ -201,6 +201,13 @@ class Message:
         self.vote: int = vote
         self.responses: list[Message] = [] if responses is None else responses
 
+    def is_marked(self) -> bool:
+        """Return whether this is a proposal that only the leader of the term `log_term` may append.
+
+        Marks are Quorate's own. Other implementations ignore them, so they must never receive such a message.
+        """
+        return self.type == MSG_PROP and self.log_term != 0
+
     def __repr__(self) -> str:
         name = MESSAGE_NAMES[self.type] if self.type < len(MESSAGE_NAMES) else str(self.type)
         return (

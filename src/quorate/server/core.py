@@ -5,6 +5,7 @@
     snapshots   takes, sends and installs snapshots
     history     decides which peers have the same history
     failover    starts an election early if the leader's process seems to have died
+    contact     decides whether this member can serve the calls that require a leader
     proposer, reads, leasing, members, versions, transfers
                 serve the requests of the gRPC services
 
@@ -36,6 +37,7 @@ from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
 from quorate.server.cluster.versions import MONITOR_NS, Versions
+from quorate.server.consensus.contact import LeaderContact
 from quorate.server.consensus.durable_log import DurableLog
 from quorate.server.consensus.failover import Failover
 from quorate.server.consensus.leader_requests import LeaderRequests
@@ -58,7 +60,6 @@ from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.entry import RequestIds
 
-NO_LEADER_ELECTIONS: Final = 3
 ADVANCE_POLL_NS: Final = 50_000_000
 DRAIN_NS: Final = 5_000_000_000
 
@@ -133,6 +134,7 @@ class Server(RaftEvents):
         self.versions = Versions(components, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
         self.transfers = Transfers(components, self.raft)
         self.failover = Failover(components, self.raft)
+        self.contact = LeaderContact(components, self.raft, self.reads.linearizable)
         self._auto_compaction = AutoCompaction(components, self.proposer)
         self.autopilot = Autopilot(components, self.raft, self.applier, self.proposer, self.members, quota)
         self._corruption = Corruption(components, self.proposer, self.reads)
@@ -140,14 +142,12 @@ class Server(RaftEvents):
         self._notes = RevisionNotes(components, self.raft, self.reads)
         self.times = self._notes.times
 
-        self.no_leader_calls: list[Callable[[], None]] = []  # after three leaderless election timeouts, then after each
         self.on_removed: Callable[[], None] | None = None  # called when this member was removed and should stop
         self.left = False
         self._ticks = 0
         self._tick_due_ns = 0
         self._ticked_ns = 0
         self._advance_until_ns = 0
-        self._leaderless_ticks = 0
         self._drain_until_ns = 0
         self._then_stopped: Callable[[], None] | None = None
         self._closing = False
@@ -222,7 +222,7 @@ class Server(RaftEvents):
             self.versions.end_downgrade()
         if not self.raft.stopping and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
             self.snapshots.purge()  # not during a shutdown, which waits for it
-        self._count_leaderless()
+        self.contact.tick()
         if self.on_removed is not None and self.members.may_leave():
             call = self.on_removed
             self.on_removed = None
@@ -235,7 +235,6 @@ class Server(RaftEvents):
         self._corruption.tick(self.raft.leading)
         self._lost_files.tick()
         if self._drain_until_ns > 0:
-            self.transfers.hand_over()
             self._maybe_stop()
 
     def _log_rejections(self) -> None:
@@ -259,16 +258,6 @@ class Server(RaftEvents):
                 fields["exceeded-duration"] = format_duration(late_ns - 2 * tick_ns)
                 self.log.warn("etcdserver/raft.go", text, **fields)
 
-    def _count_leaderless(self) -> None:
-        if self.raft.leader != 0:
-            self._leaderless_ticks = 0
-            return
-        self._leaderless_ticks += 1
-        elections, ticks = divmod(self._leaderless_ticks, self.config.election_ticks)
-        if ticks == 0 and elections >= NO_LEADER_ELECTIONS:
-            for call in list(self.no_leader_calls):
-                call()
-
     def stop(self, then: Callable[[], None] | None = None) -> None:
         """Refuse new requests with STOPPED, finish those in flight, close the backend and the WAL, and call `then`.
 
@@ -282,7 +271,7 @@ class Server(RaftEvents):
         self._drain_until_ns = self.loop.monotonic_ns() + DRAIN_NS
         self._corruption.stop()
         self.autopilot.tick()  # stops its scans
-        self.transfers.hand_over()
+        self.transfers.resign()
         self._maybe_stop()
 
     def leave(self) -> None:
@@ -360,8 +349,10 @@ class Server(RaftEvents):
         self._notes.pause()
         if self.raft.leader == 0:
             self.log.info(_CALLER, "lost the leader", **{"local-member-id": hex_id(self.member_id)})
+        self.contact.leader_changed()
         self.leasing.leader_changed()
         self._leader_requests.leader_changed()
+        self.transfers.settle()
 
     def term_begun(self) -> None:
         self.leasing.term_begun()

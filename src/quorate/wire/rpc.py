@@ -64,6 +64,10 @@ class ServerCall(Completion):
     sending_ns: int = 0  # the first `sends` since the last `runs`
     send_ns: int = 0  # how long the earlier periods of sending took
 
+    def is_canceled(self) -> bool:
+        """Return whether the call has ended."""
+        return self.ended
+
     def waits(self, now_ns: int) -> None:
         """Record the start of the wait for Raft."""
         self.waiting_ns = now_ns

@@ -239,7 +239,9 @@ class FakeServer(Server):
         self.member_id = 7
         self.cluster_id = 99
         self.lead = 7
-        self.no_leader_calls = []
+        self.contact = SimpleNamespace(
+            on_leaderless=[], has_leader=lambda: self.lead != 0, expects_leader=lambda: False
+        )
         self.history = SimpleNamespace(refusal=None, on_refusal=[])
         self.headers = Headers(99, 7)
         self.headers.set_term(2)

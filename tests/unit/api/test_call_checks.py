@@ -76,7 +76,7 @@ def test_require_leader_streams_fail_when_the_leader_is_lost(path):
     over.reset()
     api.turns()
     watchers = len(api.server.watch_hub.streams)
-    for call in api.server.no_leader_calls:
+    for call in api.server.contact.on_leaderless:
         call()
     assert needing.error is errors.NO_LEADER
     assert other.error is None

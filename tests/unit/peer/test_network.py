@@ -983,7 +983,10 @@ def test_stalled_incoming_snapshot_times_out_and_its_file_is_removed(cluster: Pe
     assert disk.list_dir("snap") == []
 
 
-def test_lease_renewals_through_a_follower_share_a_connection(cluster: PeerCluster) -> None:
+def test_lease_renewals_at_a_leader_without_the_extensions_share_a_connection(cluster: PeerCluster) -> None:
+    for network in cluster.networks.values():
+        for peer in network.peers.values():
+            peer.messages.extended = False
     leader = cluster.leader()
     requester = cluster.servers[next(name for name in NAMES if name != leader)]
     answer = Answer()
@@ -1011,6 +1014,20 @@ def test_working_peer_url_stays_selected_after_member_update(cluster: PeerCluste
     assert peer.url() == working
 
 
+def test_renewals_share_one_message_and_need_no_peer_url_of_the_leader(cluster: PeerCluster) -> None:
+    leader = cluster.servers[cluster.leader()]
+    requester = next(one for one in cluster.servers.values() if one is not leader)
+    peer = cluster.networks[requester.config.name].peers[leader.member_id]
+    peer.update(["http://nowhere:2380"])
+    got: list[object] = []
+    sent_bytes = peer.stats.sent_bytes
+    for lease_id in range(-50, 50):
+        requester.leasing.renew(lease_id, lambda ttl_s, error: got.append(error or ttl_s))
+    cluster.loop.run_until(lambda: len(got) == 100)
+    assert set(got) == {0}
+    assert peer.stats.sent_bytes - sent_bytes < 100 * 16 + 200
+
+
 @pytest.mark.parametrize("operation", ["renew", "time_to_live", "promote"])
 def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: PeerCluster, operation: str) -> None:
     leader = cluster.servers[cluster.leader()]
@@ -1021,6 +1038,7 @@ def test_forwarded_request_tries_all_peer_urls_of_the_leader(cluster: PeerCluste
     peer.update(["http://nowhere:2380", "http://nobody:2380", working])
     got: list[object] = []
     if operation == "renew":
+        peer.messages.extended = False  # as with an upstream leader
         requester.leasing.renew(7, lambda ttl_s, error: got.append(error or ttl_s))
     elif operation == "time_to_live":
         requester.leasing.time_to_live(7, False, "", lambda view, error: got.append(error or view))

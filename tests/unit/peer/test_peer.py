@@ -8,12 +8,12 @@ import pytest
 
 from quorate.peer.codec import LINK_HEARTBEAT, MessageDecoder, frame
 from quorate.peer.exchange import Dialer, Dialled
-from quorate.peer.peer import Peer, PeerOwner, PeerStats
+from quorate.peer.peer import STREAM_WAIT_NS, Peer, PeerOwner, PeerStats
 from quorate.peer.pipeline import QUEUE, WORKERS
 from quorate.peer.stream import MESSAGE, MSGAPP, REDIAL_NS
 from quorate.peer.versions import Identity
 from quorate.raft.codec import encode_message
-from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_VOTE, Entry, Message
+from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PROP, MSG_VOTE, Entry, Message
 from quorate.wire.web import HttpReply
 from tests.unit.server.harness import MS, SECOND, FakeLoop
 from tests.unit.storage.loop import Lines
@@ -210,6 +210,33 @@ def test_appends_fall_back_to_message_stream_when_msgapp_stream_is_lost() -> Non
     peer.send(append(2))
     peer.flush()
     assert sent_on(messages) == [MSG_HEARTBEAT, MSG_APP]
+
+
+def test_marked_proposal_travels_only_on_a_stream_that_announced_the_extensions() -> None:
+    network = Network()
+    peer, extended, plain = peer_in(network), Stream(), Stream()
+    marked = Message(MSG_PROP, REMOTE_ID, LOCAL_ID, log_term=3, entries=[Entry(data=b"data")])
+    dialled = len(network.sockets.dialled)
+    peer.send(marked)
+    assert len(network.sockets.dialled) == dialled, "a POST could reach a process that ignores marks"
+    for stream in (extended, plain):
+        peer.attach(MESSAGE, stream, stream is extended)
+        peer.send(marked)
+        peer.flush()
+    assert (sent_on(extended), sent_on(plain)) == ([MSG_PROP], [])
+
+
+@pytest.mark.parametrize("extended", [True, False])
+def test_proposals_wait_briefly_after_a_stream_with_marks_has_ended(extended: bool) -> None:
+    network, stream, woken = Network(), Stream(), []
+    peer = peer_in(network)
+    peer.attach(MESSAGE, stream, extended)
+    stream.on_end()
+    assert peer.has_capacity(lambda: woken.append(True)) != extended
+    network.fake_loop.advance(STREAM_WAIT_NS)
+    peer.tick(network.fake_loop.monotonic_ns())
+    assert bool(woken) == extended
+    assert peer.has_capacity(lambda: None)
 
 
 def test_replacing_a_stream_with_unsent_messages_reports_peer_unreachable() -> None:

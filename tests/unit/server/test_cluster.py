@@ -324,24 +324,24 @@ def test_partitioned_leader_serves_no_stale_reads(cluster: SimulatedCluster) -> 
     assert not stale.done or stale.response is None
     cluster.isolated.clear()
     cluster.wait(lost, stale)
-    assert stale.response is None or value(stale) == b"2"
-    assert stale.error in (None, errors.LEADER_CHANGED, errors.TIMEOUT)
-    assert lost.error in (errors.TIMEOUT, errors.TIMEOUT_DUE_TO_LEADER_FAIL)
+    assert value(stale) in (b"2", b"lost")
+    assert lost.error is None  # it is proposed again, after the new leader's write
     cluster.loop.advance(3 * SECOND)
     assert len(cluster.hashes()) == 1
     read = cluster.read(old, b"k")
     cluster.wait(read)
-    assert value(read) == b"2"
+    assert value(read) == b"lost"
 
 
-def test_pending_read_fails_on_leader_change_or_times_out_without_a_leader(cluster: SimulatedCluster) -> None:
+def test_pending_read_asks_the_new_leader_or_times_out_without_a_leader(cluster: SimulatedCluster) -> None:
     old = cluster.leader()
+    cluster.wait(cluster.put(old, b"k", b"1"))
     follower = cluster.followers()[0]
     cluster.isolated.add(old.member_id)
     read = cluster.read(follower, b"k")
     cluster.leader()
     cluster.wait(read)
-    assert read.error is errors.LEADER_CHANGED
+    assert value(read) == b"1"
     cluster.isolated.update(cluster.servers)
     reads = [cluster.read(server, b"k") for server in cluster.servers.values()]
     cluster.loop.advance(5 * SECOND)

@@ -691,7 +691,7 @@ def test_failed_wal_fsync_is_fatal() -> None:
 
 def test_without_a_leader_requests_time_out() -> None:
     node = Node().start()
-    node.server.raft.leader = 0
+    node.server.raft.leader = node.server.node.raft.lead = 0
     node.server.raft.can_read_locally = False
     node.server.raft.sole_voter = False
     answer, read = Answer(), Answer()
@@ -700,7 +700,7 @@ def test_without_a_leader_requests_time_out() -> None:
     errors_seen: list[RpcError | None] = []
     node.server.reads.linearizable(errors_seen.append)
     called: list[int] = []
-    node.server.no_leader_calls.append(lambda: called.append(1))
+    node.server.contact.on_leaderless.append(lambda: called.append(1))
     assert read.done is False
     node.loop.advance(6900 * MS)
     assert not answer.done

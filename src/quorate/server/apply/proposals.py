@@ -8,6 +8,15 @@ Invariant: a proposal is in `_pending` from `add` until it is applied, times out
 that Raft has not accepted yet, oldest first. `leading` holds those that only the leader of the current term may
 propose. Dicts keep insertion order, so the oldest proposal is first in `_pending`.
 
+A proposal is repeated only with proof that its latest attempt is lost, so it is applied at most once:
+
+- The attempt can be in the log only with the term `Pending.term`. This member has appended it as the leader of that
+  term, or has sent it with that mark (`raft.types.Message.is_marked`).
+- Terms ascend along the log. If this member applies an entry of a later term and has not found the proposal, no
+  committed entry has it or will have it.
+- There is no proof after an unmarked send, which any later leader may append, or after a snapshot, which may contain
+  the write. Leader-only proposals are not repeated, because the decision behind them ends with the term.
+
 Under a memory limit, the budget's own size is a window: it bounds what this member adds to the Raft logs and the
 network buffers of the whole cluster. Further proposals wait in `_waiting`, in memory borrowed from the pool, and enter
 `queue` in order. The wait counts toward their timeout. It also slows their client (`wire.server.grant_connection`).
@@ -57,6 +66,7 @@ class Pending:
         self.tick = tick
         self.info = info
         self.arrived_ns = arrived_ns
+        self.term = 0  # the only term in which its attempt can be appended; 0 if it is queued, or that is unknown
         self.origin: Origin | None = None  # with `unix_ms`, set if the member has an audit log
         self.unix_ms = 0
 
@@ -98,15 +108,42 @@ class Proposals:
         """Return whether new writes must be refused. Without a leader, nothing else would limit them."""
         return len(self._pending) >= PROPOSALS_MAX or self.budget.exhausted()
 
-    def offer(self, node: RawNode) -> bool:
-        """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer."""
+    def offer(self, node: RawNode, marked: bool) -> bool:
+        """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer.
+
+        `marked` says that this member is the leader, or that the leader obeys marks.
+        """
         batch = self._batch()
         try:
-            node.propose(batch)
+            node.propose(batch, marked)
         except ProposalDropped:
             return False
         self.queue = [] if batch is self.queue else self.queue[len(batch) :]
+        if marked:
+            term = node.raft.term
+            for data in batch:
+                pending = self._pending.get(data[-self._suffix_bytes :])
+                if pending is not None:
+                    pending.term = term
         return True
+
+    def repeat_lost(self, applied_term: int) -> int:
+        """Queue the proposals again that an applied entry of this term proves to be lost. Return their number."""
+        lost = [pending for pending in self._pending.values() if 0 < pending.term < applied_term]
+        canceled = [pending for pending in lost if pending.done.is_canceled()]
+        repeated = [pending.data for pending in lost if not pending.done.is_canceled()]
+        for pending in lost:
+            pending.term = 0
+        self.queue = repeated + self.queue
+        for pending in canceled:
+            if self.take(pending.data) is not None:
+                pending.done.resolve(NEVER_PROPOSED)
+        return len(repeated)
+
+    def snapshot_accepted(self) -> None:
+        """Never repeat the proposals in flight, because the snapshot may contain them."""
+        for pending in self._pending.values():
+            pending.term = 0
 
     def offer_leading(self, node: RawNode, leads: bool) -> None:
         """Propose the leader-only entries, or fail them if this member cannot."""

@@ -36,6 +36,9 @@ class OnBehalf(Completion):
     def on_exception(self, error: Exception) -> None:
         self.call.on_exception(error)
 
+    def is_canceled(self) -> bool:
+        return self.call.ended
+
     def metadata(self, name: bytes) -> bytes | None:
         return self.call.metadata(name)
 

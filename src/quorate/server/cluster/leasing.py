@@ -23,7 +23,7 @@ from typing import Final
 
 from quorate.auth.access import NEEDS_USER
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import LEADER_CHANGED, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
+from quorate.errors import NOT_LEADER, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
 from quorate.interfaces import Completion
 from quorate.lease.lessor import Lease
 from quorate.proto.rpc_pb2 import LeaseCheckpoint, LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest
@@ -88,6 +88,7 @@ class Leasing:
         self._ticks = 0
         self._scan_ticks = max(1, SCAN_NS // components.config.tick_ns)
         self._held: list[_Renewal] = []  # renewals that wait for the lessor's promotion, or for a quorum
+        self._verifying: dict[_Renewal, None] = {}  # renewals that wait for a read index, or for an entry
         self._extension_ns = components.config.election_ns  # the least that any successor would add to a lease
         applier.on_revoked = self._revoked
 
@@ -144,6 +145,9 @@ class Leasing:
             return
         self._lessor.demote()
         self._to_revoke = []
+        self._forward_waiting()
+
+    def _forward_waiting(self) -> None:
         for renewal in self._take_waiting():
             self._renew_elsewhere(renewal)
 
@@ -152,8 +156,8 @@ class Leasing:
             renewal.then(0, error)
 
     def _take_waiting(self) -> list[_Renewal]:
-        waiting = [*self._held, *chain.from_iterable(self._ended.values())]
-        self._held, self._ended = [], {}
+        waiting = [*self._held, *self._verifying, *chain.from_iterable(self._ended.values())]
+        self._held, self._verifying, self._ended = [], {}, {}
         return waiting
 
     def _trusted_until_ns(self) -> int:
@@ -179,6 +183,8 @@ class Leasing:
         self._ticks += 1
         if self._lessor.is_primary():
             self._extension_ns = self._least_extension_ns()
+        if not self._raft.leads_now():  # a deposed leader with a stalled disk gets no `leader_changed`
+            self._forward_waiting()
         self._release_held()
         if self._ticks % self._scan_ticks == 0 and self._lessor.is_primary():
             self._scan()
@@ -244,6 +250,13 @@ class Leasing:
         else:
             self._renew_elsewhere(renewal)
 
+    def renew_for_peer(self, lease_id: int, then: RenewCallback) -> None:
+        """Like `renew`, but fail on a follower, so that members never pass a renewal around."""
+        if self._raft.leads_now():
+            self.renew(lease_id, then)
+        else:
+            then(0, NOT_LEADER)
+
     def _renew_elsewhere(self, renewal: _Renewal) -> None:
         """Forward a renewal to the leader, waiting for one if necessary, so that a leader change does not fail it."""
         then = renewal.then
@@ -262,6 +275,7 @@ class Leasing:
         if not self._may_renew(renewal):
             self._hold(renewal)
         elif not self._complete_for(renewal):
+            self._verifying[renewal] = None
             self._reads.linearizable(partial(self._renew_verified, renewal))
         else:
             self._renew_here(renewal)
@@ -301,6 +315,9 @@ class Leasing:
 
     def _renew_verified(self, renewal: _Renewal, error: RpcError | None = None) -> None:
         """Renew after leadership has been verified. `error` is set if the verification failed."""
+        if renewal not in self._verifying:
+            return  # it has been forwarded to another leader
+        del self._verifying[renewal]
         if error is None and self._lessor.is_primary() and self._raft.leads_now():
             self._renew_here(renewal)
         elif error is not None and self._is_late(renewal):
@@ -321,6 +338,7 @@ class Leasing:
             # again afterwards, because the lease may have expired or got another checkpoint by then.
             next_ns = lease.checkpoint_ns
             cleared = partial(self._renew_cleared, renewal, lease, next_ns)
+            self._verifying[renewal] = None
             self._proposer.propose_leading(LEASE_CHECKPOINT, _checkpoints([(renewal.lease_id, 0)]), cleared)
         else:
             renewal.then(self._lessor.renew(renewal.lease_id, now_ns), None)
@@ -341,12 +359,18 @@ class Leasing:
         """Look up a lease, locally or at the leader. The view is None if the lease does not exist."""
         fail = partial(then, None)
 
+        def verified() -> None:
+            if self._lessor.is_primary() and self._raft.leads_now():
+                self._look_up(lease_id, keys, client, then)
+            else:
+                self._leader_requests.retry(request)
+
         def here() -> None:
             complete = self._applier.applied_index >= self._raft.committed_index
             if self._is_trusted() and complete:
                 self._look_up(lease_id, keys, client, then)
             else:
-                self._reads.when_current(lambda: self._look_up(lease_id, keys, client, then), fail)
+                self._reads.when_current(verified, fail)
 
         def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
             def answered(found: LeaseView | None, error: RpcError | None) -> None:
@@ -356,14 +380,12 @@ class Leasing:
 
             self._transport.lease_time_to_live(leader_id, lease_id, keys, limit_ns, answered)
 
-        self._leader_requests.ask(LeaderRequest(here, there, fail))
+        request = LeaderRequest(here, there, fail)
+        self._leader_requests.ask(request)
 
     def _look_up(self, lease_id: int, keys: bool, client: str, then: LookupCallback) -> None:
-        """Answer from the lessor, which is primary unless leadership has just been lost."""
+        """Answer from the primary lessor."""
         lease = self._lessor.lookup(lease_id)
-        if not self._lessor.is_primary():
-            then(None, LEADER_CHANGED)
-            return
         if lease is None:
             then(None, None)
             return

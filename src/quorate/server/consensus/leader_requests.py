@@ -71,7 +71,7 @@ class LeaderRequests:
         request.asked = 0
         del self._in_flight[request]
         if not final:
-            self._again(request)
+            self.retry(request)
         return final
 
     def leader_changed(self) -> None:
@@ -109,14 +109,14 @@ class LeaderRequests:
         elif self._raft.leads_now():
             request.here()
         elif leader in (0, self._member_id):
-            self._again(request)
+            self.retry(request)
         else:
             request.asked = leader
             self._in_flight[request] = None
             limit_ns = request.deadline_ns - self._loop.monotonic_ns()
             request.there(leader, limit_ns, partial(self._counts, request, leader))
 
-    def _again(self, request: LeaderRequest) -> None:
+    def retry(self, request: LeaderRequest) -> None:
         """Retry shortly, or when there is a leader. Fail the request if its deadline is too close."""
         if self._loop.monotonic_ns() + RETRY_NS >= request.deadline_ns:
             request.fail(NO_LEADER if self._core.lead == 0 else TIMEOUT)

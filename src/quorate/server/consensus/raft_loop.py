@@ -75,13 +75,14 @@ from mypy_extensions import mypyc_attr
 from quorate.errors import FILES_GONE, LEADER_CHANGED, STOPPED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
-from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, ConfChange, ConfState, Entry, Message
+from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, MSG_PROP, ConfChange, ConfState, Entry, Message
 from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.consensus.apply_window import ApplyWindow
 from quorate.server.consensus.durable_log import DurableLog
+from quorate.server.consensus.held_proposals import HeldProposals
 from quorate.server.consensus.periods import Periods
 from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import SnapshotEvents, Snapshots
@@ -151,6 +152,8 @@ class RaftLoop(SnapshotEvents):
         self._conf_state = ConfState()
         self._led_since_tick = 0  # when the current leader was elected
         self._term_ns = 0  # when the term or the leader last changed
+        self._applied_term = 0  # as of the last `_note_applied`
+        self._held = HeldProposals(components.node.raft)
         self._tick_due = False  # Raft gets a tick in the next run; several ticks during one fsync count as one
         self.term = 0
         self.leader = 0  # 0: no known leader
@@ -205,7 +208,7 @@ class RaftLoop(SnapshotEvents):
     def run(self) -> None:
         """Process pending work. If an fsync is in flight, do nothing: its completion calls this again."""
         self._scheduled = False
-        if self._in_flight is not None or self._durable_log.syncing() or self._running or self.dead or self.detached_ns:
+        if self.waits_for_disk() or self._running or self.dead or self.detached_ns:
             return
         self._running = True
         try:
@@ -226,6 +229,9 @@ class RaftLoop(SnapshotEvents):
             if not self._durable_log.save_snapshot(record, partial(self._record_done, record)):
                 return
             self._snapshots.recorded(record)
+        if self._held.messages:
+            for message in self._held.release():
+                self.step(message)
         self._propose()
         if self.reads.waiting():
             self._ask_reads()
@@ -279,7 +285,9 @@ class RaftLoop(SnapshotEvents):
         )
         if self._proposing_paused:
             return
-        self._dropped = not proposals.offer(self._node)
+        leader = self._node.raft.lead
+        marked = leader == self._member_id or self._transport.obeys_marks(leader)
+        self._dropped = not proposals.offer(self._node, marked)
 
     def _can_forward(self) -> bool:
         """Return whether proposals can be sent to the leader. If not, `run` is scheduled once they can."""
@@ -303,6 +311,7 @@ class RaftLoop(SnapshotEvents):
         if snapshot is not None and not snapshot.is_empty():
             self._in_flight = ready
             self._restoring = True
+            self.proposals.snapshot_accepted()
             self._snapshots.install(snapshot, state, ready.entries)
             return False
         if ready.early:
@@ -543,7 +552,6 @@ class RaftLoop(SnapshotEvents):
         self._forget_term()
         if leader != 0:
             self._stats.leader_changes_seen_total += 1
-            self._ask_again = True
             self.reads.leader_changed()
         self._events.leader_changed()
 
@@ -551,11 +559,16 @@ class RaftLoop(SnapshotEvents):
         self._term_ns = self._loop.monotonic_ns()
         self.term_begun = False
         self.can_read_locally = False
+        self._ask_again = True
+        self.schedule()
         self.proposals.withdraw(LEADER_CHANGED)
 
     def _note_applied(self) -> None:
-        """Check the applied entries for what affects reads: a new configuration, or the first entry of this term."""
+        """Check the applied entries for a new configuration, and for the first entry of a term."""
         applier = self._applier
+        if applier.applied_term != self._applied_term:
+            self._applied_term = applier.applied_term
+            self._stats.proposals_repeated_total += self.proposals.repeat_lost(applier.applied_term)
         conf_state = self._membership.conf_state
         if conf_state is not self._conf_state:
             self._configure(conf_state)
@@ -611,6 +624,8 @@ class RaftLoop(SnapshotEvents):
         window = self._window
         if window is not None and not window.admits(message, self._applier.applied_index, self.committed_index):
             return
+        if message.type == MSG_PROP and self._held.hold(message):
+            return
         try:
             self._node.step(message)
         except (StepError, ProposalDropped) as refusal:
@@ -665,6 +680,10 @@ class RaftLoop(SnapshotEvents):
         """Stop the loop permanently."""
         self.dead = True
         self._snapshots.close()
+
+    def waits_for_disk(self) -> bool:
+        """Return whether Raft is held up by an fsync, or by storing a snapshot."""
+        return self._in_flight is not None or self._durable_log.syncing()
 
     def idle(self) -> bool:
         """Return whether no Ready, entry or snapshot installation is in progress."""

@@ -4,6 +4,9 @@ The reads that arrive in one iteration share one ReadIndex request. While it is 
 the next one. The response contains an index, and the reads run once that index is applied. A sole voter that has
 committed an entry in its term needs no ReadIndex, and uses its own commit index.
 
+A leader change does not fail reads, as it does in etcd. The new leader is asked again. The response to any of a batch's
+requests is valid, because each was sent after all its reads had arrived.
+
 Source: etcd server/etcdserver/v3_server.go, linearizableReadLoop.
 """
 
@@ -12,7 +15,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.gotext import format_duration
-from quorate.errors import LEADER_CHANGED, TIMEOUT, RpcError
+from quorate.errors import TIMEOUT, RpcError
 from quorate.interfaces import Callback, Completion
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.entry import RequestIds
@@ -58,6 +61,7 @@ class ReadIndex:
         self._ids = ids
         self._timeout_ticks = config.request_timeout_ticks
         self._retry_ticks = max(1, RETRY_NS // config.tick_ns)
+        self.responses = 0  # how many have arrived, including late ones
         self.gathered: list[Read] = []
         self._asked: list[Read] = []
         self._contexts: set[bytes] = set()
@@ -95,6 +99,7 @@ class ReadIndex:
 
     def confirm(self, context: bytes, index: int) -> None:
         """Handle a ReadIndex response. A response for an older batch is ignored."""
+        self.responses += 1
         if context in self._contexts:
             self._confirmed.append((index, self._asked))
             self._asked = []
@@ -127,16 +132,9 @@ class ReadIndex:
         self._confirmed.insert(0, (0, reads))
 
     def leader_changed(self) -> None:
-        """Fail the reads in flight, because the old leader's response would prove nothing.
-
-        Reads that arrived while there was no leader keep waiting for one until they time out, as in etcd.
-        """
+        """Count the request in flight as failed. Its reads keep waiting, because the next request asks again."""
         if self._asked and self._had_leader:
-            asked = self._asked
-            self._asked = []
-            self._contexts = set()
             self._stats.read_indexes_failed_total += 1
-            self._fail(asked, LEADER_CHANGED)
 
     def withdraw(self, then: Callback) -> None:
         """Drop the reads with this callback, without calling it."""

@@ -20,6 +20,7 @@ class ServerStats:
     def __init__(self) -> None:
         self.leader_changes_seen_total = 0
         self.proposals_failed_total = 0
+        self.proposals_repeated_total = 0
         self.slow_apply_total = 0
         self.read_indexes_failed_total = 0
         self.slow_read_indexes_total = 0

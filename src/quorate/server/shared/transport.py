@@ -29,9 +29,13 @@ class Transport:
     def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
         """Return whether proposals can be sent to the leader now. If not, call `then` once they can.
 
-        Dropped proposals are not retried. A transport that never drops messages can always return True.
+        Dropped proposals time out, unless the leader changes. A transport that drops nothing can always return True.
         """
         return True
+
+    def obeys_marks(self, leader_id: int) -> bool:
+        """Return whether proposals to the leader may be marked. They then reach only a process that obeys marks."""
+        return False
 
     def flush(self) -> None:
         """Send queued messages now instead of at the end of the iteration. This affects only latency."""

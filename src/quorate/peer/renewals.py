@@ -1,0 +1,123 @@
+"""Lease renewals between Quorate members: in batches, on the connections that carry Raft messages.
+
+They therefore reach every leader that Raft messages reach. They bypass Raft itself, so they never wait for a disk. Both
+messages have a list of pairs of signed 64-bit big-endian numbers in their `context`:
+
+    MSG_RENEW     ticket, lease ID
+    MSG_RENEWED   ticket, TTL in seconds; 0 if the lease does not exist, and -1 if the member could not renew it
+
+Each renewal gets its own ticket, so it is answered only from a request that was sent after it had arrived. A message
+has what one event-loop iteration has produced. The leader answers each ticket when it can, so a renewal that waits
+delays no other. Messages can be lost, so a request without a response is sent again.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from quorate.base.units import SECOND
+from quorate.errors import NOT_LEADER, TIMEOUT, RpcError
+from quorate.interfaces import Loop
+from quorate.peer.peer import Peer
+from quorate.raft.types import Message
+from quorate.server.cluster.leasing import RenewCallback
+
+MSG_RENEW: Final = 100  # far above Raft's own types
+MSG_RENEWED: Final = 101
+RESEND_NS: Final = SECOND // 2
+
+_FAILED: Final = -1
+_PAIR_BYTES: Final = 16
+
+
+class _Request:
+    """A renewal that waits for the leader's response."""
+
+    def __init__(self, leader_id: int, lease_id: int, sent_ns: int, deadline_ns: int, then: RenewCallback) -> None:
+        self.leader_id = leader_id
+        self.lease_id = lease_id
+        self.sent_ns = sent_ns
+        self.deadline_ns = deadline_ns
+        self.then = then
+
+
+class Renewals:
+    """Both sides of the protocol."""
+
+    def __init__(self, loop: Loop, member_id: int, peers: dict[int, Peer]) -> None:
+        self._loop = loop
+        self._member_id = member_id
+        self._peers = peers
+        self._ticket = loop.random_bits(60)  # a response to an earlier process of this member must not match
+        self._requests: dict[int, _Request] = {}  # by ticket
+        self._asking: dict[int, list[int]] = {}  # the pairs of the next messages, by recipient
+        self._answering: dict[int, list[int]] = {}
+
+    # -- The follower
+
+    def ask(self, leader_id: int, lease_id: int, limit_ns: int, then: RenewCallback) -> None:
+        """Ask the leader to renew a lease."""
+        now_ns = self._loop.monotonic_ns()
+        self._ticket += 1
+        self._requests[self._ticket] = _Request(leader_id, lease_id, now_ns, now_ns + limit_ns, then)
+        self._add(self._asking, leader_id, self._ticket, lease_id)
+
+    def answered(self, message: Message) -> None:
+        """Handle a MSG_RENEWED."""
+        for ticket, ttl_s in _pairs(message):
+            request = self._requests.pop(ticket, None)
+            if request is not None:
+                request.then(max(ttl_s, 0), NOT_LEADER if ttl_s == _FAILED else None)
+
+    def tick(self, now_ns: int) -> None:
+        """Send the requests without a response again, or fail them if their time is up or their stream is gone."""
+        for ticket, request in list(self._requests.items()):
+            peer = self._peers.get(request.leader_id)
+            if now_ns >= request.deadline_ns or peer is None or not peer.serves_renewals():
+                del self._requests[ticket]
+                request.then(0, TIMEOUT)
+            elif now_ns - request.sent_ns >= RESEND_NS:
+                request.sent_ns = now_ns
+                self._add(self._asking, request.leader_id, ticket, request.lease_id)
+
+    # -- The leader
+
+    def serve(self, message: Message, renew: Callable[[int, RenewCallback], None]) -> None:
+        """Handle a MSG_RENEW."""
+        for ticket, lease_id in _pairs(message):
+            renew(lease_id, partial(self._renewed, message.frm, ticket))
+
+    def _renewed(self, peer_id: int, ticket: int, ttl_s: int, error: RpcError | None) -> None:
+        self._add(self._answering, peer_id, ticket, ttl_s if error is None else _FAILED)
+
+    # -- Batches
+
+    def _add(self, batches: dict[int, list[int]], peer_id: int, ticket: int, value: int) -> None:
+        numbers = batches.get(peer_id)
+        if numbers is None:
+            numbers = batches[peer_id] = []
+            self._loop.soon(self._flush)
+        numbers.append(ticket)
+        numbers.append(value)
+
+    def _flush(self) -> None:
+        self._send(MSG_RENEW, self._asking)
+        self._send(MSG_RENEWED, self._answering)
+
+    def _send(self, kind: int, batches: dict[int, list[int]]) -> None:
+        for peer_id, numbers in batches.items():
+            peer = self._peers.get(peer_id)
+            if peer is not None and (kind == MSG_RENEWED or peer.serves_renewals()):
+                context = struct.pack(f">{len(numbers)}q", *numbers)
+                peer.send(Message(kind, peer_id, self._member_id, context=context))
+                peer.flush()
+        batches.clear()
+
+
+def _pairs(message: Message) -> list[tuple[int, int]]:
+    """Return a message's pairs, or none if it is malformed."""
+    data = message.context or b""
+    return [] if len(data) % _PAIR_BYTES else list(struct.iter_unpack(">qq", data))
