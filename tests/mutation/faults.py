@@ -12,6 +12,7 @@ from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
+from tests.mutation.leader_changes import LEADER_CHANGES
 
 CLUSTER: Final = (
     Fault(
@@ -95,11 +96,7 @@ CLUSTER: Final = (
                 "return [member_id for member_id in ids if self._transport.active_since_ns(member_id) != 0]",
                 "return ids",
             ),
-            Edit(
-                "server/core.py",
-                "            self.transfers.hand_over()\n            self._maybe_stop()",
-                "            self._maybe_stop()",
-            ),
+            Edit("server/consensus/transfer.py", "if self._resigning:", "if False:"),
         ),
     ),
     Fault(
@@ -634,4 +631,14 @@ AUTOPILOT: Final = (
     ),
 )
 
-FAULTS: Final = (*AGREEMENT, *ARCHIVE, *AUTOPILOT, *CLUSTER, *DISK, *DISK_LOSS, *UNTRUSTED_INPUT, *HISTORY)
+FAULTS: Final = (
+    *AGREEMENT,
+    *LEADER_CHANGES,
+    *ARCHIVE,
+    *AUTOPILOT,
+    *CLUSTER,
+    *DISK,
+    *DISK_LOSS,
+    *UNTRUSTED_INPUT,
+    *HISTORY,
+)

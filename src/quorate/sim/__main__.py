@@ -49,7 +49,13 @@ class Runner:
 
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
-        plan = (LossPlan if self.scenario == "disk-loss" else Plan)(seed, self.members)
+        if self.scenario == "leader-changes":
+            plan = Plan(seed, self.members or (3, 3, 5)[seed % 3])
+            plan.use_leader_changes()
+        else:
+            plan = (LossPlan if self.scenario == "disk-loss" else Plan)(seed, self.members)
+        if self.scenario != "disk-loss":
+            plan.use_plain_peers()
         if self.faults:
             plan.faults = list(self.faults)
         plan.faults = [name for name in plan.faults if name not in self.without]
@@ -112,9 +118,10 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
         "--scenario",
-        choices=("general", "disk-loss"),
+        choices=("general", "disk-loss", "leader-changes"),
         default="general",
-        help="disk-loss empties disks, with and without --auto-membership (default: general)",
+        help="disk-loss empties disks, with and without --auto-membership; leader-changes has short runs in which "
+        "proposals are lost, delayed and repeated (default: general)",
     )
     parser.add_argument(
         "--faults",

@@ -107,6 +107,8 @@ class Nemesis:
                 node.loop.wall_offset_ns += self.rng.choice((-3600, -5, 5, 3600)) * SECOND
             case "transfer":
                 self._transfer()
+            case "late-proposals" | "unseen-proposals":
+                Task(self.world, self._change_leader_under(node, kind == "late-proposals"), rests=False)
             case "members":
                 Task(self.world, self.operators.change_members(), rests=False)
             case _:
@@ -271,6 +273,28 @@ class Nemesis:
         node.disk.fail(what, self.rng.choice((errno.EIO, errno.ENOSPC)), after=self.rng.randrange(20))
 
     # -- The cluster
+
+    def _change_leader_under(self, node: Node, late: bool) -> Script:
+        """Move leadership while a member's proposals are on their way.
+
+        They either arrive `late`, at a former leader, or are committed while their member hears nothing. It then learns
+        of them from the next leader, possibly through a snapshot.
+        """
+        world, rng = self.world, self.rng
+        network, election_ns = world.network, world.plan.election_ns
+        link = (node.name, self._leader_or(node).name)
+        world.say(f"{node.name}'s proposals are {'late' if late else 'unseen'}")
+        mine = [] if late else network.isolate(node.name, list(world.nodes), outward=False)
+        if late:
+            network.latency_ns[link] = rng.randrange(2 * election_ns)
+        for _ in range(3):
+            self.client.call(self.client.put(self.client.key()), node)
+            yield rng.randrange(1, election_ns // 6)
+        if world.faulty:
+            self._transfer()
+        yield rng.randrange(1, election_ns)
+        network.latency_ns.pop(link, None)
+        self._restore_links(mine)
 
     def _transfer(self) -> None:
         leaders = self._leaders()

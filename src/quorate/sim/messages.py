@@ -94,6 +94,8 @@ def _arrive(target: Node, data: bytes, sender_url: str) -> None:
         if target.components is not None:
             message = decode_message(data)
             assert isinstance(target.components.transport, PeerNet)
+            if message.is_marked() and target.components.transport.plain:
+                return  # it was sent on a stream, which has ended with the process that announced the extensions
             if message.frm not in target.components.cluster.removed:
                 target.components.transport.add_remote(message.frm, [sender_url])
             target.components.transport.received(message.frm, [message])

@@ -24,6 +24,7 @@ from quorate.base.units import SECOND
 from quorate.interfaces import NullLog
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP_RESP, MSG_VOTE, MSG_VOTE_RESP, NO_LIMIT, Entry, Message
 from quorate.server.autopilot.journal import Journal
+from quorate.server.shared.stats import ServerStats
 from quorate.sim.disk import SimDisk
 from quorate.sim.environment import Environment, Violation
 from quorate.sim.membership import Configuration
@@ -83,6 +84,7 @@ class Observer:
         self._durable_next_ns = 0
         self.snapshots_installed = 0
         self._journals: list[Journal] = []  # of every process
+        self._stats: list[ServerStats] = []
 
     def seen(self, node: Node) -> Seen:
         return self._seen[node.name]
@@ -95,6 +97,7 @@ class Observer:
         seen.forget()
         server, components = node.member()
         self._journals.append(server.autopilot.journal)
+        self._stats.append(server.stats)
         storage = components.raft_storage
         state = storage.hard_state()
         if state.term < seen.term:
@@ -167,6 +170,9 @@ class Observer:
         ]
         if len(busy) > 1:
             raise Violation(f"{node.name}: autopilot defragments {' and '.join(busy)} at once")
+
+    def repeated_proposals(self) -> int:
+        return sum(stats.proposals_repeated_total for stats in self._stats)
 
     def autopilot_counts(self) -> dict[str, int]:
         """Return how often autopilot has completed each action."""

@@ -22,7 +22,8 @@ _GENERAL: Final = (
 )  # fmt: skip
 _FAILOVER: Final = ("kill-leader", "refuse", "reset")
 _DISKS: Final = ("slow-fsyncs", "pause-disks", "cut-slow-leader")
-NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS)
+_PROPOSALS: Final = ("late-proposals", "unseen-proposals")
+NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS, *_PROPOSALS)
 """The kinds of faults, which `faults` implements."""
 
 DISK_CHECKS: Final = ("all-pause", "leader-stalls", "all-slow")
@@ -89,6 +90,8 @@ class Plan:
         self.cache_misses = rng.choice((0.0, 0.0, 0.5))
         self.faults += [name for name in _DISKS if rng.random() < share / 2]
         self.disk_check = rng.choice(("", *DISK_CHECKS))
+        self.faults += [name for name in _PROPOSALS if rng.random() < share]
+        self.plain_share = 0.0  # of the processes that lack Quorate's extensions, like upstream etcd
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
@@ -106,6 +109,24 @@ class Plan:
     def use_small_thresholds(self) -> None:
         """Give each process its own thresholds, and empty its caches at random."""
         self.small_share = random.Random(f"{self.seed}/thresholds").choice((0.1, 0.3, 0.7))
+
+    def use_plain_peers(self) -> None:
+        """In some runs, let each start of a member decide whether it is an upgrade or a rollback."""
+        self.plain_share = random.Random(f"{self.seed}/plain").choice((0.0, 0.2, 0.5))
+
+    def use_leader_changes(self) -> None:
+        """Make a short run of leader changes, with long timeouts, and logs so short that snapshots are common."""
+        rng = random.Random(f"{self.seed}/leader changes")
+        others = ("kill-leader", "stop", "transfer", "isolate-leader", "refuse", "reset", "pause", "kill")
+        self.faults = [*_PROPOSALS, *rng.sample(others, 3)]
+        self.duration_ns = rng.randrange(4, 8) * SECOND
+        self.fault_gap_ns = 400 * MILLISECOND
+        self.snapshot_count, self.snapshot_counts_vary = rng.choice((10, 10, 30)), False
+        self.catchup_entries = rng.choice((1, 5))
+        self.timeout_ns = rng.choice((SECOND, 10 * SECOND, 10 * SECOND))
+        self.kv_clients, self.lease_clients, self.watch_clients = 5, rng.randrange(2), 1
+        self.think_ns = 60 * MILLISECOND
+        self.admin, self.disk_check = [], ""
 
     def use_auth(self) -> None:
         """Enable authentication, with users and roles that keep changing."""
@@ -189,6 +210,7 @@ class Plan:
             f"{links}, sync {self.sync_ns // MICROSECOND} us"
             f"{f', {self.tokens} tokens' if self.tokens else ''}"
             f"{f', {self.small_share:.0%} small thresholds' if self.small_share else ''}"
+            f"{f', {self.plain_share:.0%} plain peers' if self.plain_share else ''}"
             f"{f', autopilot with quotas {self.quotas}' if self.autopilot else ''}"
         )
 

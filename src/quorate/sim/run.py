@@ -226,6 +226,7 @@ class Run(World):
             "watch events": sum(len(one.events) for watched in history.watches for one in watched.received),
             "renewals": sum(isinstance(op.request, LeaseKeepAliveRequest) for op in history.ops),
             "terms with a leader": len(observer.leaders),
+            "repeated proposals": observer.repeated_proposals(),
             "starts": sum(node.starts for node in self.nodes.values()),
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,

@@ -16,12 +16,15 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
-from quorate.peer.versions import Identity
+from quorate.peer.renewals import MSG_RENEW
+from quorate.peer.versions import EXTENSIONS, Identity
 from quorate.peer.web import PeerWeb
 from quorate.raft.types import Message
 from quorate.sched.limits import Limits
+from quorate.server.cluster.leasing import RenewCallback
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
+from quorate.sim.environment import Violation
 from quorate.sim.network import Link
 from quorate.sim.node import Node
 from quorate.sim.world import World
@@ -223,11 +226,17 @@ def _failed(path: bytes, error: Exception) -> None:
 
 
 class WireTransport(Network):
-    """The production peer transport, with outgoing Raft messages reported to the observer."""
+    """The production peer transport, with outgoing Raft messages reported to the observer.
+
+    A `plain` process treats its peers as upstream etcd does: it announces no extensions, uses none, and ignores marks.
+    """
 
     def __init__(self, world: World, node: Node, components: ServerComponents) -> None:
         self.port = Port(world, node, self._answering)
         identity = Identity(components.member_id, components.cluster.cluster_id, [node.url])
+        self.plain = world.plan.plain_share > 0 and node.rng.random() < world.plan.plain_share
+        if self.plain:
+            identity.headers.remove(EXTENSIONS)
         super().__init__(node.loop, node.lines, self.port, identity)
         self.flush_sockets = self.port.flush
         self.world = world
@@ -249,6 +258,19 @@ class WireTransport(Network):
         for message in messages:
             self.world.observer.record_sent(self.node, message)
         super().send(messages)
+
+    def obeys_marks(self, leader_id: int) -> bool:
+        return not self.plain and super().obeys_marks(leader_id)
+
+    def renew_lease(self, leader_id: int, lease_id: int, limit_ns: int, then: RenewCallback) -> None:
+        (self._post_renewal if self.plain else super().renew_lease)(leader_id, lease_id, limit_ns, then)
+
+    def deliver(self, message: Message) -> None:
+        if self.plain and message.type == MSG_RENEW:
+            raise Violation(f"{self.node.name} got renewals, although it has not announced the extensions")
+        if self.plain and message.is_marked():
+            message.log_term = 0
+        super().deliver(message)
 
 
 def reset_connections(node: Node, others: list[str]) -> None:
