@@ -1,5 +1,5 @@
 # See docs/deploy/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
-# Unknown values are ignored, because parent charts keep their own values in this section.
+# Unknown values are accepted, because parent charts keep their own values in this section. The notes of an install name them.
 
 image:
   registry: ""
@@ -13,6 +13,11 @@ global:
   imageRegistry: ""  # overrides image.registry
   imagePullSecrets: []
   storageClass: ""  # the default of persistence.storageClass; defaultStorageClass is an alias
+  compatibility:
+    openshift:
+      # "auto" leaves the user and group IDs to OpenShift if it is detected, "force" always does, and "disabled" never does.
+      # Empty is like "auto", but keeps IDs that you have changed, and those of a running release.
+      adaptSecurityContext: ""
 
 replicaCount: 3
 
@@ -26,8 +31,16 @@ persistence:
   storageClass: ""  # "-" turns dynamic provisioning off
   accessModes: [ReadWriteOnce]
   size: 8Gi
+  labels: {}
   annotations: {}
   selector: {}
+persistentVolumeClaimRetentionPolicy:
+  enabled: false
+  whenDeleted: Retain  # with Delete, helm uninstall deletes the data
+# An init container that runs as root gives the volume to the member's user. Volumes that ignore fsGroup need this.
+volumePermissions:
+  enabled: false
+  resources: {}  # the default is the member's resources
 
 # A member sizes its buffers and caches by limits.memory.
 resources:
@@ -54,6 +67,7 @@ auth:
   # JWT tokens are used if this Secret is set, or if the Secret NAME-jwt-token exists. Otherwise tokens are simple.
   token:
     enabled: true
+    type: ""  # "jwt" refuses an install without a key, and "simple" uses no key
     privateKey:
       existingSecret: ""
       filename: jwt-token.pem
@@ -76,6 +90,8 @@ auth:
     certFilename: cert.pem
     certKeyFilename: key.pem
     caFilename: ""
+
+usePasswordFiles: false  # if true, the root password is in no variable, and commands in the pods need --user
 
 backup:
   url: ""  # turns on continuous backup, such as s3://BUCKET/PREFIX; each release needs its own
@@ -102,47 +118,85 @@ extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 extraVolumes: []
 extraVolumeMounts: []
+extraVolumeClaimTemplates: []
+initContainers: []
+sidecars: []
+extraDeploy: []  # more objects for the release
+
+containerPorts: {client: 2379, peer: 2380, metrics: 2381}  # fixed; for use in templates
 
 metrics:
+  # If true, the pods get the annotations prometheus.io/scrape and prometheus.io/port. If false, and without a
+  # ServiceMonitor, the NetworkPolicy opens the metrics port only to clients.
+  enabled:
+  podAnnotations: {}  # override or add to those annotations
+  useSeparateEndpoint: false  # adds the metrics port to the Service, as service.ports.metrics (default 9090)
   serviceMonitor:
     enabled: false  # also creates the alert rules and the Grafana dashboard
     interval: 30s
     labels: {}  # the labels by which your Prometheus selects monitors and rules
 
 service:
+  enabled: true  # the headless Service always exists
   type: ClusterIP
   ports:
     client: 2379  # service.port is an alias
   nodePorts:
     client: ""  # service.nodePorts.clientPort is an alias
   annotations: {}
-  # The fields clusterIP, externalIPs, loadBalancerClass and loadBalancerIP are passed on too.
+  headless:
+    annotations: {}
+  clientPortNameOverride: ""
+  peerPortNameOverride: ""
+  metricsPortNameOverride: ""
+  extraPorts: []
+  # The fields clusterIP, externalIPs, externalTrafficPolicy, loadBalancerClass, loadBalancerIP, sessionAffinity and
+  # sessionAffinityConfig are passed on too.
   loadBalancerSourceRanges: []
 
 networkPolicy:
   enabled: true
-  allowExternal: true  # if false, clients need the label NAME-client: "true" or a rule in extraIngress
+  allowExternal: true  # if false, clients need the label NAME-client: "true" or one of the next three values
+  ingressNSMatchLabels: {}  # admits clients from the namespaces with these labels
+  ingressNSPodMatchLabels: {}  # admits only the pods with these labels from those namespaces
   extraIngress: []
+  allowExternalEgress: true  # if false, members reach only DNS, each other, and what extraEgress allows
+  extraEgress: []
 
 pdb:
   create: true
+  minAvailable: ""
+  maxUnavailable: ""  # overrides minAvailable; the default is 1
 
 serviceAccount:
   create: true
   name: ""
   annotations: {}  # for example, a cloud role for backups
+  labels: {}
+  automountServiceAccountToken: false
+automountServiceAccountToken: false  # the same for the pods
 
 podAntiAffinityPreset: soft  # "hard" never puts two members on one node
-affinity: {}  # replaces the preset
+nodeAffinityPreset:
+  type: ""  # soft or hard
+  key: ""
+  values: []
+affinity: {}  # replaces the presets
 topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+runtimeClassName: ""
+schedulerName: ""
+hostAliases: []
+shareProcessNamespace: false
+terminationGracePeriodSeconds: 30
+updateStrategy: {}
 podLabels: {}
 podAnnotations: {}
 commonLabels: {}
+commonAnnotations: {}
 
-# On OpenShift, which assigns the IDs, set podSecurityContext.enabled to false.
 podSecurityContext:
   enabled: true
   runAsUser: 1001
@@ -175,6 +229,6 @@ readinessProbe:
   timeoutSeconds: 5
   failureThreshold: 3
 
-# New pods sleep instead of running a member, so that you can work on their volumes with kubectl exec.
+# New pods sleep instead of running a member, so that you can work on their volumes with kubectl exec. Needs persistence.
 diagnosticMode:
   enabled: false

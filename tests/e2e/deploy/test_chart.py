@@ -3,19 +3,17 @@
 import json
 import re
 import shutil
-import subprocess
 
 import kubernetes_validate
 import pytest
 import yaml
 
 from quorate.version import ETCD_VERSION, VERSION
-from tests.e2e.deploy.helm import helm_path
+from tests.e2e.deploy.helm import CHART, helm, render
 from tests.support.oracle import ROOT
 
 pytestmark = pytest.mark.long
 
-CHART = ROOT / "deploy/helm/etcd"
 EVERYTHING = """
 tls: {certManager: {enabled: true, extraDnsNames: [etcd.example.com]}}
 auth: {rbac: {create: true}, client: {enableAuthentication: true}, token: {privateKey: {existingSecret: jwt}}}
@@ -59,25 +57,12 @@ PARENTS = {
 VARIANTS = {
     "defaults": "",
     "everything": EVERYTHING,
-    "ephemeral": "{persistence: {enabled: false}, diagnosticMode: {enabled: true}}",
-    "OpenShift": "podSecurityContext: {enabled: false}",
+    "ephemeral": "persistence: {enabled: false}",
+    "OpenShift": "{podSecurityContext: {enabled: false}, diagnosticMode: {enabled: true}}",
     "automatic TLS": "auth: {peer: &auto {secureTransport: true, useAutoTLS: true}, client: *auto}",
     "empty values": "{image: {pullSecrets: }, commonLabels: , podLabels: , resources: , extraEnvVars: }",
     **PARENTS,
 }
-
-
-def helm(*words, values="", status=0):
-    done = subprocess.run([helm_path(), *words, "-f", "-"], input=values, capture_output=True, text=True, check=False)
-    assert done.returncode == status, done.stdout + done.stderr
-    return done.stderr if status else done.stdout
-
-
-def render(values="", chart=CHART):
-    """Return the objects of the release "app" by kind and name."""
-    image = "--set=image.repository=quorate,etcd.image.repository=quorate"
-    objects = filter(None, yaml.safe_load_all(helm("template", "app", chart, "-n", "ns", image, values=values)))
-    return {(each["kind"], each["metadata"]["name"]): each for each in objects}
 
 
 def variables(values):

@@ -3,17 +3,20 @@ The TLS settings of the ports "client" and "peer", as YAML. Each has a scheme. W
 and its keys cert, key and optionally ca. verify says that the other side must present a certificate.
 */}}
 {{- define "quorate.tls" -}}
-{{- $shared := .Values.tls.certManager.enabled | ternary (print (include "quorate.name" .) "-tls") .Values.tls.existingSecret -}}
+{{- $shared := and (include "quorate.on" (list . "tls.certManager.enabled")) (print (include "quorate.name" .) "-tls") | default .Values.tls.existingSecret -}}
 {{- range $port, $own := pick .Values.auth "client" "peer" }}
+{{- $secure := include "quorate.on" (list $ (printf "auth.%s.secureTransport" $port)) }}
+{{- $auto := include "quorate.on" (list $ (printf "auth.%s.useAutoTLS" $port)) }}
+{{- $verify := include "quorate.on" (list $ (printf "auth.%s.enableAuthentication" $port)) }}
 {{ $port }}:
-  scheme: {{ if or $own.secureTransport $shared }}https{{ else }}http{{ end }}
-  {{- if and $own.secureTransport $own.useAutoTLS }}
+  scheme: {{ if or $secure $shared }}https{{ else }}http{{ end }}
+  {{- if and $secure $auto }}
   auto: true
-  {{- else if $own.secureTransport }}
+  {{- else if $secure }}
   secret: {{ tpl (required (printf "auth.%s.secureTransport needs auth.%s.existingSecret" $port $port) $own.existingSecret) $ | quote }}
   cert: {{ $own.certFilename | quote }}
   key: {{ $own.certKeyFilename | quote }}
-  {{- if or $own.enableAuthentication $own.caFilename }}
+  {{- if or $verify $own.caFilename }}
   ca: {{ $own.caFilename | default "ca.crt" | quote }}
   verify: true
   {{- end }}
@@ -22,7 +25,7 @@ and its keys cert, key and optionally ca. verify says that the other side must p
   cert: tls.crt
   key: tls.key
   ca: ca.crt
-  verify: {{ or (eq $port "peer") $own.enableAuthentication }}
+  verify: {{ or (eq $port "peer") $verify false }}
   {{- end }}
 {{- end }}
 {{- end -}}
@@ -36,7 +39,7 @@ and its keys cert, key and optionally ca. verify says that the other side must p
 {{- define "quorate.password" -}}
 {{- $rbac := .Values.auth.rbac -}}
 {{- $available := or $rbac.existingSecret $rbac.rootPassword (include "quorate.storedPassword" .) -}}
-{{- if or $rbac.create $rbac.enabled (and (kindIs "invalid" $rbac.create) $available) -}}
+{{- if or (include "quorate.on" (list . "auth.rbac.create" (not (empty $available)))) (include "quorate.on" (list . "auth.rbac.enabled")) -}}
 name: {{ tpl ($rbac.existingSecret | default (include "quorate.name" .)) . | quote }}
 key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd-root-password" | quote }}
 {{- end -}}
@@ -44,7 +47,7 @@ key: {{ and $rbac.existingSecret $rbac.existingSecretPasswordKey | default "etcd
 
 {{/* The name of the Secret with the JWT key, if any. During a takeover, old and new members must accept the same tokens. */}}
 {{- define "quorate.tokenSecret" -}}
-{{- if .Values.auth.token.enabled -}}
+{{- if and (include "quorate.on" (list . "auth.token.enabled")) (ne (toString .Values.auth.token.type) "simple") -}}
 {{- $inherited := lookup "v1" "Secret" .Release.Namespace (print (include "quorate.name" .) "-jwt-token") -}}
 {{- tpl (.Values.auth.token.privateKey.existingSecret | default (dig "metadata" "name" "" $inherited)) . -}}
 {{- end -}}

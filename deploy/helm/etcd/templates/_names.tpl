@@ -31,9 +31,9 @@ metadata:
   name: {{ .name | default (print (include "quorate.name" $root) (.suffix | default "")) | quote }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels:
-    {{- merge (include "quorate.selector" $root | fromYaml) $helm (.labels | default dict) ($root.Values.commonLabels | default dict) | toYaml | nindent 4 }}
-  {{- with .annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
+    {{- include "quorate.merge" (list $root (include "quorate.selector" $root) $helm .labels $root.Values.commonLabels) | nindent 4 }}
+  {{- with include "quorate.merge" (list $root .annotations $root.Values.commonAnnotations) }}
+  annotations: {{- nindent 4 . }}
   {{- end }}
 {{- end -}}
 

@@ -16,7 +16,7 @@ ETCD_ADVERTISE_CLIENT_URLS: {{ $clientUrl }}
 ETCD_INITIAL_ADVERTISE_PEER_URLS: {{ include "quorate.peerUrl" . }}
 ETCD_AUTO_MEMBERSHIP: true
 ETCD_INITIAL_CLUSTER_STATE: existing
-ETCD_AUTOPILOT: {{ .Values.autopilot.enabled }}
+ETCD_AUTOPILOT: {{ include "quorate.on" (list . "autopilot.enabled") | default false }}
 ETCD_AUTO_COMPACTION_MODE: {{ toJson .Values.autoCompactionMode }}
 ETCD_AUTO_COMPACTION_RETENTION: {{ toJson .Values.autoCompactionRetention }}
 ETCD_LOG_LEVEL: {{ toJson .Values.logLevel }}
@@ -31,7 +31,7 @@ ETCD_LOG_LEVEL: {{ toJson .Values.logLevel }}
 {{- end }}
 {{- if .verify }}
 {{ $prefix }}_TRUSTED_CA_FILE: /etc/etcd/{{ $port }}/{{ .ca }}
-{{ $prefix }}_CLIENT_CERT_AUTH: {{ or (eq $port "peer") $.Values.auth.client.enableAuthentication }}
+{{ $prefix }}_CLIENT_CERT_AUTH: {{ or (eq $port "peer") (include "quorate.on" (list $ "auth.client.enableAuthentication")) false }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -43,7 +43,9 @@ ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION: true
 
 {{- with include "quorate.password" . | fromYaml }}
 ETCD_INITIAL_ROOT_PASSWORD_FILE: /etc/etcd/password/{{ .key }}
+{{- if not (include "quorate.on" (list $ "usePasswordFiles")) }}
 ETCDCTL_USER: root
+{{- end }}
 {{- end }}
 {{- if include "quorate.tokenSecret" . }}
 {{- with .Values.auth.token }}
@@ -53,15 +55,15 @@ ETCD_AUTH_TOKEN: jwt,priv-key=/etc/etcd/token/{{ .privateKey.filename }},sign-me
 
 {{- if .Values.backup.url }}
 ETCD_BACKUP_URL: {{ toJson .Values.backup.url }}
-ETCD_BACKUP_RESTORE_IF_EMPTY: {{ .Values.backup.restoreIfEmpty }}
+ETCD_BACKUP_RESTORE_IF_EMPTY: {{ include "quorate.on" (list . "backup.restoreIfEmpty") | default false }}
 ETCD_BACKUP_KEEP: {{ toJson .Values.backup.keep }}
 ETCD_BACKUP_RECIPIENT: {{ toJson .Values.backup.recipient }}
-{{- if and .Values.backup.identitySecret .Values.backup.restoreIfEmpty }}
+{{- if and .Values.backup.identitySecret (include "quorate.on" (list . "backup.restoreIfEmpty")) }}
 ETCD_BACKUP_IDENTITY: /etc/etcd/identity/backup.key
 {{- end }}
 {{- end }}
 
-{{- if .Values.audit.enabled }}
+{{- if include "quorate.on" (list . "audit.enabled") }}
 ETCD_AUDIT_LOG: /var/lib/etcd/audit.log
 ETCD_AUDIT_LOG_MAX_BYTES: {{ toJson .Values.audit.maxBytes }}
 ETCD_AUDIT_LOG_RULES: {{ toJson .Values.audit.rules }}
@@ -86,7 +88,7 @@ ETCDCTL_KEY: /etc/etcd/client/{{ .key }}
 {{- define "quorate.env" -}}
 {{- $members := dict "name" (print (include "quorate.name" .) "-members") "key" "initial-cluster" -}}
 {{- $env := dict "ETCD_INITIAL_CLUSTER" (dict "valueFrom" (dict "configMapKeyRef" $members)) -}}
-{{- with include "quorate.password" . | fromYaml }}
+{{- with and (not (include "quorate.on" (list . "usePasswordFiles"))) (include "quorate.password" . | fromYaml) }}
 {{- $_ := set $env "ETCDCTL_PASSWORD" (dict "valueFrom" (dict "secretKeyRef" .)) }}
 {{- end }}
 {{- range $name, $value := include "quorate.settings" . | fromYaml }}

@@ -1,4 +1,4 @@
-{{- if .Values.tls.certManager.enabled }}
+{{- if include "quorate.on" (list . "tls.certManager.enabled") }}
 {{- $name := include "quorate.name" . }}
 {{- if not .Values.tls.certManager.issuerRef }}
 apiVersion: cert-manager.io/v1

@@ -3,6 +3,8 @@
 {{- $namespace := .Release.Namespace }}
 {{- $kubectl := print "kubectl -n " $namespace }}
 {{- $replicas := int .Values.replicaCount }}
+{{- $diagnostic := include "quorate.on" (list . "diagnosticMode.enabled") }}
+{{- $persistent := include "quorate.on" (list . "persistence.enabled") | empty | not }}
 
 {{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/deploy/helm.md." .Values.image.repository }}
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" (toString $repository) }}
@@ -14,21 +16,18 @@
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) }}
 {{- fail (printf "The name %s must be a DNS label of at most 52 characters that starts with a letter. Set fullnameOverride." $name) }}
 {{- end }}
-{{- if and .Values.tls.existingSecret .Values.tls.certManager.enabled }}
+{{- if and .Values.tls.existingSecret (include "quorate.on" (list . "tls.certManager.enabled")) }}
 {{- fail "Set either tls.existingSecret or tls.certManager.enabled, not both." }}
 {{- end }}
-{{- if and .Values.auth.client.enableAuthentication (not (include "quorate.tls" . | fromYaml).client.verify) }}
+{{- if and (include "quorate.on" (list . "auth.client.enableAuthentication")) (not (include "quorate.tls" . | fromYaml).client.verify) }}
 {{- fail "auth.client.enableAuthentication needs TLS with a CA. Set tls.existingSecret or tls.certManager.enabled." }}
 {{- end }}
 {{- $authenticated := or (include "quorate.password" .) (include "quorate.tls" . | fromYaml).client.verify }}
-{{- if and (eq (toString .Values.auth.rbac.allowNoneAuthentication) "false") (not $authenticated) }}
+{{- if not (or (include "quorate.on" (list . "auth.rbac.allowNoneAuthentication" true)) $authenticated) }}
 {{- fail "auth.rbac.allowNoneAuthentication is false, but clients would need no credentials. Set auth.rbac.create=true, or require client certificates with auth.client.enableAuthentication." }}
 {{- end }}
-{{- if or (.Values.disasterRecovery).enabled (.Values.startFromSnapshot).enabled }}
-{{- fail "disasterRecovery and startFromSnapshot are not supported. Turn them off, and set backup.url. See docs/deploy/helm.md." }}
-{{- end }}
-{{- if or .Values.configuration .Values.existingConfigmap .Values.command .Values.args }}
-{{- fail "configuration, existingConfigmap, command and args are not supported. Give the settings as ETCD_* variables in extraEnvVars." }}
+{{- if and $diagnostic (not $persistent) }}
+{{- fail "diagnosticMode.enabled needs persistence.enabled. The mode replaces the pods, and without volumes that deletes the members' data. Copy the data out of a running pod instead: see \"Work on stopped members\" in docs/deploy/helm.md." }}
 {{- end }}
 {{- with include "quorate.password" . | fromYaml }}
 {{- if lookup "v1" "Secret" $namespace .name | dig "data" .key "" | b64dec | hasSuffix "\n" }}
@@ -46,10 +45,10 @@
 {{- end }}
 {{- $wanted := include "quorate.peerUrl" $ }}
 {{- range $container.env }}
-{{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $.Values.diagnosticMode.enabled) }}
+{{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $diagnostic) }}
 {{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/deploy/helm.md." .value $wanted) }}
 {{- end }}
-{{- if and (eq .name "ETCD_PEER_AUTO_TLS") (include "quorate.tls" $ | fromYaml).peer.verify (not $.Values.diagnosticMode.enabled) }}
+{{- if and (eq .name "ETCD_PEER_AUTO_TLS") (include "quorate.tls" $ | fromYaml).peer.verify (not $diagnostic) }}
 {{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see docs/deploy/helm.md." }}
 {{- end }}
 {{- end }}
@@ -74,9 +73,9 @@
 A template cannot ask etcd for its members. So each volume claim counts as a member, until an annotation says that the
 member was removed. Claims outlive kubectl scale and helm uninstall, and the annotation ends with the member's data.
 */}}
-{{- $kind := .Values.persistence.enabled | ternary "PersistentVolumeClaim" "Pod" }}
-{{- $resource := .Values.persistence.enabled | ternary "pvc" "pod" }}
-{{- $prefix := print (.Values.persistence.enabled | ternary "data-" "") $name "-" }}
+{{- $kind := $persistent | ternary "PersistentVolumeClaim" "Pod" }}
+{{- $resource := $persistent | ternary "pvc" "pod" }}
+{{- $prefix := print ($persistent | ternary "data-" "") $name "-" }}
 {{- $members := list }}
 {{- $leaving := list }}
 {{- $stale := list }}
@@ -98,7 +97,7 @@ member was removed. Claims outlive kubectl scale and helm uninstall, and the ann
   (printf "  %s exec %s-0 -- quorate member remove --yes %s &&" $kubectl $name (join " " $members))
   (printf "  %s annotate %s %s quorate/removed=true\n" $kubectl $resource (join " " $leaving))
   "Then repeat this Helm command." }}
-{{- if .Values.persistence.enabled }}
+{{- if $persistent }}
 {{- $lines = append $lines (printf "Afterward, delete their volumes:\n\n  %s delete pvc %s" $kubectl (join " " $leaving)) }}
 {{- end }}
 {{- fail (join "\n" $lines) }}

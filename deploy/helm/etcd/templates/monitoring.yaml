@@ -1,4 +1,4 @@
-{{- if .Values.metrics.serviceMonitor.enabled }}
+{{- if include "quorate.on" (list . "metrics.serviceMonitor.enabled") }}
 {{- $metadata := include "quorate.metadata" (dict "root" . "labels" .Values.metrics.serviceMonitor.labels) }}
 {{- /* The rules and the dashboard need one job for each cluster, with "etcd" in its name. */}}
 {{- $job := printf "etcd/%s/%s" .Release.Namespace (include "quorate.name" .) }}
@@ -9,11 +9,15 @@ spec:
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
   endpoints:
-    - port: metrics
+    - port: {{ .Values.service.metricsPortNameOverride | default "metrics" }}
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
         - {action: replace, targetLabel: job, replacement: {{ $job }}}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+        {{- if include "quorate.on" (list . "metrics.useSeparateEndpoint") }}
+        # Both Services have the port, and each member must be scraped once.
+        - {action: keep, sourceLabels: [__meta_kubernetes_service_name], regex: {{ include "quorate.name" . }}-headless}
+        {{- end }}
 ---
 {{- /* Restrict every rule to this release, so that several releases do not repeat each other's alerts. */}}
 {{- $rules := .Files.Get "files/alerts.yaml" | fromYaml }}

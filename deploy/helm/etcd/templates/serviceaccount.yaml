@@ -1,5 +1,7 @@
-{{- if .Values.serviceAccount.create -}}
+{{- if include "quorate.on" (list . "serviceAccount.create") -}}
+{{- $account := .Values.serviceAccount -}}
 apiVersion: v1
 kind: ServiceAccount
-{{ include "quorate.metadata" (dict "root" . "name" .Values.serviceAccount.name "annotations" .Values.serviceAccount.annotations) }}
+{{ include "quorate.metadata" (dict "root" . "name" $account.name "labels" $account.labels "annotations" $account.annotations) }}
+automountServiceAccountToken: {{ include "quorate.on" (list . "serviceAccount.automountServiceAccountToken") | default false }}
 {{- end }}

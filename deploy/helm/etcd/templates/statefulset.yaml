@@ -1,6 +1,12 @@
 {{- $name := include "quorate.name" . }}
 {{- $selector := include "quorate.selector" . | fromYaml }}
 {{- $tls := include "quorate.tls" . | fromYaml }}
+{{- $diagnostic := include "quorate.on" (list . "diagnosticMode.enabled") }}
+{{- $persistent := include "quorate.on" (list . "persistence.enabled") }}
+{{- $scrape := list }}
+{{- if include "quorate.on" (list . "metrics.enabled") }}
+{{- $scrape = list .Values.metrics.podAnnotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "2381") }}
+{{- end }}
 {{- $secrets := dict
   "client" $tls.client.secret
   "peer" $tls.peer.secret
@@ -16,60 +22,56 @@ spec:
   serviceName: {{ $name }}-headless
   # No member is ready until a quorum of them runs.
   podManagementPolicy: Parallel
+  {{- with include "quorate.expand" (list . .Values.updateStrategy) }}
+  updateStrategy: {{- nindent 4 . }}
+  {{- end }}
   selector:
     matchLabels: {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
       labels:
-        {{- merge (dict "app.kubernetes.io/component" "etcd") $selector (tpl (toYaml .Values.podLabels) . | fromYaml) (.Values.commonLabels | default dict) | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- tpl (toYaml .) $ | nindent 8 }}
+        {{- include "quorate.merge" (list . (dict "app.kubernetes.io/component" "etcd") $selector .Values.podLabels .Values.commonLabels) | nindent 8 }}
+      {{- with include "quorate.merge" (concat (list . .Values.podAnnotations) $scrape) }}
+      annotations: {{- nindent 8 . }}
       {{- end }}
     spec:
-      serviceAccountName: {{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary $name "default") }}
-      automountServiceAccountToken: false
+      serviceAccountName: {{ .Values.serviceAccount.name | default (and (include "quorate.on" (list . "serviceAccount.create")) $name) | default "default" }}
+      automountServiceAccountToken: {{ include "quorate.on" (list . "automountServiceAccountToken") | default false }}
+      {{- if include "quorate.on" (list . "shareProcessNamespace") }}
+      shareProcessNamespace: true
+      {{- end }}
       # A service named etcd would add ETCD_* variables.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.diagnosticMode.enabled | ternary 1 30 }}
+      terminationGracePeriodSeconds: {{ if $diagnostic }}1{{ else }}{{ .Values.terminationGracePeriodSeconds | default 30 | int }}{{ end }}
       {{- with concat (.Values.global.imagePullSecrets | default list) (.Values.image.pullSecrets | default list) }}
       imagePullSecrets:
         {{- range . }}
         - {{ kindIs "map" . | ternary . (dict "name" .) | toJson }}
         {{- end }}
       {{- end }}
-      {{- if .Values.podSecurityContext.enabled }}
-      securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 8 }}
+      {{- with include "quorate.securityContext" (list . "podSecurityContext") }}
+      securityContext: {{- nindent 8 . }}
       {{- end }}
-      {{- range $field, $value := pick .Values "affinity" "topologySpreadConstraints" "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- range $field, $value := pick .Values "affinity" "topologySpreadConstraints" "nodeSelector" "tolerations" "priorityClassName" "runtimeClassName" "schedulerName" "hostAliases" }}
       {{- if $value }}
-      {{ $field }}: {{- tpl (toYaml $value) $ | nindent 8 }}
+      {{ $field }}: {{- include "quorate.expand" (list $ $value) | nindent 8 }}
       {{- end }}
       {{- end }}
-      {{- if and .Values.podAntiAffinityPreset (not .Values.affinity) }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq .Values.podAntiAffinityPreset "hard" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector: {matchLabels: {{ toJson $selector }}}
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range $key, $weight := dict "kubernetes.io/hostname" 100 "topology.kubernetes.io/zone" 50 }}
-            - weight: {{ $weight }}
-              podAffinityTerm:
-                topologyKey: {{ $key }}
-                labelSelector: {matchLabels: {{ toJson $selector }}}
-            {{- end }}
+      {{- with and (not .Values.affinity) (include "quorate.affinity" . | trim) }}
+      affinity: {{- nindent 8 . }}
+      {{- end }}
+      {{- with list (include "quorate.expand" (list . .Values.initContainers)) (include "quorate.volumePermissions" .) | compact }}
+      initContainers: {{- join "\n" . | nindent 8 }}
       {{- end }}
       containers:
         - name: etcd
           image: {{ include "quorate.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          {{- if .Values.diagnosticMode.enabled }}
+          {{- if $diagnostic }}
           command: [sleep, infinity]
           {{- else }}
           {{- range $probe, $path := dict "startupProbe" "/livez" "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
-          {{- if (get $.Values $probe).enabled }}
+          {{- if include "quorate.on" (list $ (print $probe ".enabled")) }}
           {{ $probe }}:
             httpGet: {path: {{ $path }}, port: metrics}
             {{- omit (get $.Values $probe) "enabled" | toYaml | nindent 12 }}
@@ -92,8 +94,8 @@ spec:
             {{- end }}
           {{- end }}
           resources: {{- .Values.resources | default dict | toYaml | nindent 12 }}
-          {{- if .Values.containerSecurityContext.enabled }}
-          securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | nindent 12 }}
+          {{- with include "quorate.securityContext" (list . "containerSecurityContext") }}
+          securityContext: {{- nindent 12 . }}
           {{- end }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
@@ -103,30 +105,35 @@ spec:
             {{- range $volume, $_ := $secrets }}
             - {name: {{ $volume }}, mountPath: /etc/etcd/{{ $volume }}, readOnly: true}
             {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- tpl (toYaml .) $ | nindent 12 }}
-            {{- end }}
+            {{- include "quorate.expand" (list . .Values.extraVolumeMounts) | nindent 12 }}
+        {{- include "quorate.expand" (list . .Values.sidecars) | nindent 8 }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        {{- if not .Values.persistence.enabled }}
+        {{- if not $persistent }}
         - {name: data, emptyDir: {}}
         {{- end }}
         {{- range $volume, $secret := $secrets }}
         - name: {{ $volume }}
           secret: {secretName: {{ quote $secret }}, optional: {{ eq $volume "identity" }}}
         {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- tpl (toYaml .) $ | nindent 8 }}
-        {{- end }}
-  {{- if .Values.persistence.enabled }}
+        {{- include "quorate.expand" (list . .Values.extraVolumes) | nindent 8 }}
+  {{- if $persistent }}
+  {{- if include "quorate.on" (list . "persistentVolumeClaimRetentionPolicy.enabled") }}
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: {{ .Values.persistentVolumeClaimRetentionPolicy.whenDeleted | default "Retain" }}
+    whenScaled: Retain
+  {{- end }}
   {{- with .Values.persistence }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata:
         name: data
-        {{- with .annotations }}
-        annotations: {{- toYaml . | nindent 10 }}
+        {{- with include "quorate.merge" (list $ .labels) }}
+        labels: {{- nindent 10 . }}
+        {{- end }}
+        {{- with include "quorate.merge" (list $ .annotations) }}
+        annotations: {{- nindent 10 . }}
         {{- end }}
       spec:
         accessModes: {{ list .accessMode | compact | default .accessModes | toJson }}
@@ -137,7 +144,8 @@ spec:
         storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         {{- with .selector }}
-        selector: {{- toYaml . | nindent 10 }}
+        selector: {{- include "quorate.expand" (list $ .) | nindent 10 }}
         {{- end }}
+    {{- include "quorate.expand" (list $ $.Values.extraVolumeClaimTemplates) | nindent 4 }}
   {{- end }}
   {{- end }}

@@ -1,0 +1,86 @@
+{{/* Not empty if the pods must leave their user and group IDs to OpenShift. */}}
+{{- define "quorate.platformAssignsIds" -}}
+{{- $mode := ((.Values.global.compatibility).openshift).adaptSecurityContext | default "" | toString -}}
+{{- if not (has $mode (list "" "auto" "force" "disabled")) -}}
+{{- fail (printf "global.compatibility.openshift.adaptSecurityContext must be auto, force or disabled, but is %q." $mode) -}}
+{{- end -}}
+{{- $openshift := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- if or (eq $mode "force") (and $openshift (eq $mode "auto")) }}true
+{{- else if and $openshift (not $mode) -}}
+{{- /* IDs that the user has chosen stay, and so do those of a running release, because they own its files. */ -}}
+{{- $chosen := false -}}
+{{- range list .Values.podSecurityContext .Values.containerSecurityContext -}}
+{{- range pick . "runAsUser" "runAsGroup" "fsGroup" }}{{ $chosen = or $chosen (not (has (include "quorate.text" .) (list "" "1001"))) }}{{ end -}}
+{{- end -}}
+{{- $name := include "quorate.name" . -}}
+{{- $running := ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) -}}
+{{- if not (or $chosen (eq (dig "spec" "securityContext" "fsGroup" "" $running | toString) "1001")) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A security context as YAML, unless it is off. Takes a list: the root and the name of the value. */}}
+{{- define "quorate.securityContext" -}}
+{{- $root := first . -}}
+{{- if include "quorate.on" (list $root (print (last .) ".enabled")) -}}
+{{- $context := omit (get $root.Values (last .)) "enabled" -}}
+{{- if include "quorate.platformAssignsIds" $root -}}
+{{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if not $context.seLinuxOptions }}{{ $context = omit $context "seLinuxOptions" }}{{ end -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The init container that gives the volume to the member's user, as a YAML list. Empty if it is not wanted. */}}
+{{- define "quorate.volumePermissions" -}}
+{{- if and (include "quorate.on" (list . "volumePermissions.enabled")) (include "quorate.on" (list . "persistence.enabled")) -}}
+{{- /* The image's own user and group, unless a security context names others. */ -}}
+{{- $ids := dict "runAsUser" 10001 "runAsGroup" 10001 -}}
+{{- range list "podSecurityContext" "containerSecurityContext" -}}
+{{- range $key, $id := include "quorate.securityContext" (list $ .) | fromYaml }}{{ $_ := set $ids $key $id }}{{ end -}}
+{{- end -}}
+- name: volume-permissions
+  image: {{ include "quorate.image" . | quote }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  command: [chown, -R, "{{ int $ids.runAsUser }}:{{ int ($ids.fsGroup | default $ids.runAsGroup) }}", /var/lib/etcd]
+  resources: {{ .Values.volumePermissions.resources | default .Values.resources | default dict | toJson }}
+  securityContext:
+    runAsUser: 0
+    runAsNonRoot: false
+    readOnlyRootFilesystem: true
+    allowPrivilegeEscalation: false
+    capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE]}
+  volumeMounts:
+    - {name: data, mountPath: /var/lib/etcd}
+{{- end -}}
+{{- end -}}
+
+{{/* The pods' affinity from the presets, as YAML. */}}
+{{- define "quorate.affinity" -}}
+{{- $members := dict "matchLabels" (include "quorate.selector" . | fromYaml) | toJson -}}
+{{- with .Values.podAntiAffinityPreset }}
+podAntiAffinity:
+  {{- if eq . "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution:
+    - topologyKey: kubernetes.io/hostname
+      labelSelector: {{ $members }}
+  {{- end }}
+  preferredDuringSchedulingIgnoredDuringExecution:
+    {{- range $key, $weight := dict "kubernetes.io/hostname" 100 "topology.kubernetes.io/zone" 50 }}
+    - weight: {{ $weight }}
+      podAffinityTerm:
+        topologyKey: {{ $key }}
+        labelSelector: {{ $members }}
+    {{- end }}
+{{- end }}
+{{- with and (.Values.nodeAffinityPreset).type .Values.nodeAffinityPreset }}
+{{- $key := required "nodeAffinityPreset.type needs nodeAffinityPreset.key." .key }}
+{{- $term := dict "matchExpressions" (list (dict "key" $key "operator" "In" "values" (toStrings .values))) | toJson }}
+nodeAffinity:
+  {{- if eq .type "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{{ $term }}]}
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {{ $term }}}]
+  {{- end }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,104 @@
+{{/* Not empty if this value of a switch says "off". A template would take the string "false" as true. */}}
+{{- define "quorate.off" -}}
+{{- if eq (toString . | lower) "false" }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Not empty if a switch is on. Takes a list: the root, the switch's path, and optionally the value of an unset switch.
+A default in values.yaml is not enough, because --reuse-values keeps the defaults of the release's old chart.
+*/}}
+{{- define "quorate.on" -}}
+{{- $path := index . 1 -}}
+{{- $value := (first .).Values -}}
+{{- range splitList "." $path }}{{ $value = get ($value | default dict) . }}{{ end -}}
+{{- $text := include "quorate.text" $value | default (eq (len .) 3 | ternary (last .) false | toString) -}}
+{{- if eq (lower $text) "true" }}true
+{{- else if not (include "quorate.off" $text) }}
+{{- fail (printf "%s must be a boolean, true or false, but is %q." $path $text) }}
+{{- end -}}
+{{- end -}}
+
+{{/* A value as YAML, with its templates expanded. Takes a list: the root and the value, which may be YAML in a string. */}}
+{{- define "quorate.expand" -}}
+{{- with index . 1 -}}
+{{- $text := kindIs "string" . | ternary . (toYaml .) -}}
+{{- if contains "{{" $text }}{{ tpl $text (first $) }}{{ else }}{{ $text }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Expands and merges labels or annotations. Takes a list: the root, and then the maps. An earlier map wins. */}}
+{{- define "quorate.merge" -}}
+{{- $merged := dict -}}
+{{- range rest . }}{{ $merged = merge $merged (include "quorate.expand" (list (first $) .) | fromYaml) }}{{ end -}}
+{{- range $key, $value := $merged }}{{ $_ := set $merged $key (include "quorate.text" $value) }}{{ end -}}
+{{- with $merged }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
+{{/*
+The values that the chart obeys or refuses, by section. A name that has no line of its own stands for everything in it.
+Add each new value here, or the notes of an install will say that it has no effect.
+*/}}
+{{- define "quorate.known" -}}
+"": affinity args autoCompactionMode autoCompactionRetention automountServiceAccountToken clusterDomain command
+  commonAnnotations commonLabels configuration containerPorts containerSecurityContext enabled existingConfigmap extraDeploy
+  extraEnvVars extraEnvVarsCM extraEnvVarsSecret extraVolumeClaimTemplates extraVolumeMounts extraVolumes fullnameOverride global
+  hostAliases initContainers lifecycleHooks livenessProbe logLevel nameOverride namespaceOverride nodeAffinityPreset nodeSelector
+  persistentVolumeClaimRetentionPolicy podAnnotations podAntiAffinityPreset podLabels podSecurityContext priorityClassName
+  readinessProbe replicaCount resources runtimeClassName schedulerName shareProcessNamespace sidecars startupProbe
+  terminationGracePeriodSeconds tolerations topologySpreadConstraints updateStrategy usePasswordFiles
+audit.: enabled maxBytes rules
+auth.: ""
+auth.client.: &port caFilename certFilename certKeyFilename enableAuthentication existingSecret secureTransport useAutoTLS
+auth.peer.: *port
+auth.rbac.: allowNoneAuthentication create enabled existingSecret existingSecretPasswordKey rootPassword
+auth.token.: enabled privateKey signMethod ttl type
+autopilot.: enabled
+backup.: existingSecret identitySecret keep recipient restoreIfEmpty url
+diagnosticMode.: enabled
+image.: digest pullPolicy pullSecrets registry repository tag
+metrics.: enabled podAnnotations useSeparateEndpoint
+metrics.serviceMonitor.: enabled interval labels
+networkPolicy.: allowExternal allowExternalEgress enabled extraEgress extraIngress ingressNSMatchLabels ingressNSPodMatchLabels
+pdb.: create maxUnavailable minAvailable
+persistence.: accessMode accessModes annotations enabled labels selector size storageClass
+service.: annotations clientPortNameOverride clusterIP enabled externalIPs externalTrafficPolicy extraPorts headless
+  loadBalancerClass loadBalancerIP loadBalancerSourceRanges metricsPortNameOverride peerPortNameOverride port sessionAffinity
+  sessionAffinityConfig type
+service.nodePorts.: client clientPort metrics
+service.ports.: client metrics
+serviceAccount.: annotations automountServiceAccountToken create labels name
+tls.: existingSecret
+tls.certManager.: enabled extraDnsNames issuerRef
+volumePermissions.: enabled resources
+{{- end -}}
+
+{{/* The paths of unknown values, unless they are empty or off. Takes a list: the known values, a section's path, and the section. */}}
+{{- define "quorate.unknown" -}}
+{{- $known := first . -}}
+{{- $prefix := index . 1 -}}
+{{- range $key, $value := last . -}}
+{{- $section := kindIs "map" $value | ternary $value dict -}}
+{{- if hasKey $known (print $prefix $key ".") -}}
+{{- include "quorate.unknown" (list $known (print $prefix $key ".") $section) -}}
+{{- else if not (has $key (get $known $prefix | splitList " ")) -}}
+{{- $empty := or (not $value) (and $section (not (values $section | compact))) -}}
+{{- if not (or $empty (include "quorate.off" $value) (include "quorate.off" $section.enabled)) }} {{ $prefix }}{{ $key }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The paths of the values that are set but have no effect, separated by commas. */}}
+{{- define "quorate.ignored" -}}
+{{- $paths := include "quorate.unknown" (list (include "quorate.known" . | fromYaml) "" .Values) | splitList " " | compact -}}
+{{- $global := .Values.global -}}
+{{- if $global.security }}{{ $paths = append $paths "global.security" }}{{ end -}}
+{{- if gt (list $global.storageClass .Values.persistence.storageClass | compact | uniq | len) 1 -}}
+{{- $paths = append $paths "global.storageClass" -}}
+{{- end -}}
+{{- if include "quorate.on" (list . "networkPolicy.allowExternal") -}}
+{{- range $key, $labels := pick .Values.networkPolicy "ingressNSMatchLabels" "ingressNSPodMatchLabels" -}}
+{{- if $labels }}{{ $paths = append $paths (print "networkPolicy." $key) }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- sortAlpha $paths | join ", " -}}
+{{- end -}}

@@ -1,0 +1,231 @@
+"""The chart obeys, refuses or names each of Bitnami's values. Tests share a rendering, because each takes a process."""
+
+import shutil
+
+import pytest
+import yaml
+
+from tests.e2e.deploy.helm import CHART, helm, render
+
+pytestmark = pytest.mark.long
+
+OBEYED = """
+commonLabels: {app: "{{ .Release.Name }}"}
+commonAnnotations: {owner: "{{ .Release.Namespace }}"}
+usePasswordFiles: true
+auth: {rbac: {create: true}, token: {type: simple, privateKey: {existingSecret: jwt}}}
+networkPolicy:
+  allowExternal: false
+  ingressNSMatchLabels: {team: a}
+  ingressNSPodMatchLabels: {client: true}
+  allowExternalEgress: false
+  extraEgress: [{ports: [{port: 443}]}]
+metrics: {enabled: true, useSeparateEndpoint: true, podAnnotations: {prometheus.io/path: /metrics}}
+service:
+  type: NodePort
+  externalTrafficPolicy: Local
+  clientPortNameOverride: grpc
+  extraPorts: [{name: proxy, port: 80}]
+  headless: {annotations: {a: b}}
+serviceAccount: {labels: {identity: "true"}, automountServiceAccountToken: true}
+automountServiceAccountToken: true
+runtimeClassName: gvisor
+hostAliases: [{ip: 192.0.2.1, hostnames: [store]}]
+nodeAffinityPreset: {type: hard, key: pool, values: [etcd]}
+updateStrategy: {type: OnDelete}
+pdb: {minAvailable: 51%}
+containerSecurityContext: {runAsUser: 1000680000}
+volumePermissions: {enabled: true}
+initContainers: [{name: first, image: a}]
+sidecars: "- {name: '{{ .Release.Name }}', image: a}"
+persistence: {labels: {backup: daily}}
+persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}
+extraVolumeClaimTemplates: [{metadata: {name: wal}}]
+extraDeploy: [{apiVersion: v1, kind: Secret, metadata: {name: "{{ .Release.Name }}-extra"}}]
+"""
+OPENSHIFT = "--api-versions=security.openshift.io/v1"
+
+
+def spec(objects, kind, name="app-etcd"):
+    return objects[kind, name]["spec"]
+
+
+def pod(objects):
+    return spec(objects, "StatefulSet")["template"]["spec"]
+
+
+@pytest.fixture(scope="module")
+def obeyed():
+    return render(OBEYED)
+
+
+@pytest.fixture(scope="module")
+def defaults():
+    return render()
+
+
+def test_egress_is_open_by_default_and_after_an_upgrade_that_reuses_old_values(defaults):
+    for objects in defaults, render("networkPolicy: {allowExternalEgress: null}"):
+        policy = spec(objects, "NetworkPolicy")
+        assert (policy["policyTypes"], policy["egress"]) == (["Ingress", "Egress"], [{}])
+
+
+def test_the_policy_obeys_the_selectors_and_restricts_egress(obeyed):
+    policy = spec(obeyed, "NetworkPolicy")
+    assert policy["ingress"][1]["from"] == [
+        {"podSelector": {"matchLabels": {"app-etcd-client": "true"}}},
+        {"namespaceSelector": {"matchLabels": {"team": "a"}}, "podSelector": {"matchLabels": {"client": "true"}}},
+    ]
+    assert [[port["port"] for port in rule["ports"]] for rule in policy["egress"]] == [[53, 53], [2379, 2380], [443]]
+    assert policy["egress"][1]["to"] == [{"podSelector": policy["podSelector"]}]
+
+
+def test_disabled_metrics_are_open_only_to_clients():
+    policy = spec(render("{metrics: {enabled: false}, networkPolicy: {allowExternal: false}}"), "NetworkPolicy")
+    assert ["from" in rule for rule in policy["ingress"] if {"port": 2381} in rule["ports"]] == [True]
+
+
+def test_enabled_metrics_add_scrape_annotations(obeyed, defaults):
+    assert "annotations" not in spec(defaults, "StatefulSet")["template"]["metadata"]
+    assert spec(obeyed, "StatefulSet")["template"]["metadata"]["annotations"] == {
+        "prometheus.io/scrape": "true",
+        "prometheus.io/port": "2381",
+        "prometheus.io/path": "/metrics",
+    }
+
+
+def test_common_labels_and_annotations_are_expanded(obeyed):
+    assert spec(obeyed, "StatefulSet")["template"]["metadata"]["labels"]["app"] == "app"
+    for key in obeyed.keys() - {("Secret", "app-extra")}:
+        metadata = obeyed[key]["metadata"]
+        assert (metadata["labels"]["app"], metadata["annotations"]["owner"]) == ("app", "ns")
+
+
+def test_service_values_are_obeyed(obeyed):
+    service = spec(obeyed, "Service")
+    assert service["externalTrafficPolicy"] == "Local"
+    assert {port["name"]: port["port"] for port in service["ports"]} == {"grpc": 2379, "metrics": 9090, "proxy": 80}
+    assert obeyed["Service", "app-etcd-headless"]["metadata"]["annotations"]["a"] == "b"
+
+
+def test_pod_values_are_obeyed(obeyed):
+    members, account = pod(obeyed), obeyed["ServiceAccount", "app-etcd"]
+    assert members["automountServiceAccountToken"] is account["automountServiceAccountToken"] is True
+    assert account["metadata"]["labels"]["identity"] == "true"
+    assert (members["runtimeClassName"], members["hostAliases"][0]["ip"]) == ("gvisor", "192.0.2.1")
+    assert "requiredDuringSchedulingIgnoredDuringExecution" in members["affinity"]["nodeAffinity"]
+    assert [each["name"] for each in members["containers"]] == ["etcd", "app"]
+    assert ("Secret", "app-extra") in obeyed
+
+
+def test_password_files_and_simple_tokens_are_obeyed(obeyed):
+    names = {each["name"] for each in pod(obeyed)["containers"][0]["env"]}
+    assert "ETCD_INITIAL_ROOT_PASSWORD_FILE" in names
+    assert not names & {"ETCDCTL_USER", "ETCDCTL_PASSWORD", "ETCD_AUTH_TOKEN"}
+
+
+def test_data_values_are_obeyed(obeyed):
+    members = spec(obeyed, "StatefulSet")
+    assert members["updateStrategy"] == {"type": "OnDelete"}
+    assert members["persistentVolumeClaimRetentionPolicy"] == {"whenDeleted": "Delete", "whenScaled": "Retain"}
+    assert [claim["metadata"] for claim in members["volumeClaimTemplates"]] == [
+        {"name": "data", "labels": {"backup": "daily"}},
+        {"name": "wal"},
+    ]
+    first, permissions = pod(obeyed)["initContainers"]
+    assert (first["name"], permissions["command"]) == ("first", ["chown", "-R", "1000680000:1001", "/var/lib/etcd"])
+
+
+def test_the_disruption_budget_skips_the_pod_of_the_hook_and_obeys_a_minimum(defaults, obeyed):
+    budget = spec(defaults, "PodDisruptionBudget")
+    (term,) = budget["selector"]["matchExpressions"]
+    assert (budget["maxUnavailable"], term["operator"], term["values"]) == (1, "NotIn", ["etcd-pre-upgrade-job"])
+    assert spec(obeyed, "PodDisruptionBudget") == {"minAvailable": "51%", "selector": budget["selector"]}
+
+
+@pytest.mark.parametrize(
+    ("mode", "given", "flags", "user"),
+    [
+        ("", 1001, [OPENSHIFT], None),
+        ("", 2000, [OPENSHIFT], 2000),
+        ("auto", 2000, [OPENSHIFT], None),
+        ("force", 1001, [], None),
+        ("disabled", 1001, [OPENSHIFT], 1001),
+    ],
+)
+def test_openshift_assigns_the_user(mode, given, flags, user):
+    values = f"--set=global.compatibility.openshift.adaptSecurityContext={mode},podSecurityContext.runAsUser={given}"
+    context = pod(render(flags=[values, *flags]))["securityContext"]
+    assert (context.get("runAsUser"), "fsGroup" in context) == (user, user is not None)
+
+
+@pytest.mark.parametrize("state", ["true", "false"])
+def test_a_quoted_switch_acts_like_a_boolean(state):
+    switches = """
+        audit.enabled autopilot.enabled auth.client.enableAuthentication auth.peer.secureTransport auth.peer.useAutoTLS
+        auth.rbac.create auth.token.enabled automountServiceAccountToken backup.restoreIfEmpty diagnosticMode.enabled
+        containerSecurityContext.enabled defrag.enabled livenessProbe.enabled metrics.enabled
+        networkPolicy.allowExternal networkPolicy.allowExternalEgress pdb.create persistence.enabled service.enabled
+        persistentVolumeClaimRetentionPolicy.enabled podSecurityContext.enabled serviceAccount.create
+        metrics.useSeparateEndpoint
+        shareProcessNamespace tls.certManager.enabled usePasswordFiles volumePermissions.enabled"""
+    values = "{backup: {url: /b}, auth: {rbac: {rootPassword: a}, token: {privateKey: {existingSecret: jwt}}}}"
+    settings = ",".join(f"{switch}={state}" for switch in switches.split())
+    quoted = render(values, flags=[f"--set-string={settings},disasterRecovery.enabled=False"])
+    assert quoted == render(values, flags=[f"--set={settings}"])
+    assert (("Service", "app-etcd") in quoted) == (state == "true")
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        ("auth.token.type=jwt", "generates no key"),
+        ("auth.token.type=other", "jwt or simple"),
+        ("auth.peer.enableAuthentication=true", "needs TLS"),
+        ("containerPorts.client=2479", "must be 2379"),
+        ("defrag.enabled=true,autopilot.enabled=false", "needs autopilot"),
+        ("diagnosticMode.enabled=true,persistence.enabled=false", "needs persistence"),
+        ("disasterRecovery.enabled=true", "pvc release-name-etcd-snapshotter helm.sh/resource-policy=keep"),
+        ("initialClusterState=existing", "Remove the value"),
+        ("lifecycleHooks.preStop.sleep.seconds=1", "Remove the value"),
+        ("namespaceOverride=other", "in the namespace other"),
+        ("networkPolicy.allowExternal=false,networkPolicy.ingressNSPodMatchLabels.a=b", "ingressNSMatchLabels"),
+        (
+            "persistentVolumeClaimRetentionPolicy.enabled=true,persistentVolumeClaimRetentionPolicy.whenScaled=Delete",
+            "Retain",
+        ),
+        ("service.type=NodePort,service.nodePorts.peer=32380", "headless Service"),
+    ],
+)
+def test_values_that_cannot_be_obeyed_are_refused(value, message):
+    assert message in helm("template", CHART, f"--set=image.repository=quorate,{value}", status=1)
+
+
+def test_the_notes_name_exactly_the_values_without_effect(tmp_path):
+    # `helm template` does not print the notes, so a copy of the chart puts them into an object.
+    chart = shutil.copytree(CHART, tmp_path / "etcd")
+    (chart / "templates/notes.yaml").write_text(
+        '{kind: Notes, metadata: {name: a}, text: {{ include "etcd/templates/NOTES.txt" . | toJson }}}'
+    )
+
+    def notes(values):
+        return render(values, chart, ["--set=etcd=false"])["Notes", "a"]["text"]
+
+    def turned_on(section):
+        return {key: turned_on(value) if isinstance(value, dict) and value else "a" for key, value in section.items()}
+
+    assert "no effect" not in notes(OBEYED)
+    ignored = """
+        maxProcs: 2
+        metrics: {podMonitor: {enabled: true}, prometheusRule: {enabled: "false", namespace: a}}
+        backup: {ulr: a}
+        preUpgradeJob: {annotations: {}}"""
+    assert "no effect in this chart: backup.ulr, maxProcs, metrics.podMonitor." in notes(ignored)
+
+    # Every value of values.yaml is known, even if it is not empty.
+    (chart / "all.yaml").write_text(yaml.safe_dump(turned_on(yaml.safe_load((CHART / "values.yaml").read_text()))))
+    (chart / "templates/notes.yaml").write_text(
+        '{{ $known := include "quorate.known" . | fromYaml }}{kind: Notes, metadata: {name: a}, text: '
+        '{{ include "quorate.unknown" (list $known "" (.Files.Get "all.yaml" | fromYaml)) | toJson }}}'
+    )
+    assert notes("") == ""
