@@ -144,7 +144,8 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
     lab.run("quorate certs --client-cn=root etcd4; on etcd4; create_member")
     assert healthy_count(add_member(lab, "etcd4")) == 4
-    lab.run(*commands("Remove a member", "operate/operations.md"), on="etcd4")
+    (remove,) = commands("Remove a member", "operate/operations.md")
+    lab.run(remove.replace("remove", "remove --yes"), on="etcd4")
     assert len(lab.run("etcdctl member list").splitlines()) == 3
 
 

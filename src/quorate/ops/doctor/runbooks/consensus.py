@@ -337,8 +337,8 @@ RUNBOOKS = {
             - To grow the cluster, add a learner, start it with the printed settings, and promote it.
               $ etcdctl member add etcd5 --learner --peer-urls=https://etcd5:2380
               $ ETCDCTL_ENDPOINTS=LEADER_URL etcdctl member promote MEMBER_ID
-            - To shrink the cluster instead, remove a follower and let it exit on its own.
-              $ etcdctl member remove MEMBER_ID
+            - To shrink the cluster instead, remove a member. Stop it after it has logged `permanently removed`.
+              $ quorate member remove MEMBER_NAME
         """,
     ),
     "unstarted": runbook(
