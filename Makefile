@@ -169,10 +169,8 @@ bench-large: build .venv/.dev $(ETCD) ## Compare operations on a database of 8 G
 bench-adverse: build .venv/.dev $(ETCD) ## Compare on slow disks and in small containers; needs root. ARGS=--short runs one round
 	$(MODULE) bench.adverse $(ARGS)
 
-bench-failover: build .venv/.dev $(ETCD) ## Measure how long writes stop when the leader is killed: ROUNDS=n
-	for kind in quorate upstream; do for members in 3 5; do \
-	$(MODULE) tests.e2e.cluster.failover \
-	  --kind $$kind --members $$members --kills $(or $(ROUNDS),20) || exit 1; done; done
+bench-failover: build .venv/.dev $(ETCD) ## Compare failed requests and waits when the leader changes: ROUNDS=n; ARGS=--help lists the events
+	$(MODULE) bench.failover $(if $(ROUNDS),--rounds $(ROUNDS)) $(ARGS)
 
 bench-attacks: build .venv/.dev $(ETCD) ## Measure other clients' latency beside an abusive one: ROWS="name ..."
 	$(MODULE) tests.e2e.attacks.table $(ROWS)

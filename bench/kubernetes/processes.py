@@ -72,6 +72,21 @@ def workspace() -> Iterator[Path]:
             signal.signal(number, handler)
 
 
+def go_build(executable: Path, *sources: Path) -> Path:
+    """Build the given files, or else the load generator, with the module that pins etcd's client and gRPC."""
+    if shutil.which("go") is None:
+        raise BenchmarkError("cannot build the load generator: install Go 1.26 or later")
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(executable.parent)}
+    if subprocess.call(["go", "build", "-C", SOURCE, "-trimpath", "-o", executable, *sources], env=environment):
+        raise BenchmarkError(f"failed to build the load generator in {sources[0].parent if sources else SOURCE}")
+    return executable
+
+
+def build_load(package: Path, scratch: Path) -> Path:
+    """Build the Go files of another benchmark's package, and return the executable."""
+    return go_build(scratch / "load", *sorted(package.resolve().glob("*.go")))
+
+
 def build_generator(scratch: Path) -> Path:
     """Return the load generator's executable. It is built once for each version of its source."""
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(SOURCE.iterdir()))).hexdigest()
@@ -79,12 +94,7 @@ def build_generator(scratch: Path) -> Path:
     executable = cache / f"bench-kubernetes-{digest[:12]}"
     if executable.exists():
         return executable
-    if shutil.which("go") is None:
-        raise BenchmarkError("cannot build the load generator: install Go 1.26 or later")
-    built = scratch / "generator"
-    environment = {**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(scratch)}
-    if subprocess.call(["go", "build", "-C", SOURCE, "-trimpath", "-o", built], env=environment):
-        raise BenchmarkError(f"failed to build the load generator in {SOURCE}")
+    built = go_build(scratch / "generator")
     cache.mkdir(parents=True, exist_ok=True)
     partial = executable.with_suffix(f".{os.getpid()}")
     try:

@@ -13,8 +13,6 @@ import contextlib
 import csv
 import dataclasses
 import os
-import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -22,7 +20,7 @@ from pathlib import Path
 
 import psutil
 
-from bench.kubernetes.processes import SOURCE, BenchmarkError, Generator, pid_of, workspace
+from bench.kubernetes.processes import BenchmarkError, Generator, build_load, pid_of, workspace
 from bench.soak.growth import Sample, growths, table
 from quorate.runtime.backup import MODULE as AGENT_MODULE
 from tests.e2e.tls.certs import Authority
@@ -47,20 +45,9 @@ FLAGS = (
 )
 
 
-def build_load(folder: Path) -> Path:
-    """Build the load with the Go module of the Kubernetes benchmark, which pins etcd's API and gRPC."""
-    if shutil.which("go") is None:
-        raise BenchmarkError("cannot build the load: install Go 1.26 or later")
-    sources = sorted(Path(__file__).resolve().parent.glob("*.go"))
-    command = ["go", "build", "-C", SOURCE, "-trimpath", "-o", folder / "load", *sources]
-    if subprocess.call(command, env={**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(folder)}):
-        raise BenchmarkError("failed to build the load")
-    return folder / "load"
-
-
 @contextlib.contextmanager
 def cluster_and_load(folder: Path) -> Iterator[tuple[list[Member], Generator]]:
-    executable = build_load(folder)
+    executable = build_load(Path(__file__).parent, folder)
     authority = Authority(folder / "certs")
     pair = authority.issue("soak", "soak")
     (folder / "password").write_text("soak")

@@ -1,0 +1,1 @@
+"""What etcd's Go client experiences when members restart, or the leader changes or fails (`make bench-failover`)."""

@@ -1,0 +1,81 @@
+"""A cluster with the settings of deploy/, with or without TLS, in which one member can run another executable."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from unittest import mock
+
+from bench.adverse.members import QUORATE_SETTINGS
+from bench.kubernetes.processes import BenchmarkError, Generator
+from quorate.proto.rpc_pb2 import MoveLeaderRequest, RangeRequest
+from tests.e2e.cluster.harness import Cluster
+from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.members import TlsCluster
+from tests.support.oracle import Member
+
+FLAGS = ("--auto-compaction-retention=1h",)
+
+
+class Deployment:
+    """The members, and the load that connects to them.
+
+    `other` is "upstream" or the path of a Quorate executable. If it is set, the first member runs that server.
+    """
+
+    def __init__(self, folder: Path, load: Path, kinds: list[str], tls: bool, other: str | None) -> None:
+        self.other = other
+        self.load_command = [str(load)]
+        if other == "upstream":
+            kinds = [other, *kinds[1:]]
+        if tls:
+            authority = Authority(folder / "certs")
+            pair = authority.issue("bench", "bench")
+            self.cluster: Cluster = TlsCluster(kinds, authority, pair, pair, [*FLAGS])
+            self.load_command += [f"-cacert={authority.cert}", f"-cert={pair.cert}", f"-key={pair.key}"]
+        else:
+            self.cluster = Cluster(kinds, [*FLAGS])
+        self.members = self.cluster.members
+        self.ids: dict[Member, int] = {}
+        for member in self.members:
+            # If a process group with a stopped process becomes orphaned, all of its processes get SIGHUP.
+            member.launcher = ["setsid"]
+
+    def start(self) -> None:
+        if self.other:
+            # Automatic membership forms a new cluster only if all members have it, so a mixed cluster enables it later.
+            for member in self.members:
+                self.launch(member)
+            self.cluster.wait_healthy()
+        for member in self.members:
+            if member.kind == "quorate":
+                member.stop()
+                member.env |= QUORATE_SETTINGS
+            if member.process is None:
+                self.launch(member)
+        self.cluster.wait_healthy()
+        self.ids = {member: self.cluster.raft_status(member).header.member_id for member in self.members}
+
+    def launch(self, member: Member) -> None:
+        """Start a member's process, and do not wait for it."""
+        is_other_build = self.other and member is self.members[0] and member.kind == "quorate"
+        with mock.patch.dict(os.environ, {"QUORATE_ETCD": self.other, "QUORATE_PATH": ""} if is_other_build else {}):
+            member.start(wait=False)
+
+    def close(self) -> None:
+        self.cluster.close()
+
+    def load(self, prefix: str, members: list[Member]) -> Generator:
+        """Start clients that write keys with this prefix through these members."""
+        return Generator([*self.load_command, f"-prefix={prefix}", *(member.url for member in members)])
+
+    def move_leader(self, leader: Member, target: Member) -> None:
+        if target is not leader:
+            self.cluster.call(leader, "Maintenance/MoveLeader", MoveLeaderRequest(targetID=self.ids[target]))
+            if self.cluster.leader() is not target:
+                raise BenchmarkError(f"failed to move the leadership from {leader.name} to {target.name}")
+
+    def versions(self, member: Member, prefix: str) -> dict[str, int]:
+        """Return the version of each key with this prefix, from a linearizable read on this member."""
+        request = RangeRequest(key=prefix.encode(), range_end=prefix.encode() + b"\xff")
+        return {pair.key.decode(): pair.version for pair in self.cluster.call(member, "KV/Range", request).kvs}
