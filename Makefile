@@ -153,7 +153,7 @@ etcd3-suite: build .venv/.dev .venv/oracle ## Run python-etcd3's tests on quorat
 	$(BIN)/python tools/etcd3_suite.py $(if $(REAL),--bin $(REAL),--bin $(BIN))
 
 kubernetes: build .venv/.dev $(ETCD) $(KUBERNETES) ## Run Kubernetes on both servers; the first run builds it
-	QUORATE_SLOW=1 $(PYTEST) tests/compat/kubernetes
+	QUORATE_SLOW=1 $(PYTEST) -o faulthandler_timeout=0 tests/compat/kubernetes
 
 ##@ Benchmark
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 import itertools
 import json
 import re
+import signal
 import subprocess
 import sys
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +23,7 @@ from quorate.ops.keys.rendering import document
 from quorate.ops.probe.metrics import Metrics
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.compat.kubernetes.record import OBJECTS
+from tests.e2e.cluster.harness import metric_sum
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsCluster, client_context, https_get, tls_cluster
 from tests.support.oracle import Member, environment, upstream_release
@@ -32,6 +37,8 @@ EXPECTED_ERRORS = re.compile(
     "grpc: addrConn.createTransport failed to connect|connection refused|error reading from server: EOF|"
     "etcdserver: request timed out|required revision has been compacted|compact failed: context canceled"
 )
+ROLLING_RESTARTS = 10
+WRITERS = 8
 MANIFEST = """
 apiVersion: apps/v1
 kind: Deployment
@@ -247,3 +254,58 @@ def test_api_server_logs_no_unexpected_storage_errors(plane: ControlPlane) -> No
     lines = [line for line in plane.log().splitlines() if line[:1] in "WE" and re.search(r"etcd|storage/|grpc", line)]
     unknown = [line for line in lines if not EXPECTED_ERRORS.search(line)]
     assert not unknown, "\n".join(unknown)
+
+
+def restart_under_load(member: Member) -> None:
+    """Restart a member with SIGTERM, and wait until the API server has reconnected and writes through it."""
+    member.stop(signal.SIGTERM, timeout=60)
+    member.start()
+    until(lambda: metric_sum(member, "grpc_server_started_total", grpc_method="Txn") >= 10)
+
+
+# This test follows the check of the API server's log, because upstream etcd causes more errors here.
+def test_writers_without_retries_survive_rolling_restarts(
+    plane: ControlPlane, members: TlsCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """No acknowledged write is lost. With Quorate, no write fails either."""
+    plane.api("POST", "/api/v1/namespaces", {"metadata": {"name": "restarts"}})
+    path = "/api/v1/namespaces/restarts/configmaps"
+    created: list[str] = []
+    errors: list[str] = []
+    ended = threading.Event()
+
+    def create(worker: int) -> None:
+        for number in itertools.count():
+            if ended.wait(0.05):
+                return
+            name = f"c-{worker}-{number}"
+            try:
+                response = plane.api("POST", path, config_map("restarts", name), status=None)
+            except (OSError, HTTPException, ValueError) as error:
+                response = {"kind": "Status", "message": repr(error)}
+            if response["kind"] == "ConfigMap":
+                created.append(name)
+            else:
+                errors.append(response["message"])
+
+    with ThreadPoolExecutor(WRITERS) as pool:
+        writers = [pool.submit(create, number) for number in range(WRITERS)]
+        try:
+            until(lambda: len(created) > WRITERS)
+            for _ in range(ROLLING_RESTARTS):
+                leader = members.leader()
+                for member in sorted(members.members, key=lambda member: member is leader):
+                    restart_under_load(member)
+        finally:
+            ended.set()
+    for writer in writers:
+        writer.result()
+    is_quorate = members.members[0].kind == "quorate"
+    with capsys.disabled():
+        outcome = f"{len(errors)} of {len(errors) + len(created)} writes failed in {ROLLING_RESTARTS} rolling restarts"
+        print(f"\n{'Quorate' if is_quorate else 'etcd'}: {outcome}")
+        for text, count in Counter(errors).most_common():
+            print(f"{count:6} {text}")
+    assert not set(created) - set(names(plane, path))
+    if is_quorate:
+        assert not errors
