@@ -124,6 +124,14 @@ class Loop:
         """Return nanoseconds since the Unix epoch."""
         raise NotImplementedError
 
+    def cpu_ns(self) -> int:
+        """Return the CPU time that all threads of the process have used. In virtual time, computing takes none."""
+        return 0
+
+    def cpu_quota(self) -> float:
+        """Return how many CPUs the process may use before it is throttled; 0 if there is no limit. This may block."""
+        return 0.0
+
     def soon(self, call: Callable[[], None]) -> None:
         """Call after the events of this iteration have been delivered."""
         raise NotImplementedError

@@ -12,6 +12,7 @@ from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
+from tests.mutation.fitness import FITNESS
 from tests.mutation.leader_changes import LEADER_CHANGES
 
 CLUSTER: Final = (
@@ -639,6 +640,7 @@ FAULTS: Final = (
     *CLUSTER,
     *DISK,
     *DISK_LOSS,
+    *FITNESS,
     *UNTRUSTED_INPUT,
     *HISTORY,
 )

@@ -1,23 +1,26 @@
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from collections.abc import Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Poll(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "term", "ticket")
+    __slots__ = ("cluster_id", "member_id", "term", "ticket", "last_move")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
+    LAST_MOVE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     term: int
     ticket: int
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ...) -> None: ...
+    last_move: LeaderMove
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ...) -> None: ...
 
 class MemberReport(_message.Message):
-    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error")
+    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +36,8 @@ class MemberReport(_message.Message):
     DEFRAGMENTING_FIELD_NUMBER: _ClassVar[int]
     FINISHED_TICKET_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    EFFORT_FIELD_NUMBER: _ClassVar[int]
+    LAST_MOVE_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     enabled: bool
     ticket: int
@@ -48,4 +53,36 @@ class MemberReport(_message.Message):
     defragmenting: bool
     finished_ticket: int
     error: str
-    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    effort: Effort
+    last_move: LeaderMove
+    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ...) -> None: ...
+
+class Effort(_message.Message):
+    __slots__ = ("started_ns", "now_ns", "cpu_ns", "stalled_ns", "fsyncs", "fsync_ns", "maintenance_ticks", "cpu_quota")
+    STARTED_NS_FIELD_NUMBER: _ClassVar[int]
+    NOW_NS_FIELD_NUMBER: _ClassVar[int]
+    CPU_NS_FIELD_NUMBER: _ClassVar[int]
+    STALLED_NS_FIELD_NUMBER: _ClassVar[int]
+    FSYNCS_FIELD_NUMBER: _ClassVar[int]
+    FSYNC_NS_FIELD_NUMBER: _ClassVar[int]
+    MAINTENANCE_TICKS_FIELD_NUMBER: _ClassVar[int]
+    CPU_QUOTA_FIELD_NUMBER: _ClassVar[int]
+    started_ns: int
+    now_ns: int
+    cpu_ns: int
+    stalled_ns: int
+    fsyncs: int
+    fsync_ns: int
+    maintenance_ticks: int
+    cpu_quota: float
+    def __init__(self, started_ns: _Optional[int] = ..., now_ns: _Optional[int] = ..., cpu_ns: _Optional[int] = ..., stalled_ns: _Optional[int] = ..., fsyncs: _Optional[int] = ..., fsync_ns: _Optional[int] = ..., maintenance_ticks: _Optional[int] = ..., cpu_quota: _Optional[float] = ...) -> None: ...
+
+class LeaderMove(_message.Message):
+    __slots__ = ("number", "age_ns", "pause_ns")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    AGE_NS_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_NS_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    age_ns: int
+    pause_ns: int
+    def __init__(self, number: _Optional[int] = ..., age_ns: _Optional[int] = ..., pause_ns: _Optional[int] = ...) -> None: ...

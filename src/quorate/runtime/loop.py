@@ -31,6 +31,7 @@ from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
 from quorate.interfaces import Log, Loop, NullLog, Timer
 from quorate.runtime.log.zap import ZapLog, stack_of
+from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
 
@@ -83,6 +84,12 @@ class UvLoop(Loop):
 
     def time_ns(self) -> int:
         return time.time_ns()
+
+    def cpu_ns(self) -> int:
+        return time.process_time_ns()
+
+    def cpu_quota(self) -> float:
+        return cpu_quota()
 
     def random_bits(self, bits: int) -> int:
         return self._random.getrandbits(bits)

@@ -136,7 +136,9 @@ class Server(RaftEvents):
         self.failover = Failover(components, self.raft)
         self.contact = LeaderContact(components, self.raft, self.reads.linearizable)
         self._auto_compaction = AutoCompaction(components, self.proposer)
-        self.autopilot = Autopilot(components, self.raft, self.applier, self.proposer, self.members, quota)
+        self.autopilot = Autopilot(
+            components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers
+        )
         self._corruption = Corruption(components, self.proposer, self.reads)
         self._lost_files = LostFiles(components, self.raft, self.detach)
         self._notes = RevisionNotes(components, self.raft, self.reads)

@@ -9,6 +9,7 @@ const ACTIONS = {
 	compact: "Compact history",
 	disarm: "Disarm NOSPACE",
 	promote: "Promote learner",
+	"move-leader": "Move leadership",
 };
 const COLUMNS = [
 	["Time", "text", ({ at }) => when(at)],

@@ -19,6 +19,8 @@ from quorate.errors import reason_of
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
+from quorate.server.autopilot.fitness import MoveLimit
+from quorate.server.autopilot.meter import Meter
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.components import ServerComponents
 
@@ -28,6 +30,8 @@ class Agent:
 
     def __init__(self, components: ServerComponents, applier: Applier, quota: Quota) -> None:
         self.defragmenting = False  # on a leader's command
+        self.meter = Meter(components)
+        self.moves = MoveLimit()
         self._components = components
         self._applier = applier
         self._quota = quota
@@ -50,6 +54,7 @@ class Agent:
             return None
         if not poll.term == components.node.raft.term == self._applier.applied_term:
             return None
+        self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._ticket, self._ticket_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
@@ -103,6 +108,8 @@ class Agent:
             defragmenting=components.backend.defragmenting,
             finished_ticket=self._finished_ticket,
             error=self._error,
+            effort=self.meter.effort() if components.config.autopilot else None,
+            last_move=self.moves.latest(components.loop.monotonic_ns()),
         )
 
     def compacting(self) -> bool:

@@ -18,11 +18,13 @@ from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.alarms import Disarmer
 from quorate.server.autopilot.defrag import RollingDefrag
 from quorate.server.autopilot.journal import NOT_ENABLED, Journal
+from quorate.server.autopilot.leadership import Leadership
 from quorate.server.autopilot.poll import Poller, Round
 from quorate.server.autopilot.space import Space
 from quorate.server.cluster.members import Members
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
+from quorate.server.consensus.transfer import Transfers
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.alarm import CORRUPT
 from quorate.server.shared.components import ServerComponents
@@ -60,6 +62,7 @@ class Autopilot:
         proposer: Proposer,
         members: Members,
         quota: Quota,
+        transfers: Transfers,
     ) -> None:
         self.enabled = components.config.autopilot
         self.journal = Journal(components)
@@ -67,7 +70,8 @@ class Autopilot:
         self._components = components
         self._raft = raft
         self._members = members
-        self._poller = Poller(components, self.agent, self._act)
+        self._leadership = Leadership(components, self.agent, transfers, self.journal)
+        self._poller = Poller(components, self.agent, self._act, self._leadership.responded)
         self._defrag = RollingDefrag(components, self.journal)
         self._space = Space(components, proposer, self.journal)
         self._disarmer = Disarmer(components, proposer, self.journal)
@@ -112,19 +116,27 @@ class Autopilot:
         self._old_commit.note(now_ns, self._raft.committed_index)
         self._measure_growth(now_ns)
         self.agent.pace_compaction()
+        self.agent.meter.tick()
         term = self._leading_term()
         if term != self._term:
             self._term, self._poll_ns = term, now_ns
             self._poller.round = None
             self._defrag.reset()
             self._space.reset()
+            self._leadership.reset(term)
             self.journal.end_round()
         current = self._poller.round
         if current is not None:
             if now_ns - current.started_ns >= self._components.config.election_ns // 2:
                 self._poller.end()
         elif term and now_ns >= self._poll_ns:
-            self._poller.begin(term, {})
+            self._poller.begin(term, {}, self._wanted_index())
+        if term:
+            self._leadership.tick(self._wanted_index())
+
+    def _wanted_index(self) -> int:
+        """Return the index that a member has reached if it keeps up with the Raft log."""
+        return self._old_commit.value or self._raft.committed_index
 
     def _leading_term(self) -> int:
         raft = self._raft
@@ -165,11 +177,11 @@ class Autopilot:
         busy = compacting or defragmenting or growing
         self._poll_ns = current.started_ns + (BUSY_POLL_NS if busy else POLL_NS)
         if tickets:
-            self._poller.begin(current.term, tickets)
+            self._poller.begin(current.term, tickets, self._wanted_index())
 
     def _healthy(self, current: Round) -> list[int]:
         """Return the members that have responded and keep up with the Raft log."""
-        wanted = self._old_commit.value or self._raft.committed_index
+        wanted = self._wanted_index()
         progress = self._components.node.status().progress
         upstream = [each for each in current.upstream if each in progress and progress[each].match >= wanted]
         return upstream + [each.member_id for each in current.reports.values() if each.applied_index >= wanted]

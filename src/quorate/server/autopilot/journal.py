@@ -21,6 +21,8 @@ COUNTED: Final = (
     ("defragment", "quota"),
     ("disarm", "has-room"),
     ("disarm", "member-removed"),
+    ("move-leader", "slow-cpu"),
+    ("move-leader", "slow-disk"),
     ("promote", "caught-up"),
 )
 """Every pair of action and reason."""
@@ -70,7 +72,7 @@ class Journal:
         log(_CALLER, "autopilot action ended", **_fields(entry), outcome=outcome)
 
     def proposed(self, entry: AutopilotAction, error: RpcError | None) -> None:
-        """Record the outcome of an action that is a Raft proposal."""
+        """Record the outcome of an action that is a Raft proposal or a leadership transfer."""
         self.end(entry, "failed" if error else "done", error.text if error else "")
 
     def warn(self, kind: str, member_id: int, text: str) -> None:

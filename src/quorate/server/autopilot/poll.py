@@ -1,7 +1,7 @@
 """The leader's side of the protocol in `agent`: one round of polls to all members.
 
-A round ends when all members have responded, or at its deadline. Later responses are dropped. A member whose previous
-poll is still in flight is skipped, so an unreachable member does not slow down the rounds.
+A round ends when all members have responded, or at its deadline. Later responses are not part of it. A member whose
+previous poll is still in flight is skipped, so an unreachable member does not slow down the rounds.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class Round:
     reports: dict[int, MemberReport] = field(default_factory=dict)
     upstream: list[int] = field(default_factory=list)  # the members that do not know the route
     waiting: set[int] = field(default_factory=set)
+    old_commit: int = 0  # a member that keeps up had applied this index when the round began
 
     def responded(self, member_id: int) -> bool:
         return member_id in self.reports or member_id in self.upstream
@@ -38,24 +39,40 @@ class Round:
 
 
 class Poller:
-    """Runs one round at a time, and passes it to `then` when it ends."""
+    """Runs one round at a time, and passes it to `then` when it ends.
 
-    def __init__(self, components: ServerComponents, agent: Agent, then: Callable[[Round], None]) -> None:
+    `on_response` gets the outcome of each poll of another member, even after the round has ended.
+    """
+
+    def __init__(
+        self,
+        components: ServerComponents,
+        agent: Agent,
+        then: Callable[[Round], None],
+        on_response: Callable[[Round, int, MemberReport | None], None],
+    ) -> None:
         self.round: Round | None = None  # in progress
         self._components = components
         self._agent = agent
         self._then = then
+        self._on_response = on_response
         self._in_flight: set[int] = set()
 
-    def begin(self, term: int, tickets: dict[int, int]) -> None:
+    def begin(self, term: int, tickets: dict[int, int], old_commit: int) -> None:
         """Poll all members. Those with a ticket, given by member ID, are commanded to defragment."""
         components = self._components
         alarms = [member_id for _, member_id in components.alarms.list(NOSPACE)]
         members = [each.id for each in components.cluster.member_list() if each.id not in self._in_flight]
-        current = self.round = Round(term, components.loop.monotonic_ns(), alarms, waiting=set(members))
+        now_ns = components.loop.monotonic_ns()
+        current = self.round = Round(term, now_ns, alarms, waiting=set(members), old_commit=old_commit)
         for member_id in members:
-            ticket = tickets.get(member_id, 0)
-            poll = Poll(cluster_id=components.cluster.cluster_id, member_id=member_id, term=term, ticket=ticket)
+            poll = Poll(
+                cluster_id=components.cluster.cluster_id,
+                member_id=member_id,
+                term=term,
+                ticket=tickets.get(member_id, 0),
+                last_move=self._agent.moves.latest(now_ns),
+            )
             if member_id == components.member_id:
                 self._note(current, member_id, self._agent.respond(poll))
             else:
@@ -73,12 +90,15 @@ class Poller:
             report = MemberReport.FromString(body) if status == 200 else None
         except DecodeError:
             report = None
+        if report is not None and report.member_id != member_id:
+            report = None
+        self._on_response(current, member_id, report)
         self._note(current, member_id, report)
 
     def _note(self, current: Round, member_id: int, report: MemberReport | None) -> None:
         if current is not self.round:
             return
-        if report is not None and report.member_id == member_id:
+        if report is not None:
             current.reports[member_id] = report
         current.waiting.discard(member_id)
         if not current.waiting:

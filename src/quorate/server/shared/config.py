@@ -83,7 +83,8 @@ class ServerConfig:
 
     autopilot: bool = flag("autopilot", "bool", False,
         "Maintain the cluster automatically: defragment one member at a time, compact the oldest history at 90% of the "
-        "quota, disarm NOSPACE when there is room, and promote the learners of 'quorate member replace'.")
+        "quota, disarm NOSPACE when there is room, promote the learners of 'quorate member replace', and move "
+        "leadership away from a member with a slow disk or CPU.")
     autopilot_keep_ns: int = 5 * SECOND
     """Autopilot never compacts history that is more recent than this."""
 
