@@ -105,9 +105,23 @@ def pytest_collection_finish() -> None:
     gc.set_threshold(20_000)
 
 
+def _upstream_variants(items: list[pytest.Item]) -> list[pytest.Item]:
+    """Return the end-to-end tests that repeat a test of Quorate with upstream etcd as the server."""
+
+    def has_parameter(item: pytest.Item, value: str) -> bool:
+        parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+        return any(isinstance(each, str) and each == value for each in parameters)
+
+    e2e = [item for item in items if _below_tests(item.path).startswith("e2e/")]
+    of_quorate = {item.nodeid.partition("[")[0] for item in e2e if has_parameter(item, "quorate")}
+    return [item for item in e2e if has_parameter(item, "upstream") and item.nodeid.partition("[")[0] in of_quorate]
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Order the tests, mark the long-running ones as `long`, and skip those marked `slow` unless QUORATE_SLOW=1."""
     items.sort(key=lambda item: _below_tests(item.path) not in FIRST)
+    for item in _upstream_variants(items):
+        item.add_marker(pytest.mark.slow)
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
     for item in items:
         path = _below_tests(item.path)
