@@ -104,7 +104,7 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
     files = {name: tls.files[name] for name in ("ca", "cert", "key")}
     flags = [word for name, path in files.items() for word in (f"--{name}-file", str(path))]
     for setup in tls.clients.setups[1:]:
-        words = [*flags, "--endpoints", f"https://{setup.member.endpoint}"]
+        words = [*flags, "--timeout=20s", "--endpoints", f"https://{setup.member.endpoint}"]
         health = setup.run([*words, "cluster-health"], env={"ETCDCTL_API": "2"}, endpoint=False)
         pattern = (
             rf"member \w+ is healthy: got healthy result from https://{setup.member.endpoint}\ncluster is healthy\n"

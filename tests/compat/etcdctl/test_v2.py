@@ -107,33 +107,36 @@ def test_v2_commands_add_monitor_and_remove_quorate_member() -> None:
     plain = Member("quorate", name="m1", flags=["--strict-reconfig-check=false"])
     plain.start()
     setup = Setup("quorate", plain)
+
+    def run(*args: str) -> Outcome:
+        # A busy machine can exceed the default timeout of 2 s, which is not what this test is about.
+        return setup.run(["--endpoints=http://ENDPOINT", "--timeout=20s", *args], env=V2, endpoint=False)
+
     try:
-        added = setup.run(
-            ["--endpoints=http://ENDPOINT", "member", "add", "m3", second.peer_url], env=V2, endpoint=False
-        )
+        added = run("member", "add", "m3", second.peer_url)
         assert added.code == 0, added
         found = dict(re.findall(r'^ETCD_(\w+)="(.*)"$', added.stdout, re.MULTILINE))
         assert found["NAME"] == "m3"
         number = re.findall(r"with ID (\w+)", added.stdout)[0]
-        listed = setup.run(["--endpoints=http://ENDPOINT", "member", "list"], env=V2, endpoint=False)
+        listed = run("member", "list")
         assert f"{number}[unstarted]: peerURLs={second.peer_url}\n" in listed.stdout
         second.initial_cluster = found["INITIAL_CLUSTER"]
         second.initial_cluster_state = found["INITIAL_CLUSTER_STATE"]
         second.start()
-        health = setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
+        health = run("cluster-health")
         assert (health.code, health.stdout.count("is healthy: got healthy result from http://")) == (0, 2)
         assert health.stdout.endswith("\ncluster is healthy\n")
         second.stop()
-        health = setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False)
+        health = run("cluster-health")
         gone = f'failed to check the health of member {number} on {second.url}: Get "{second.url}/health": '
         assert f"{gone}dial tcp {second.endpoint}: connect: connection refused\n" in health.stdout
         assert f"member {number} is unreachable: [{second.url}] are all unreachable\n" in health.stdout
         assert health.code == 5
         second.start()
         until(
-            lambda: setup.run(["--endpoints=http://ENDPOINT", "cluster-health"], env=V2, endpoint=False).code == 0
+            lambda: run("cluster-health").code == 0
         )  # Removing a member needs quorum, so both members must be healthy.
-        removed = setup.run(["--endpoints=http://ENDPOINT", "member", "remove", number], env=V2, endpoint=False)
+        removed = run("member", "remove", number)
         assert (removed.stdout, removed.code) == (f"Removed member {number} from cluster\n", 0), removed
     finally:
         second.close()
