@@ -97,7 +97,11 @@ CLUSTER: Final = (
                 "return [member_id for member_id in ids if self._transport.active_since_ns(member_id) != 0]",
                 "return ids",
             ),
-            Edit("server/consensus/transfer.py", "if self._resigning:", "if False:"),
+            Edit(
+                "server/core.py",
+                "            self.transfers.hand_over()\n            self._maybe_stop()",
+                "            self._maybe_stop()",
+            ),
         ),
     ),
     Fault(

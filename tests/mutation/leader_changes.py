@@ -21,7 +21,7 @@ LEADER_CHANGES: Final = (
     Fault(
         "mark-ignored",
         "A former leader forwards a marked proposal, which its sender also repeats.",
-        Seeds(1, _SCENARIO),
+        Seeds(11, _SCENARIO),
         (Edit("raft/node.py", "if message.is_marked() and (", "if False and ("),),
     ),
     Fault(
@@ -33,19 +33,19 @@ LEADER_CHANGES: Final = (
     Fault(
         "unmarked-proposal-repeated",
         "A proposal is repeated although it was sent without a mark.",
-        Seeds(1, _SCENARIO),
+        Seeds(7, _SCENARIO),
         (Edit(_PROPOSALS, "        if marked:\n", "        if True:\n"),),
     ),
     Fault(
         "repeated-at-the-election",
         "Proposals are repeated when the term changes, before the log shows whether they are lost.",
-        Seeds(1, _SCENARIO),
+        Seeds(3, _SCENARIO),
         (Edit(_LOOP, "self.proposals.withdraw(LEADER_CHANGED)", "self.proposals.repeat_lost(self.term)"),),
     ),
     Fault(
         "repeated-after-a-snapshot",
         "A proposal is repeated although a snapshot has brought its result.",
-        Seeds(1, _SCENARIO),
+        Seeds(5, _SCENARIO),
         (Edit(_LOOP, "self.proposals.snapshot_accepted()", "pass"),),
     ),
     Fault(

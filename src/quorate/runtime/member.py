@@ -64,7 +64,7 @@ UNTIMED_SERVICES: Final = (b"/v3lockpb.", b"/v3electionpb.")
 
 _LEAVE_NS: Final = 1 * SECOND
 _REMOVED_DRAIN_NS: Final = SECOND // 10  # how long a removed member may take to send its last responses
-_RESIGN_NS: Final = SECOND // 4  # a leader whose clients drain for longer hands over anyway, before it may be killed
+_HAND_OVER_NS: Final = SECOND // 4  # a leader whose clients drain for longer hands over before it may be killed
 _CLEANUP_POLLS: Final = 100  # at shutdown, wait up to this many times 1 ms for the cleanup of closed calls
 
 _EMBED: Final = "embed/etcd.go"
@@ -316,7 +316,8 @@ class Member:
             then()
 
         if self.server is not None:
-            self.loop.later(_RESIGN_NS, self.server.transfers.resign)
+            # Only once, because members that all drain slowly would otherwise pass leadership around.
+            self.loop.later(_HAND_OVER_NS, self.server.transfers.hand_over)
         left = self.server is not None and self.server.left
         self.listeners.drain_clients(_REMOVED_DRAIN_NS if left else config.request_timeout_ns, after_clients)
 

@@ -229,7 +229,7 @@ class Server(RaftEvents):
             call = self.on_removed
             self.on_removed = None
             call()
-        self.transfers.tick()
+        self.transfers.settle()
         self.access.tick(config.request_timeout_ticks)
         self._auto_compaction.tick(self.store.current_rev, not self.raft.leading)
         self.autopilot.tick()
@@ -237,6 +237,7 @@ class Server(RaftEvents):
         self._corruption.tick(self.raft.leading)
         self._lost_files.tick()
         if self._drain_until_ns > 0:
+            self.transfers.hand_over()
             self._maybe_stop()
 
     def _log_rejections(self) -> None:
@@ -273,7 +274,7 @@ class Server(RaftEvents):
         self._drain_until_ns = self.loop.monotonic_ns() + DRAIN_NS
         self._corruption.stop()
         self.autopilot.tick()  # stops its scans
-        self.transfers.resign()
+        self.transfers.hand_over()
         self._maybe_stop()
 
     def leave(self) -> None:

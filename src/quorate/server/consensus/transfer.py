@@ -25,7 +25,6 @@ class Transfers:
         self._transport = components.transport
         self._raft = raft
         self._waiting: list[tuple[int, int, Callback]] = []  # target, deadline, callback
-        self._resigning = False
         self._asked: set[int] = set()  # voters that were offered leadership during shutdown
 
     def move(self, target_id: int, then: Callback) -> None:
@@ -40,16 +39,6 @@ class Transfers:
         else:
             self._waiting.append((target_id, self._loop.monotonic_ns() + self._timeout_ns, then))
             self._raft.transfer_leader(target_id)
-
-    def resign(self) -> None:
-        """Hand over leadership now, and whenever this member gets it again, because it is about to stop."""
-        self._resigning = True
-        self._hand_over()
-
-    def tick(self) -> None:
-        self.settle()
-        if self._resigning:
-            self._hand_over()
 
     def settle(self) -> None:
         """Complete the requests whose target leads, or whose time is up."""
@@ -70,8 +59,8 @@ class Transfers:
         for _, _, then in transfers:
             then(error)
 
-    def _hand_over(self) -> None:
-        """Offer leadership to a voter before shutdown. Called repeatedly until another member leads.
+    def hand_over(self) -> None:
+        """Offer leadership to a voter before shutdown. `Server.stop` repeats this until another member leads.
 
         The connected voter with the longest log is tried first. Raft aborts a transfer after an election timeout, and
         the next voter is tried then.
