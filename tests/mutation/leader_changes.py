@@ -102,6 +102,12 @@ LEADER_CHANGES: Final = (
         (Edit("peer/renewals.py", "self._ticket += 1", "self._ticket = lease_id"),),
     ),
     Fault(
+        "renewals-wait-for-a-silent-stream",
+        "Renewals use only the Raft stream, so short leases expire before a silent one is replaced.",
+        _tests("another_route"),
+        (Edit("peer/renewals.py", "self._silent_id = request.leader_id", "pass"),),
+    ),
+    Fault(
         "mute-follower-keeps-watches",
         "A follower that cannot reach the leader keeps its watches open.",
         _tests("cannot_reach"),

@@ -302,6 +302,22 @@ def test_renewal_is_sent_again_if_its_connection_breaks():
     assert renewal.returned_ns - renewal.invoked_ns < 2 * SECOND
 
 
+def test_renewals_take_another_route_while_the_stream_is_silent():
+    cluster = Cluster()
+    cluster.wait(cluster.call(pb.LeaseGrantRequest(ID=7, TTL=3), cluster.leader))
+    for end in cluster.leader.member()[1].transport.port.ends:
+        if end.other.port.node is cluster.follower:
+            end.arrived = lambda _number, _data: None  # as when a firewall forgets the established connections
+    waits_ms = []
+    for _ in range(3):
+        renewal = cluster.call(pb.LeaseKeepAliveRequest(ID=7), cluster.follower)
+        cluster.wait(renewal)
+        assert renewal.response.TTL == 3
+        waits_ms.append((renewal.returned_ns - renewal.invoked_ns) // MILLISECOND)
+    assert 250 < waits_ms[0] < 800
+    assert max(waits_ms[1:]) < 50
+
+
 def test_random_leader_changes_repeat_proposals_and_pass_all_checks():
     outcomes = [Runner(0, [], [], scenario="leader-changes")(seed) for seed in (1, 2, 3)]
     assert [outcome.text for outcome in outcomes if outcome.failed] == []

@@ -107,7 +107,7 @@ class Network(PeerOwner):
         self.snapshots_received: dict[int, TransferStats] = {}
         self.flush_sockets: Callable[[], None] | None = None  # writes the queued output of the peer port's connections
         self._pool = ConnectionPool(loop, dialer)
-        self._renewals = Renewals(loop, identity.member_id, self.peers)
+        self._renewals = Renewals(loop, identity.member_id, self.peers, self._post_renewal)
         self._sends: dict[SnapshotSend, None] = {}
         self._timer: Timer | None = None  # set by `start`
         self._probe_ns = 0

@@ -8,7 +8,11 @@ messages have a list of pairs of signed 64-bit big-endian numbers in their `cont
 
 Each renewal gets its own ticket, so it is answered only from a request that was sent after it had arrived. A message
 has what one event-loop iteration has produced. The leader answers each ticket when it can, so a renewal that waits
-delays no other. Messages can be lost, so a request without a response is sent again.
+delays no other.
+
+Messages can be lost, and a stream can go silent for seconds before it is replaced, which short leases would not survive.
+An overdue request is therefore sent again, both on the stream and by etcd's POST /leases, and the first success counts.
+Until the leader responds on the stream again, new requests take both routes at once.
 """
 
 from __future__ import annotations
@@ -27,30 +31,35 @@ from quorate.server.cluster.leasing import RenewCallback
 
 MSG_RENEW: Final = 100  # far above Raft's own types
 MSG_RENEWED: Final = 101
-RESEND_NS: Final = SECOND // 2
+OVERDUE_NS: Final = SECOND // 4
 
 _FAILED: Final = -1
 _PAIR_BYTES: Final = 16
+
+Post = Callable[[int, int, int, RenewCallback], None]  # the leader, the lease, a timeout, and the callback
 
 
 class _Request:
     """A renewal that waits for the leader's response."""
 
-    def __init__(self, leader_id: int, lease_id: int, sent_ns: int, deadline_ns: int, then: RenewCallback) -> None:
+    def __init__(self, leader_id: int, lease_id: int, deadline_ns: int, then: RenewCallback) -> None:
         self.leader_id = leader_id
         self.lease_id = lease_id
-        self.sent_ns = sent_ns
+        self.sent_ns = 0
         self.deadline_ns = deadline_ns
         self.then = then
+        self.posting = False
 
 
 class Renewals:
     """Both sides of the protocol."""
 
-    def __init__(self, loop: Loop, member_id: int, peers: dict[int, Peer]) -> None:
+    def __init__(self, loop: Loop, member_id: int, peers: dict[int, Peer], post: Post) -> None:
         self._loop = loop
         self._member_id = member_id
         self._peers = peers
+        self._post = post
+        self._silent_id = 0  # a leader that has not responded on the stream since a request became overdue
         self._ticket = loop.random_bits(60)  # a response to an earlier process of this member must not match
         self._requests: dict[int, _Request] = {}  # by ticket
         self._asking: dict[int, list[int]] = {}  # the pairs of the next messages, by recipient
@@ -62,26 +71,42 @@ class Renewals:
         """Ask the leader to renew a lease."""
         now_ns = self._loop.monotonic_ns()
         self._ticket += 1
-        self._requests[self._ticket] = _Request(leader_id, lease_id, now_ns, now_ns + limit_ns, then)
-        self._add(self._asking, leader_id, self._ticket, lease_id)
+        request = self._requests[self._ticket] = _Request(leader_id, lease_id, now_ns + limit_ns, then)
+        self._attempt(self._ticket, request, now_ns)
+
+    def _attempt(self, ticket: int, request: _Request, now_ns: int) -> None:
+        request.sent_ns = now_ns
+        self._add(self._asking, request.leader_id, ticket, request.lease_id)
+        if request.leader_id == self._silent_id and not request.posting:
+            request.posting = True
+            then = partial(self._posted, ticket, request)
+            self._post(request.leader_id, request.lease_id, request.deadline_ns - now_ns, then)
+
+    def _posted(self, ticket: int, request: _Request, ttl_s: int, error: RpcError | None) -> None:
+        request.posting = False
+        if error is None:
+            self._finish(ticket, ttl_s, None)
 
     def answered(self, message: Message) -> None:
         """Handle a MSG_RENEWED."""
+        if message.frm == self._silent_id:
+            self._silent_id = 0
         for ticket, ttl_s in _pairs(message):
-            request = self._requests.pop(ticket, None)
-            if request is not None:
-                request.then(max(ttl_s, 0), NOT_LEADER if ttl_s == _FAILED else None)
+            self._finish(ticket, max(ttl_s, 0), NOT_LEADER if ttl_s == _FAILED else None)
+
+    def _finish(self, ticket: int, ttl_s: int, error: RpcError | None) -> None:
+        request = self._requests.pop(ticket, None)
+        if request is not None:
+            request.then(ttl_s, error)
 
     def tick(self, now_ns: int) -> None:
-        """Send the requests without a response again, or fail them if their time is up or their stream is gone."""
+        """Send the overdue requests again, or fail them if their time is up."""
         for ticket, request in list(self._requests.items()):
-            peer = self._peers.get(request.leader_id)
-            if now_ns >= request.deadline_ns or peer is None or not peer.serves_renewals():
-                del self._requests[ticket]
-                request.then(0, TIMEOUT)
-            elif now_ns - request.sent_ns >= RESEND_NS:
-                request.sent_ns = now_ns
-                self._add(self._asking, request.leader_id, ticket, request.lease_id)
+            if now_ns >= request.deadline_ns:
+                self._finish(ticket, 0, TIMEOUT)
+            elif now_ns - request.sent_ns >= OVERDUE_NS:
+                self._silent_id = request.leader_id
+                self._attempt(ticket, request, now_ns)
 
     # -- The leader
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -101,6 +102,20 @@ def test_leader_transfers_leadership_on_sigterm(three_members: Cluster) -> None:
     three_members.retry(others[0], "put", "after", "stop")
     after = sum(member.log_tail(1 << 20).count(transfer_message) for member in others)
     assert after == before + 1, "the leader did not transfer leadership"
+    leader.start()
+    three_members.agree()
+
+
+def test_leader_hands_over_before_its_clients_have_drained(three_members: Cluster) -> None:
+    leader = three_members.leader()
+    follower, leader_id = three_members.followers()[0], three_members.raft_status(leader).leader
+    with urllib.request.urlopen(f"{leader.url}/v3/watch", b'{"create_request":{"key":"aw=="}}', timeout=30) as watch:
+        assert b"created" in watch.readline()
+        leader.process.send_signal(signal.SIGTERM)
+        until(lambda: three_members.raft_status(follower).leader not in (0, leader_id))
+        three_members.retry(follower, "put", "k", "during the drain")
+        assert b"events" in watch.readline()
+    leader.stop()
     leader.start()
     three_members.agree()
 
