@@ -7,8 +7,9 @@ nanoseconds.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
-from typing import ParamSpec
+from typing import Final, ParamSpec
 
 from mypy_extensions import mypyc_attr
 
@@ -16,6 +17,9 @@ from quorate.errors import RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
 
 P = ParamSpec("P")
+
+DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
+"""The values of `OSError.errno` for a volume that is full."""
 
 Callback = Callable[[RpcError | None], None]
 """Receives the outcome of an operation that has no response: None on success, otherwise the error."""

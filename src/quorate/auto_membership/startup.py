@@ -7,7 +7,6 @@ A decision is stored before it takes effect. A member with data goes straight to
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -20,7 +19,7 @@ from quorate.auto_membership.report import EMPTY, REMOVED, STARTING, URLS_MAX, R
 from quorate.auto_membership.state import State, load_state, save_state
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.interfaces import Disk, Log, Loop
+from quorate.interfaces import DISK_FULL, Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id
 from quorate.peer.exchange import Dialer
@@ -156,7 +155,7 @@ class Startup(HttpHandler):
         try:
             self._save(state)
         except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            if error.errno not in DISK_FULL:
                 raise
             if first:
                 self._log.warn(CALLER, "failed to update member/auto-membership; retrying", error=str(error))

@@ -29,7 +29,7 @@ import uvloop
 
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
-from quorate.interfaces import Log, Loop, NullLog, Timer
+from quorate.interfaces import DISK_FULL, Log, Loop, NullLog, Timer
 from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
@@ -40,7 +40,6 @@ Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseExce
 
 _monotonic_ns: Final = time.monotonic_ns
 _CALLER: Final = "runtime/loop.py"
-_DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 class UvTimer(Timer):
@@ -337,7 +336,7 @@ def log_fatal(log: ZapLog, error: BaseException) -> None:
     elif isinstance(error, StartError):
         log.fatal("etcdmain/etcd.go", error.headline, error=str(error), **permission_advice(error.__context__))
     elif isinstance(error, OSError):
-        if error.errno in _DISK_FULL:
+        if error.errno in DISK_FULL:
             what = "the disk is full; stopping the member. Free some disk space, then restart the member"
         elif error.errno == errno.ENOMEM:
             what = "out of memory or address space; stopping the member. Raise its memory limit or ulimit -v"

@@ -31,7 +31,7 @@ from typing import Final
 from quorate.base.histogram import DISK_SECONDS, Histogram
 from quorate.base.units import SECOND
 from quorate.errors import CorruptError, storage_error
-from quorate.interfaces import LOCK_OFD, Disk, File, Log
+from quorate.interfaces import DISK_FULL, LOCK_OFD, Disk, File, Log
 from quorate.raft.types import NO_LIMIT, Entry, HardState
 from quorate.sched.thresholds import thresholds
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
@@ -46,7 +46,6 @@ from quorate.storage.wal_record import (
     wal_name,
 )
 
-_NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _SLOW_SYNC_NS: Final = 1 * SECOND
 _CALLER: Final = "wal/wal.go"
 _PIPELINE: Final = "wal/file_pipeline.go"
@@ -205,7 +204,7 @@ class Wal:
         try:
             self._keep_broken(tail)
         except OSError as error:
-            if error.errno not in _NO_SPACE:
+            if error.errno not in DISK_FULL:
                 raise
             # The copy is only for diagnosis. A full disk can cause the torn write, and must not prevent startup.
             self._log.warn(_REPAIR, "failed to copy", **{"from": tail.path, "error": str(error)})

@@ -22,6 +22,7 @@ from urllib.parse import unquote
 from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
 from quorate.errors import reason_of
+from quorate.interfaces import DISK_FULL
 from quorate.ops.backup.bucket import OPTIONS, Refusal, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
 
@@ -134,7 +135,7 @@ class DirectoryStore(Store):
         try:
             yield path
         except OSError as error:
-            kind = FullError if error.errno in (errno.ENOSPC, errno.EDQUOT) else StoreError
+            kind = FullError if error.errno in DISK_FULL else StoreError
             raise kind(f"failed to {action} {path.rstrip('/')}: {reason_of(error)}") from None
 
     @contextmanager

@@ -9,7 +9,6 @@ from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all
 
 from __future__ import annotations
 
-import errno
 import os
 import queue
 import threading
@@ -23,7 +22,7 @@ from typing import Final
 
 from quorate.base.start_error import StartError
 from quorate.errors import INTERNAL, RESOURCE_EXHAUSTED, RpcError, reason_of
-from quorate.interfaces import Log
+from quorate.interfaces import DISK_FULL, Log
 from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.runtime.audit.files import AuditFiles
 from quorate.runtime.audit.search import newest, search
@@ -250,7 +249,7 @@ class AuditLog:
             self._newest = newest(files)
         except OSError as error:
             files.close()
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT) and not member_has_data(settings):
+            if error.errno not in DISK_FULL and not member_has_data(settings):
                 raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
             log.warn(_CALLER, "failed to open the audit log; retrying", path=files.path, error=reason_of(error))
             with suppress(OSError):

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final
 
 from quorate.errors import UNAVAILABLE, WAITING, RpcError
+from quorate.interfaces import DISK_FULL
 from quorate.membership.member import hex_id
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, NO_LIMIT, Message
 from quorate.server.history.evidence import (
@@ -128,7 +129,7 @@ class HistoryGuard:
             self.on_id()
 
     def _written(self, waiting: list[Callable[[], None]], _result: object, error: BaseException | None) -> None:
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.ENOENT):
+        if isinstance(error, OSError) and (error.errno in DISK_FULL or error.errno == errno.ENOENT):
             self._log.warn(_CALLER, "failed to store the history ID", path=self._file.path, error=str(error))
         elif error is not None:
             self._components.loop.fatal(error)
