@@ -10,9 +10,9 @@ Each renewal gets its own ticket, so it is answered only from a request that was
 has what one event-loop iteration has produced. The leader answers each ticket when it can, so a renewal that waits
 delays no other.
 
-Messages can be lost, and a stream can go silent for seconds before it is replaced, which short leases would not survive.
-An overdue request is therefore sent again, both on the stream and by etcd's POST /leases, and the first success counts.
-Until the leader responds on the stream again, new requests take both routes at once.
+Messages can be lost, and a stream can go silent for seconds before it is replaced, which short leases would not
+survive. An overdue request is therefore sent again, both on the stream and by etcd's POST /leases, and the first
+success counts. Until the leader responds on the stream again, new requests take both routes at once.
 """
 
 from __future__ import annotations
