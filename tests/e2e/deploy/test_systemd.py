@@ -98,7 +98,8 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
     run_as_operator(first, "".join(commands("Take a snapshot", "recover/snapshots.md")))
 
     run_as_operator(third, verify)
-    run_as_operator(third, *commands("Remove a member", "operate/operations.md"))
+    (remove,) = commands("Remove a member", "operate/operations.md")
+    run_as_operator(third, remove.replace("member remove", "member remove --yes"))
     assert healthy(add_member(third)) == CLIENT_URLS
 
     for machine in (second, third):
