@@ -104,7 +104,7 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
     files = {name: tls.files[name] for name in ("ca", "cert", "key")}
     flags = [word for name, path in files.items() for word in (f"--{name}-file", str(path))]
     for setup in tls.clients.setups[1:]:
-        words = [*flags, "--timeout=20s", "--endpoints", f"https://{setup.member.endpoint}"]
+        words = [*flags, "--endpoints", f"https://{setup.member.endpoint}", "--timeout=20s"]
         health = setup.run([*words, "cluster-health"], env={"ETCDCTL_API": "2"}, endpoint=False)
         pattern = (
             rf"member \w+ is healthy: got healthy result from https://{setup.member.endpoint}\ncluster is healthy\n"
@@ -112,7 +112,7 @@ def test_v2_cluster_health_works_over_tls(tls: TlsServers) -> None:
         assert re.fullmatch(pattern, health.stdout), health
         listed = setup.run([*words, "member", "list"], env={"ETCDCTL_API": "2"}, endpoint=False)
         assert listed.stdout.endswith(f"clientURLs=https://{setup.member.endpoint} isLeader=true\n")
-        wrong = [*words[:1], str(tls.files["other"]), *words[2:], "cluster-health"]
+        wrong = [*words[:1], str(tls.files["other"]), *words[2:-1], "cluster-health"]  # waits for the timeout
         refused = setup.run(wrong, env={"ETCDCTL_API": "2"}, endpoint=False)
         assert (refused.code, refused.stdout) == (4, "cluster may be unhealthy: failed to list members\n")
         assert (
