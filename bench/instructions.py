@@ -17,10 +17,11 @@ import re
 import subprocess
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 
 import bench.__main__ as rows
-from tests.support.oracle import Member, running
+from tests.support.oracle import Member
 
 SLOWER = 30  # callgrind, than the processor
 KEYS = 9_000  # that are there before a row that reads
@@ -51,7 +52,8 @@ def count(etcd: str, row: str, scale: float, audit: bool = False) -> int:
         wrapper.write_text(WRAPPER.format(speed=1 / SLOWER, folder=folder, python=python, etcd=etcd))
         wrapper.chmod(0o755)
         os.environ["QUORATE_ETCD"] = str(wrapper)
-        with running("quorate", flags=[f"--audit-log={folder}/audit.log"] if audit else []) as member:
+        with closing(Member("quorate", flags=[f"--audit-log={folder}/audit.log"] if audit else [])) as member:
+            member.start(wait=False).wait_healthy(5 * SLOWER)  # its first election may take two slowed timeouts
             rows.put_h2load(10, 20, 200)(member, 1)  # what is done once is done
             control(member, "-i", "on")
             rows.ROWS[row][2](member, scale)
