@@ -47,10 +47,13 @@ class Operators:
         self._busy = False
 
     def _shrink(self, size: int) -> Script:
-        """Remove members until `size` are left, in at most 12 attempts."""
+        """Remove members until `size` are left, in at most 12 attempts.
+
+        Stop when the fault phase ends, because further removals could leave only members that are cut off for good.
+        """
         for _ in range(12):
             members = self._world.members()
-            if len(members) <= size:
+            if len(members) <= size or not self._world.faulty:
                 return
             yield from self._remove(self._rng.choice(members))
             yield 1 + self._rng.randrange(300) * MILLISECOND
