@@ -256,8 +256,8 @@ class Observer:
         expected = self.membership.at(applied)
         index = max(applied, server.applier.consistent_index)
         # On startup the member list comes from the database, which may be ahead of the entries being replayed. Also, a
-        # second snapshot may be stored while the first is being restored.
-        stored = components.raft_storage.snapshot().index
+        # snapshot changes Raft's configuration once it is accepted, while older entries or snapshots are being applied.
+        stored = (components.node.raft.log.snapshot or components.raft_storage.snapshot()).index
         if found not in (expected, self.membership.at(index), self.membership.at(max(index, stored))):
             raise Violation(f"{node.name} at index {applied}: raft's members are {found}, should be {expected}")
         members = server.cluster.members.values()
