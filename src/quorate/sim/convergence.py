@@ -29,6 +29,8 @@ Wait = Generator[int, None, None]
 def become_equal(world: World) -> Wait:
     """Wait until all members have applied the same, and then compare their data. Raises Violation."""
     deadline_ns = world.clock.now_ns + _CONVERGE_NS
+    # With small thresholds, each record of a compaction, defragmentation or hash can take a step and a disk read.
+    reads_deadline_ns = deadline_ns + (_CONVERGE_NS if world.plan.small_share else 0)
     while True:
         yield _POLL_INTERVAL_NS
         members = world.members()
@@ -40,7 +42,7 @@ def become_equal(world: World) -> Wait:
             if len(hashes) == len(members):
                 _compare(hashes)
                 return
-        if world.clock.now_ns > deadline_ns:
+        if world.clock.now_ns > (reads_deadline_ns if indexes == {world.model.index} else deadline_ns):
             names = {node.name: node.server.applier.applied_index if node.server else "down" for node in members}
             raise Violation(f"members did not converge: applied {names} of {world.model.index}, long reads {reading}")
 
