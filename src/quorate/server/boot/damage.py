@@ -1,0 +1,33 @@
+"""Tells damage to a member's own files from other fatal errors, and names the next step.
+
+The log, `etcdutl verify`, `quorate doctor` and `quorate recover` all give this advice.
+"""
+
+from __future__ import annotations
+
+import shlex
+from typing import Final
+
+from quorate.errors import CorruptError
+
+# These errors are about the contents of entries. Every member gets them, so another disk would not help.
+_REPLICATED: Final = ("raft log", "raft snapshot")
+
+
+def is_damage(error: BaseException) -> bool:
+    """Return whether an error proves that this member's files are damaged. An operating system error never does."""
+    return isinstance(error, CorruptError) and error.path not in _REPLICATED
+
+
+def recover_command(data_dir: str, wal_dir: str) -> str:
+    """Return the command that recovers a directory. `wal_dir` is "" unless the member has --wal-dir."""
+    words = ["quorate", "recover", f"--data-dir={data_dir}", *([f"--wal-dir={wal_dir}"] if wal_dir else [])]
+    return shlex.join(words)
+
+
+def advice(data_dir: str, wal_dir: str) -> str:
+    """Return what to do about damaged files."""
+    return (
+        "if the other members have a quorum, replace this member (`quorate member replace`); otherwise "
+        f"`{recover_command(data_dir, wal_dir)}` saves what its files still hold"
+    )
