@@ -177,3 +177,4 @@ def test_wal_directory_backups_audit_log_and_console_work_in_the_sandbox(site: S
             until(lambda script=script: "succeeded" in run_as_operator(machine, script), 90)
     finally:
         run_as_operator(machine, restore)
+        run_as_operator(machine, "etcdctl del sandboxed")  # another test checks all keys of the shared cluster
