@@ -57,7 +57,8 @@ def unstarted(tmp_path: Path) -> Iterator[Lab]:
 def add_user(lab: Lab) -> None:
     create, issue, check = commands("Add a user", "operate/security.md")
     if not (lab.directory / "pki" / "app").exists():
-        lab.run(create + issue)
+        lab.run(create)
+    lab.run(issue)  # always, because another test may have revoked the previous certificate
     status, output = lab.attempt(check)
     assert status == 1
     assert output.startswith("OK\n")
