@@ -85,7 +85,7 @@ CLUSTER: Final = (
         "proposals-without-room",
         "A follower forwards more proposals than its connection to the leader can queue, and the excess is lost.",
         Seeds(5),
-        (Edit("server/consensus/raft_loop.py", " or not self._can_forward()", ""),),
+        (Edit("server/consensus/raft_loop.py", "not self._transport.has_capacity(leader, self.schedule)", "False"),),
     ),
     Fault(
         "hand-over-to-the-dead",

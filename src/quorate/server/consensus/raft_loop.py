@@ -279,20 +279,15 @@ class RaftLoop(SnapshotEvents):
             proposals.offer_leading(self._node, self.leads_now())
         if not proposals.queue or self.leader == 0:
             return
-        self._proposing_paused = (
-            self.committed_index > self._applier.applied_index + thresholds().unapplied_entries
-            or not self._can_forward()
-        )
+        leader = self._node.raft.lead
+        forwards = leader != self._member_id
+        backlogged = self.committed_index > self._applier.applied_index + thresholds().unapplied_entries
+        # A transport without capacity schedules `run` once it has some.
+        self._proposing_paused = backlogged or (forwards and not self._transport.has_capacity(leader, self.schedule))
         if self._proposing_paused:
             return
-        leader = self._node.raft.lead
-        marked = leader == self._member_id or self._transport.obeys_marks(leader)
+        marked = not forwards or self._transport.obeys_marks(leader)
         self._dropped = not proposals.offer(self._node, marked)
-
-    def _can_forward(self) -> bool:
-        """Return whether proposals can be sent to the leader. If not, `run` is scheduled once they can."""
-        leader = self._node.raft.lead
-        return leader == self._member_id or self._transport.has_capacity(leader, self.schedule)
 
     # -- One Ready
 
