@@ -570,19 +570,18 @@ class RaftLoop(SnapshotEvents):
         if self.leading and not self.term_begun and applier.applied_term == self.term:
             self.term_begun = True
             self.can_read_locally = self.sole_voter
-            self._ask_again = True
             self._events.term_begun()
 
     # -- Reads
 
     def _ask_reads(self) -> None:
         reads = self.reads
-        again = self._ask_again
-        self._ask_again = False
-        if self.sole_voter:
+        if self.sole_voter:  # `_ask_again` stays set, because a voter may be added before the term begins
             if self.can_read_locally:
                 reads.confirm_all(self.committed_index)
             return
+        again = self._ask_again
+        self._ask_again = False
         context = reads.next_context(self.leader, again)
         if context and self.leader != 0:
             self._node.read_index(context)
