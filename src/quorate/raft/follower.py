@@ -135,7 +135,9 @@ def _snapshot(raft: Raft, message: Message) -> None:
 
 
 def _forward(raft: Raft, message: Message) -> None:
-    raft.send(Message(message.type, to=raft.lead, frm=message.frm, entries=message.entries, context=message.context))
+    forwarded = Message(message.type, to=raft.lead, frm=message.frm, entries=message.entries, context=message.context)
+    forwarded.log_term = message.log_term  # a proposal's mark
+    raft.send(forwarded)
 
 
 def _propose(raft: Raft, message: Message) -> None:
@@ -145,7 +147,7 @@ def _propose(raft: Raft, message: Message) -> None:
     if raft.config.disable_proposal_forwarding:
         raft.info(f"{raft.id:x} not forwarding to leader {raft.lead:x} at term {raft.term}; dropping proposal")
         raise ProposalDropped
-    raft.send(Message(MSG_PROP, to=raft.lead, frm=message.frm, log_term=message.log_term, entries=message.entries))
+    _forward(raft, message)
 
 
 def _read_index(raft: Raft, message: Message) -> None:
