@@ -183,8 +183,6 @@ class Leasing:
         self._ticks += 1
         if self._lessor.is_primary():
             self._extension_ns = self._least_extension_ns()
-        if not self._raft.leads_now():  # a deposed leader with a stalled disk gets no `leader_changed`
-            self._forward_waiting()
         self._release_held()
         if self._ticks % self._scan_ticks == 0 and self._lessor.is_primary():
             self._scan()
@@ -292,12 +290,13 @@ class Leasing:
             lease.prolong(now_ns)
 
     def _release_held(self) -> None:
-        """Continue the held renewals that need not wait any longer."""
+        """Continue the held renewals that need not wait any longer. If this member does not lead, forward them all."""
+        if not self._raft.leads_now():  # a deposed leader with a stalled disk gets no `leader_changed`
+            self._forward_waiting()
+            return
         held, self._held = self._held, []
         for renewal in held:
-            if not self._raft.leads_now():
-                self._renew_elsewhere(renewal)
-            elif self._may_renew(renewal):
+            if self._may_renew(renewal):
                 self._renew_leading(renewal)
             elif self._is_late(renewal):
                 renewal.then(0, TIMEOUT)
