@@ -13,7 +13,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -106,16 +105,6 @@ func (l *load) work(prefix string, worker int) {
 	}
 }
 
-func mutualTLS(caFile, certFile, keyFile string) *tls.Config {
-	ca, err := os.ReadFile(caFile)
-	failOn(err, "read the CA certificate")
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	failOn(err, "read the client certificate")
-	config := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}}
-	config.RootCAs.AppendCertsFromPEM(ca)
-	return config
-}
-
 // connect returns a client that has completed a request, so that no measured request waits for the first connection.
 func connect(endpoints []string, secure *tls.Config) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{
@@ -141,7 +130,9 @@ func main() {
 	flag.Parse()
 	var secure *tls.Config
 	if *caFile != "" {
-		secure = mutualTLS(*caFile, *certFile, *keyFile)
+		var err error
+		secure, err = mutualTLS(*caFile, *certFile, *keyFile)
+		failOn(err, "read the certificates")
 	}
 	l := load{
 		client:   connect(flag.Args(), secure),

@@ -12,7 +12,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -203,9 +202,7 @@ func main() {
 	debug.SetGCPercent(800)
 	runtime.GOMAXPROCS(1)
 	must(rand.NewChaCha8([32]byte{}).Read(random))
-	pair := must(tls.LoadX509KeyPair(*certFile, *keyFile))
-	secure = &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}}
-	secure.RootCAs.AppendCertsFromPEM(must(os.ReadFile(*caFile)))
+	secure = must(mutualTLS(*caFile, *certFile, *keyFile))
 
 	l := &load{endpoints: flag.Args()}
 	commands := map[string]func(context.Context){"round": l.round, "finish": l.finish}

@@ -14,8 +14,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -120,22 +118,6 @@ func (f figures) withPercentiles(prefix string, latencies []time.Duration) figur
 	return f
 }
 
-// mutualTLS returns a configuration for both the client and the server side.
-func mutualTLS(caFile, certFile, keyFile string) *tls.Config {
-	ca, err := os.ReadFile(caFile)
-	failOn(err, "read the CA certificate")
-	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(ca)
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	failOn(err, "read the certificate")
-	return &tls.Config{
-		Certificates: []tls.Certificate{pair},
-		RootCAs:      pool,
-		ClientCAs:    pool,
-		ClientAuth:   tls.RequireAndVerifyClientCert,
-	}
-}
-
 func main() {
 	caFile := flag.String("cacert", "", "CA certificate")
 	certFile := flag.String("cert", "", "certificate")
@@ -152,7 +134,8 @@ func main() {
 	}
 	debug.SetGCPercent(800) // the generator shares the cores with the servers
 
-	secure := mutualTLS(*caFile, *certFile, *keyFile)
+	secure, err := mutualTLS(*caFile, *certFile, *keyFile)
+	failOn(err, "read the certificates")
 	store := newStore(secure, *pods, size)
 	record := []byte(store.value((size.podMin + size.podMax) / 2))
 	release := func() {}
