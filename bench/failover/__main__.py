@@ -25,7 +25,7 @@ from bench.failover.events import EVENTS, run_event
 from bench.failover.members import Deployment
 from bench.failover.results import Round, summary
 from bench.kubernetes.__main__ import positive
-from bench.kubernetes.processes import BenchmarkError, build_load, workspace
+from bench.kubernetes.processes import BenchmarkError, build_load, exit_status, workspace
 from tests.e2e.cluster.harness import CommandError
 from tests.support.oracle import KIND_NAMES, has_upstream
 
@@ -101,14 +101,7 @@ def run(args: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    try:
-        return int(not run(parse_arguments()))
-    except (BenchmarkError, OSError) as error:
-        print(error, file=sys.stderr)
-        return 1
-    except KeyboardInterrupt:
-        print("interrupted", file=sys.stderr)
-        return 130
+    return exit_status(lambda: run(parse_arguments()), BenchmarkError, OSError)
 
 
 if __name__ == "__main__":

@@ -47,7 +47,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from bench.kubernetes import rows
-from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
+from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
 from bench.kubernetes.results import Results, describe_machine
 from bench.kubernetes.tables import Terminal
 from tests.support.oracle import has_upstream, quorate_command
@@ -134,19 +134,15 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     return succeeded
 
 
+def run_in_workspace(args: argparse.Namespace) -> bool:
+    if sys.platform != "linux" or not has_upstream():
+        raise BenchmarkError("this benchmark needs Linux and etcd 3.7, which `make upstream` builds")
+    with workspace() as folder:
+        return run(args, Testbed(folder, args.value_size, args.put_size))
+
+
 def main() -> int:
-    args = parse_arguments()
-    try:
-        if sys.platform != "linux" or not has_upstream():
-            raise BenchmarkError("this benchmark needs Linux and etcd 3.7, which `make upstream` builds")
-        with workspace() as folder:
-            return 0 if run(args, Testbed(folder, args.value_size, args.put_size)) else 1
-    except BenchmarkError as error:
-        print(error, file=sys.stderr)
-        return 1
-    except KeyboardInterrupt:
-        print("interrupted", file=sys.stderr)
-        return 130
+    return exit_status(lambda: run_in_workspace(parse_arguments()), BenchmarkError)
 
 
 if __name__ == "__main__":

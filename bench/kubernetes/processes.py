@@ -9,9 +9,10 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,18 @@ IDLE_TIMEOUT_S = 15
 
 class BenchmarkError(Exception):
     """A measurement failed, or its result would be invalid."""
+
+
+def exit_status(benchmark: Callable[[], bool], *expected: type[Exception]) -> int:
+    """Run a benchmark that returns whether it succeeded. Report Ctrl-C and `expected` errors without a traceback."""
+    try:
+        return 0 if benchmark() else 1
+    except expected as error:
+        print(error, file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+        return 130
 
 
 @contextlib.contextmanager
