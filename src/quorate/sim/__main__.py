@@ -49,25 +49,32 @@ class Runner:
 
     def plan(self, seed: int) -> Plan:
         """Return a seed's plan, with the faults that are wanted."""
-        if self.scenario == "leader-changes":
+        plan: Plan
+        if self.scenario == "disk-loss":
+            plan = LossPlan(seed, self.members)
+        elif self.scenario == "leader-changes":
             plan = Plan(seed, self.members or (3, 3, 5)[seed % 3])
             plan.use_leader_changes()
-        else:
-            plan = (LossPlan if self.scenario == "disk-loss" else Plan)(seed, self.members)
-        if self.scenario != "disk-loss":
             plan.use_plain_peers()
+        else:
+            plan = self._general_plan(seed)
+        if self.autopilot == "on":
+            plan.use_autopilot()
         if self.faults:
             plan.faults = list(self.faults)
         plan.faults = [name for name in plan.faults if name not in self.without]
         if "bad-cache" in self.without:
             plan.cut_after_failure = True
-        mixed = self.autopilot == "mixed" and self.scenario == "general"
-        if self.autopilot == "on" or (mixed and seed % _AUTOPILOT_EVERY == 0):
+        return plan
+
+    def _general_plan(self, seed: int) -> Plan:
+        plan = Plan(seed, self.members)
+        plan.use_plain_peers()
+        plan.use_small_thresholds()
+        if self.autopilot == "mixed" and seed % _AUTOPILOT_EVERY == 0:
             plan.use_autopilot()
-        if self.scenario == "general":
-            plan.use_small_thresholds()
-            if self.auth == "on" or (self.auth == "mixed" and seed % _NO_AUTH_EVERY != 0):
-                plan.use_auth()
+        if self.auth == "on" or (self.auth == "mixed" and seed % _NO_AUTH_EVERY != 0):
+            plan.use_auth()
         return plan
 
     def __call__(self, seed: int) -> Outcome:
