@@ -1,10 +1,6 @@
-{{/* Not empty if this value of a switch says "off". A template would take the string "false" as true. */}}
-{{- define "quorate.off" -}}
-{{- if eq (toString . | lower) "false" }}true{{ end -}}
-{{- end -}}
-
 {{/*
 Not empty if a switch is on. Takes a list: the root, the switch's path, and optionally the value of an unset switch.
+The value is compared as text, because a template would take the string "false" as true.
 A default in values.yaml is not enough, because --reuse-values keeps the defaults of the release's old chart.
 */}}
 {{- define "quorate.on" -}}
@@ -13,7 +9,7 @@ A default in values.yaml is not enough, because --reuse-values keeps the default
 {{- range splitList "." $path }}{{ $value = get ($value | default dict) . }}{{ end -}}
 {{- $text := include "quorate.text" $value | default (eq (len .) 3 | ternary (last .) false | toString) -}}
 {{- if eq (lower $text) "true" }}true
-{{- else if not (include "quorate.off" $text) }}
+{{- else if ne (lower $text) "false" }}
 {{- fail (printf "%s must be a boolean, true or false, but is %q." $path $text) }}
 {{- end -}}
 {{- end -}}
@@ -82,7 +78,8 @@ volumePermissions.: enabled resources
 {{- include "quorate.unknown" (list $known (print $prefix $key ".") $section) -}}
 {{- else if not (has $key (get $known $prefix | splitList " ")) -}}
 {{- $empty := or (not $value) (and $section (not (values $section | compact))) -}}
-{{- if not (or $empty (include "quorate.off" $value) (include "quorate.off" $section.enabled)) }} {{ $prefix }}{{ $key }}{{ end -}}
+{{- $off := has "false" (list (toString $value | lower) (toString $section.enabled | lower)) -}}
+{{- if not (or $empty $off) }} {{ $prefix }}{{ $key }}{{ end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
