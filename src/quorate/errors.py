@@ -80,6 +80,10 @@ class CorruptError(Exception):
         return type(self), (self.path, self.offset, self.text)
 
 
+class LostEntriesError(CorruptError):
+    """The Raft log lacks entries that this member has acknowledged or applied, as after a revert of its volume."""
+
+
 _STORAGE_MARK: Final = "from_storage"
 
 

@@ -10,7 +10,7 @@ again.
 A call with `hasleader: true` is refused or closed with NO_LEADER if this member has no leader or cannot reach it, so
 that the client fails over to a member on the majority side of a partition. See `server.consensus.contact`.
 
-A member whose cluster has another history (`server.history`) refuses all calls.
+A member that has stopped serving (`server.shared.refusals`) refuses all calls except its `local_calls`.
 
 etcd first checks that the cluster version has the capability "v3rpc". That check is omitted: every version from 3.0 to
 3.7 has it, and a member does not run in a newer cluster.
@@ -31,6 +31,7 @@ from google.protobuf.message import DecodeError, Message
 
 from quorate import errors
 from quorate.api.decode_errors import strict_error, unary_error
+from quorate.api.local_calls import is_still_served
 from quorate.auth.access import ANONYMOUS, NEEDS_NOTHING
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
@@ -83,16 +84,15 @@ class Guard:
             counts[version] = count + 1
         elif not _count_first(counts, version):
             return errors.INVALID_CLIENT_API_VERSION
-        return None if server.contact.has_leader() else self._refuse_leaderless(call, learner)
-
-    def _refuse_leaderless(self, call: ServerCall, learner: int) -> RpcError | None:
-        refusal = self.server.history.refusal
-        if refusal is None:
-            # A detached member serves logins and snapshots, and has a more helpful error for other calls.
-            required = call.metadata(b"hasleader") == b"true" and not self.server.raft.detached_ns
-            return errors.NO_LEADER if required and not self.server.contact.expects_leader() else None
-        # Calls about this member, such as Status, do not fail over.
-        return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
+        refusal = server.refusals.error
+        if refusal is not None:
+            if is_still_served(server.refusals.cause, call.path, raw):
+                return None
+            # Calls about this member, such as Status, do not fail over.
+            return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
+        if server.contact.has_leader() or call.metadata(b"hasleader") != b"true":
+            return None
+        return None if server.contact.expects_leader() else errors.NO_LEADER
 
     def refuse_stream(self, call: ServerCall, learner: int) -> RpcError | None:
         """Return the error that refuses a stream, or None. An accepted stream that needs a leader is tracked."""

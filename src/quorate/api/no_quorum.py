@@ -16,22 +16,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from quorate.api.check import failover_error
+from quorate.api.local_calls import READS, STATUS, is_serializable_read
 from quorate.errors import NOT_READY
-from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
-from quorate.server.kv.txn import is_serializable
 from quorate.wire.rpc import Method, Router, ServerCall
 
-_LOCAL: Final = (b"/etcdserverpb.Maintenance/Status", b"/quorate.")  # Quorate's own services only report local state
-_IS_SERIALIZABLE: Final[dict[bytes, Callable[[bytes], bool]]] = {
-    b"/etcdserverpb.KV/Range": lambda raw: pb.RangeRequest.FromString(raw).serializable,
-    b"/etcdserverpb.KV/RangeStream": lambda raw: pb.RangeRequest.FromString(raw).serializable,
-    b"/etcdserverpb.KV/Txn": lambda raw: is_serializable(pb.TxnRequest.FromString(raw)),
-    b"/etcdserverpb.Cluster/MemberList": lambda raw: not pb.MemberListRequest.FromString(raw).linearizable,
-}
+_LOCAL: Final = (STATUS, b"/quorate.")  # Quorate's own services only report local state
 
 
 class NoQuorumMode:
@@ -48,10 +39,14 @@ class NoQuorumMode:
         self._restricted: list[_Restricted] = []
         self._waiting = True
         server.contact.on_leaderless.append(self._begin)
-        server.history.on_refusal.append(self._begin)
+        server.refusals.on_change.append(self._begin_if_left_out)
 
     def _lacks_auth(self) -> bool:
         return self._needs_auth and not self._server.auth.enabled
+
+    def _begin_if_left_out(self) -> None:
+        if self._server.history.refusal is not None:
+            self._begin()
 
     def _begin(self) -> None:
         server = self._server
@@ -89,7 +84,6 @@ class _Restricted:
         self._method = method
         self._unary = method.unary
         self._stream = method.stream
-        self._is_serializable = _IS_SERIALIZABLE.get(method.path)
         if method.unary is not None:
             method.unary = self._call
         else:
@@ -104,14 +98,7 @@ class _Restricted:
         return self._server.raft.leader != 0 or self._server.history.refusal is not None
 
     def _allows(self, raw: bytes) -> bool:
-        if self._lacks_auth():
-            return False
-        if self._is_lifted():
-            return True
-        try:
-            return self._is_serializable is not None and self._is_serializable(raw)
-        except DecodeError:
-            return False
+        return not self._lacks_auth() and (self._is_lifted() or is_serializable_read(self._method.path, raw))
 
     def _call(self, call: ServerCall, raw: bytes) -> None:
         if self._unary is not None and self._allows(raw):
@@ -133,7 +120,7 @@ class _Restricted:
 
         if self._is_lifted() and not self._lacks_auth():
             stream(call)
-        elif self._is_serializable is None:
+        elif self._method.path not in READS:
             _refuse(call)
         else:
             call.on_message = take

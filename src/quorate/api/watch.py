@@ -66,17 +66,16 @@ class WatchService:
         self.server = server
         self.progress_ns = max(progress_ns, MIN_PROGRESS_NS)
         self.calls: dict[ServerCall, None] = {}  # the open ones
-        server.history.on_refusal.append(self._close_all)
+        server.refusals.on_change.append(self._close_all)
 
     def register(self, router: Router, guard: Guard) -> None:
         add_bidi_stream(router, guard, "/etcdserverpb.Watch/Watch", self.watch)
 
     def _close_all(self) -> None:
-        """Make clients fail over, because the member has stopped serving and will have no more events."""
-        refusal = self.server.history.refusal
-        assert refusal is not None
+        """Make clients fail over, if the member has stopped serving."""
+        refusal = self.server.refusals.error
         for call in list(self.calls):
-            if not call.ended:
+            if refusal is not None and not call.ended:
                 call.guarded(call.abort)(refusal)
 
     def watch(self, call: ServerCall) -> None:

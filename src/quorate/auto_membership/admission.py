@@ -1,104 +1,111 @@
-"""A running member's part: it answers with its report and, as the leader, admits empty members and promotes learners.
+"""The leader's part: it admits empty members as learners, and removes the IDs of empty and damaged ones.
 
 The leader takes one step at a time and keeps no plan. A joiner asks until it is listed, so a new leader just continues.
+`server.autopilot.promotion` promotes the learners.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from quorate import errors
-from quorate.auto_membership.calls import PATH, ask_all, serve_report
-from quorate.auto_membership.decisions import Action, Reports, decide_admission, is_ready, urls_to_confirm
-from quorate.auto_membership.report import RUNNING, Report
-from quorate.base.promotion_mark import wants_promotion
-from quorate.base.units import MILLISECOND
+from quorate.auto_membership.calls import ask_all
+from quorate.auto_membership.decisions import Action, Reports, decide_admission, urls_to_confirm
+from quorate.auto_membership.report import DAMAGED, RUNNING, Report
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member, hex_id
 from quorate.peer.exchange import Dialer
+from quorate.peer.network import Network
 from quorate.server.core import Server
-from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
 STEP_NS: Final = 250 * MILLISECOND
+REJOIN_NS: Final = 10 * SECOND  # after a removal, the member has this long to become a learner before the next one
 JOINERS_MAX: Final = 32
 CALLER: Final = "auto_membership/admission.py"
 
 
-class Admission(HttpHandler):
-    """Serves /auto-membership, and passes other requests to `others`. It works until the server stops."""
+class Admission:
+    """Works until the server stops."""
 
-    def __init__(self, server: Server, dialer: Dialer, others: HttpHandler) -> None:
+    def __init__(self, server: Server, network: Network, dialer: Dialer) -> None:
         self._server = server
+        self._network = network
         self._dialer = dialer
-        self._others = others
         self._joiners: dict[int, Report] = {}  # in order of arrival, so that one who is refused delays no other
         self._refusals: dict[int, str] = {}
-        self._next(self._admit)
+        self._heard: dict[int, tuple[int, int]] = {}  # by member: the bytes received from it, and when they last grew
+        self._removed_ns = -REJOIN_NS
+        self._busy = False
+        server.autopilot.admits_members = True
+        self._step()
 
-    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        """Answer a request on the peer port."""
-        if request.path() == PATH.encode():
-            serve_report(request, reply, self._answer)
-        else:
-            self._others.handle(request, reply)
-
-    def _answer(self, caller: Report) -> Report:
-        server = self._server
-        if caller.joining and caller.cluster_id == server.cluster_id and len(self._joiners) < JOINERS_MAX:
+    def asked_by(self, caller: Report) -> str:
+        """Note a request to join or to be replaced. Return why the caller's previous one was refused, or ""."""
+        if caller.joining and caller.cluster_id == self._server.cluster_id and len(self._joiners) < JOINERS_MAX:
             self._joiners[caller.member_id] = caller
-        return Report(
-            RUNNING,
-            server.config.name,
-            member_id=server.member_id,
-            cluster_id=server.cluster_id,
-            note=self._refusals.get(caller.member_id, ""),
-            members=server.cluster.member_list(),
-            leading=server.raft.leading,
-            ready=server.members.published,
-            caller_removed=caller.member_id in server.cluster.removed,
-        )
-
-    def _next(self, step: Callable[[], None]) -> None:
-        if not self._server.raft.stopping:
-            self._server.loop.later(STEP_NS, step)
+        return self._refusals.get(caller.member_id, "")
 
     def _leads(self) -> bool:
         return self._server.raft.leading and not self._server.raft.stopping
 
-    def _ask(self, urls: list[str], then: Callable[[Reports], None]) -> None:
-        ask_all(self._server.loop, self._dialer, urls, Report(RUNNING), then)
-
-    # -- Joiners
-
-    def _admit(self) -> None:
-        joiner = self._joiners.pop(next(iter(self._joiners), 0), None)
-        if joiner is None or not self._leads():
-            self._next(self._check_learners)
+    def _step(self) -> None:
+        server = self._server
+        if server.raft.stopping:
             return
+        server.loop.later(STEP_NS, self._step)
+        if not self._leads():
+            self._joiners, self._heard = {}, {}
+            return
+        self._listen()
+        if self._joiners and not self._busy:
+            self._busy = True
+            joiner = self._joiners.pop(next(iter(self._joiners)))
+            # A linearizable read shows that there is a quorum, and that the member list is current.
+            server.reads.when_current(partial(self._confirm, joiner), lambda error: self._end(joiner, error.text))
 
-        def confirm() -> None:
-            self._ask(urls_to_confirm(joiner, self._server.cluster.member_list()), partial(self._change, joiner))
+    def _listen(self) -> None:
+        now_ns, earlier = self._server.loop.monotonic_ns(), self._heard
+        counts = {member_id: peer.stats.received_bytes for member_id, peer in self._network.peers.items()}
+        self._heard = {
+            member_id: earlier[member_id]
+            if member_id in earlier and earlier[member_id][0] == count
+            else (count, now_ns)
+            for member_id, count in counts.items()
+        }
 
-        # A linearizable read shows that there is a quorum, and that the member list is current.
-        self._server.reads.when_current(confirm, lambda error: self._end(joiner, error.text))
+    def _confirm(self, joiner: Report) -> None:
+        urls = urls_to_confirm(joiner, self._server.cluster.member_list())
+        ask_all(self._server.loop, self._dialer, urls, Report(RUNNING), partial(self._change, joiner))
+
+    def _objection(self, member_id: int) -> str:
+        if self._server.loop.monotonic_ns() < self._removed_ns + REJOIN_NS:
+            return "another member is being replaced"
+        return self._server.autopilot.comparer.check_voters(member_id)
 
     def _change(self, joiner: Report, reports: Reports) -> None:
         server = self._server
-        members = server.cluster.member_list()
-        decision = decide_admission(joiner, members, server.config.max_learners, reports)
+        if not self._leads():
+            self._end(joiner, "")
+            return
+        self._listen()
+        silent_ns = server.loop.monotonic_ns() - server.config.election_ns
+        heard = [server.member_id, *(each for each, (_, heard_ns) in self._heard.items() if heard_ns > silent_ns)]
+        members, max_learners = server.cluster.member_list(), server.config.max_learners
+        decision = decide_admission(joiner, members, max_learners, reports, heard, self._objection)
 
         def changed(text: str, member_id: int, error: RpcError | None) -> None:
             if error is None:
                 server.log.info(CALLER, text, name=joiner.name, member_id=hex_id(member_id))
+                self._removed_ns = server.loop.monotonic_ns() if decision.action is Action.REMOVE else -REJOIN_NS
             unhealthy = "too few voters have been connected for the last 5 seconds; start any that are down"
             self._end(joiner, "" if error is None else unhealthy if error is errors.UNHEALTHY else error.text)
 
-        if decision.action is Action.WAIT or not self._leads():
+        if decision.action is Action.WAIT:
             self._end(joiner, decision.reason)
         elif decision.action is Action.REMOVE:
-            text = "removed a member that has lost its data"
+            text = f"removed a member that has {'damaged files' if joiner.phase == DAMAGED else 'lost its data'}"
             server.members.remove(decision.member_id, partial(changed, text, decision.member_id))
         else:
             learner = Member(joiner.member_id, joiner.peer_urls, joiner.name, is_learner=True)
@@ -108,24 +115,4 @@ class Admission(HttpHandler):
         if len(self._refusals) >= JOINERS_MAX:
             self._refusals.clear()
         self._refusals[joiner.member_id] = refusal
-        self._next(self._check_learners)
-
-    # -- Learners
-
-    def _check_learners(self) -> None:
-        members = self._server.cluster.member_list() if self._leads() else []
-        learners = [member for member in members if member.is_learner and wants_promotion(member.id)]
-        self._ask([url for learner in learners for url in learner.peer_urls], partial(self._promote, learners))
-
-    def _promote(self, learners: list[Member], reports: Reports) -> None:
-        learner = next((each for each in learners if is_ready(each, reports)), None)
-        if learner is None or not self._leads():
-            self._next(self._admit)
-            return
-
-        def promoted(error: RpcError | None) -> None:
-            if error is None:
-                self._server.log.info(CALLER, "promoted a learner", name=learner.name, member_id=hex_id(learner.id))
-            self._next(self._admit)
-
-        self._server.members.promote(learner.id, promoted)
+        self._busy = False

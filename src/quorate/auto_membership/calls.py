@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from quorate.auto_membership.decisions import Reports
-from quorate.auto_membership.report import RUNNING, Report, decode, decode_members, encode
+from quorate.auto_membership.report import RUNNING, URLS_MAX, Report, decode, decode_members, encode
 from quorate.base.units import SECOND
 from quorate.interfaces import Loop
 from quorate.membership.member import parse_hex_id
@@ -19,8 +19,29 @@ from quorate.wire.web import Field, HttpReply, HttpRequest
 
 PATH: Final = "/auto-membership"
 TIMEOUT_NS: Final = 2 * SECOND
+CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it was last heard of
 REPORT_BYTES_MAX: Final = 256 << 10
 _JSON: Final[list[Field]] = [(b"Content-Type", b"application/json")]
+
+
+class Contacts:
+    """The peer URLs that a member has heard of recently."""
+
+    def __init__(self, loop: Loop) -> None:
+        self._loop = loop
+        self._heard_ns: dict[str, int] = {}
+
+    def add(self, urls: list[str]) -> None:
+        """Note URLs, up to a limit."""
+        for url in urls:
+            if url in self._heard_ns or len(self._heard_ns) < URLS_MAX:
+                self._heard_ns[url] = self._loop.monotonic_ns()
+
+    def urls(self) -> list[str]:
+        """Return the URLs that were added within CONTACT_NS."""
+        oldest_ns = self._loop.monotonic_ns() - CONTACT_NS
+        self._heard_ns = {url: heard_ns for url, heard_ns in self._heard_ns.items() if heard_ns > oldest_ns}
+        return list(self._heard_ns)
 
 
 def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: Report, then: Callable[[Reports], None]) -> None:
@@ -39,8 +60,8 @@ def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: Report, then: 
         loop.soon(lambda: then({}))
 
 
-def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Report], Report]) -> None:
-    """Respond to a request for PATH with the result of `answer` for the caller's report."""
+def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Report], Report | None]) -> None:
+    """Respond to a request for PATH with the result of `answer` for the caller's report. None hides the route."""
     if request.method != b"POST":
         reply.error(405, "Method Not Allowed", [(b"Allow", b"POST")])
     elif len(request.body) > REPORT_BYTES_MAX:
@@ -51,7 +72,11 @@ def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Repor
         except ValueError as error:
             reply.error(400, f"invalid report: {error}")
         else:
-            reply.respond(200, _JSON, encode(answer(caller)))
+            report = answer(caller)
+            if report is None:
+                reply.error(404, "404 page not found")
+            else:
+                reply.respond(200, _JSON, encode(report))
 
 
 class _Call(Reply):

@@ -16,11 +16,25 @@
               otherwise                                                 FOUND
     STARTING  --force-new-cluster, and a quorum with data responds      start without the flag (`has_quorum`)
               otherwise                                                 start
-    RUNNING   the URLs in question do not confirm the empty joiner      WAIT
-    (leader)  a member has the joiner's name or URL                     REMOVE it
+    DAMAGED   its cluster has removed the ID, at its request            MOVE_ASIDE its files, and become EMPTY
+              no leader of its cluster and history responds             WAIT
+              the leader lists no member with its name and URL          WAIT
+              that member is neither itself nor its successor           WAIT
+              it lacks room, was replaced today, or has diverged        WAIT
+              otherwise                                                 ASK the leader to remove that ID
+    REMOVED   the leader lists a successor with its name and URL        become DAMAGED: its volume was reverted
+              otherwise                                                 stay out until the directory is emptied
+    RUNNING   another process has its ID at its registered URLs         record that, exit, and become COPY (`is_copy`)
+              a member's and a quorum's settings give it new URLs,      dial those (`decide_moves`); as the leader,
+              and it answers there, but not at the old ones             update the member list
+              that holds for a majority of the voters                   dial no member at URLs that a quorum replaced
+    COPY      any                                                       stay out until a person acts
+    RUNNING   the URLs in question do not lead to the joiner            WAIT
+    (leader)  the member with the joiner's name or URL lives elsewhere  WAIT
+              the joiner is damaged, and another one is being replaced  WAIT
+              or the other voters have not been seen to agree
+              a member has the joiner's name or URL                     REMOVE it
               otherwise                                                 ADD it as a learner, within --max-learners
-              a learner confirms that it is ready                       promote it (`is_ready`)
-    REMOVED   any                                                       stay out until the directory is emptied
 
 An empty member draws a random member ID, so an emptied disk never votes under an old one. A plan is the set of all
 founders' IDs, from which the cluster ID follows. Two plans cannot both be carried out while a disk of the first
@@ -30,12 +44,16 @@ not be stored, because it changes only when a disk does, and an emptied disk nev
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from quorate.auto_membership.report import EMPTY, RUNNING, SILENT, STARTING, Report
-from quorate.membership.member import Member, compute_cluster_id, hex_id
+from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, Report
+from quorate.base.promotion_mark import wants_promotion
+from quorate.membership.member import Member, compute_cluster_id, hex_id, parse_initial_cluster
+from quorate.server.boot.initial_cluster import parking_url
+from quorate.server.history.evidence import differ
 
 Reports = Mapping[str, Report]
 """The responses of one round of requests, by peer URL."""
@@ -56,6 +74,7 @@ class Action(Enum):
     RESTORE = auto()
     REMOVE = auto()
     ADD = auto()
+    MOVE_ASIDE = auto()
 
 
 @dataclass
@@ -188,6 +207,148 @@ def has_quorum(own: Report, listed: Listed, reports: Reports) -> bool:
     return False
 
 
+# -- A damaged or removed member
+
+
+def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], reports: Reports) -> Decision:
+    """Return the next step of a damaged member. Its IDs are 0 if they are unreadable.
+
+    `asked` says whether it has asked for the removal of `own.member_id`. `obstacle` gets the size of the leader's
+    database, and returns why this machine is not fit for a replacement, or "".
+    """
+    peers = _same_cluster(own, reports)
+    if asked and any(report.caller_removed for report in peers.values()):
+        return Decision(Action.MOVE_ASIDE, member_id=own.member_id)
+    leader = next((report for report in peers.values() if report.leading and report.token), None)
+    if leader is None:
+        strangers = not peers and any(report.phase == RUNNING for report in reports.values())
+        found = "its peers run another cluster or history" if strangers else "no leader that can replace it responds"
+        return Decision(Action.WAIT, found)
+    listed = _entry_of(own, leader)
+    if listed is None:
+        return Decision(Action.WAIT, "the cluster lists no member with its name and peer URL")
+    if own.member_id not in (0, listed.id) and not leader.caller_removed:
+        return Decision(Action.WAIT, f"its files belong to another member, {hex_id(own.member_id)}")
+    if problem := obstacle(leader.database_bytes):
+        return Decision(Action.WAIT, problem)
+    reason = f"the leader has not replaced it yet: {leader.note}" if leader.note else "the leader is replacing it"
+    return Decision(Action.ASK, reason, leader.cluster_id, listed.id)
+
+
+def successor(own: Report, reports: Reports) -> int:
+    """Return the ID under which a removed member's name and URL have served since its removal, or 0."""
+    for report in _same_cluster(own, reports).values():
+        listed = _entry_of(own, report)
+        if report.leading and report.caller_removed and listed is not None and listed.client_urls:
+            return listed.id
+    return 0
+
+
+def _same_cluster(own: Report, reports: Reports) -> dict[str, Report]:
+    return {
+        url: report
+        for url, report in reports.items()
+        if report.phase == RUNNING and own.cluster_id in (0, report.cluster_id)
+        if not differ(own.history, report.history)
+    }
+
+
+def _entry_of(own: Report, report: Report) -> Member | None:
+    return next((member for member in report.members if member.name == own.name and _shares_url(member, own)), None)
+
+
+# -- A running member's addresses
+
+
+def is_at_home(own: Report, registered: list[str], reports: Reports) -> bool:
+    """Return whether one of a member's registered URLs leads to this process."""
+    return any(reports[url].token == own.token for url in registered if url in reports)
+
+
+def is_copy(own: Report, registered: list[str], reports: Reports) -> bool:
+    """Return whether a member's registered URLs lead to another process with its ID, and not to this one."""
+    return not is_at_home(own, registered, reports) and _answers_at(registered, own.member_id, own, reports)
+
+
+def _answers_at(urls: list[str], member_id: int, own: Report, reports: Reports) -> bool:
+    claims = [(each.member_id, each.cluster_id) for url, each in reports.items() if url in urls and each.phase != EMPTY]
+    return (member_id, own.cluster_id) in claims
+
+
+@dataclass
+class Moves:
+    """What a member does about changed addresses."""
+
+    found: dict[int, list[str]]
+    """The new URLs of the other members that have moved, by ID."""
+
+    outdated: list[Member]
+    """The next value of `State.outdated`."""
+
+    update: Member | None = None
+    """The leader's next change of the member list."""
+
+
+def decide_moves(own: Report, members: list[Member], outdated: list[Member], reports: Reports) -> Moves:
+    """Return what follows from the responses of all registered, listed and announced URLs."""
+    peers = _same_cluster(own, reports)
+    agreed = _agreed_urls(members, {report.member_id: report for report in (*peers.values(), own)})
+    if agreed.get(own.member_id, own.peer_urls) != own.peer_urls:
+        agreed = {}  # they expect another process in this one's place, so they may be copies
+
+    def has_moved(member: Member) -> bool:
+        urls = agreed.get(member.id, [])
+        there = [peers[url] for url in urls if url in peers]
+        claimed = any((each.member_id, each.peer_urls, each.moving) == (member.id, urls, True) for each in there)
+        return claimed and not _answers_at(member.peer_urls, member.id, own, reports)
+
+    moved = {member.id: agreed[member.id] for member in members if has_moved(member)}
+    voters = [member.id for member in members if not member.is_learner]
+    majority = 2 * len(moved.keys() & voters) > len(voters)
+    entries = [Member(member.id, member.peer_urls) for member in members]
+    outdated = [entry for entry in entries if entry in outdated or (majority and entry.id in agreed)]
+    found = {member_id: urls for member_id, urls in moved.items() if member_id != own.member_id}
+    return Moves(found, outdated, _next_update(members, moved))
+
+
+def redirects(members: list[Member], outdated: list[Member], listed: Listed) -> dict[int, list[str]]:
+    """Return the URLs of --initial-cluster for the members whose entries are outdated, by ID."""
+    return {m.id: sorted(listed[m.name]) for m in members if m.name in listed and Member(m.id, m.peer_urls) in outdated}
+
+
+def _agreed_urls(members: list[Member], reports: Mapping[int, Report]) -> dict[int, list[str]]:
+    """Return the URLs that a quorum's --initial-cluster gives to members instead of their registered ones, by ID."""
+    voters = [member.id for member in members if not member.is_learner]
+    lists = [_listed_by(reports[voter]) for voter in voters if voter in reports]
+    agreed = {}
+    for member in members:
+        votes = Counter(tuple(sorted(listed[member.name])) for listed in lists if member.name in listed)
+        for urls, count in votes.items():
+            if 2 * count > len(voters) and list(urls) != sorted(member.peer_urls):
+                agreed[member.id] = list(urls)
+    return agreed
+
+
+def _listed_by(report: Report) -> Listed:
+    try:
+        return parse_initial_cluster(report.initial_cluster)
+    except ValueError:
+        return {}
+
+
+def _next_update(members: list[Member], moved: Mapping[int, list[str]]) -> Member | None:
+    """Return a move to URLs that are free. After a swap there is none, so one member gets a temporary URL first."""
+    holders = {
+        member_id: [each.id for each in members if each.id != member_id and not set(urls).isdisjoint(each.peer_urls)]
+        for member_id, urls in moved.items()
+    }
+    if free := [member_id for member_id in moved if not holders[member_id]]:
+        return Member(free[0], moved[free[0]])
+    blocking = [each for ids in holders.values() if all(each in moved for each in ids) for each in ids]
+    parked = [Member(each, [parking_url(each, moved[each][0])]) for each in blocking]
+    return parked[0] if parked else None
+
+
 # -- The leader
 
 
@@ -196,32 +357,67 @@ def urls_to_confirm(joiner: Report, members: list[Member]) -> list[str]:
     return (_replaced(joiner, members) or joiner).peer_urls
 
 
-def decide_admission(joiner: Report, members: list[Member], max_learners: int, reports: Reports) -> Decision:
-    """Return the leader's next step for a joiner. `reports` are fresh responses from `urls_to_confirm`."""
-    if any(member.id == joiner.member_id for member in members):
+def decide_admission(
+    joiner: Report,
+    members: list[Member],
+    max_learners: int,
+    reports: Reports,
+    heard: Collection[int],
+    objection: Callable[[int], str],
+) -> Decision:
+    """Return the leader's next step for an empty or damaged joiner.
+
+    `reports` are fresh responses from `urls_to_confirm`. The members in `heard` may have sent messages recently.
+    `objection` returns why the other voters cannot spare a damaged member now, or "".
+    """
+    old, damaged = _replaced(joiner, members), joiner.phase == DAMAGED
+    if damaged and (old is None or old.id != joiner.member_id):
         return Decision(Action.WAIT)
-    old, urls = _replaced(joiner, members), urls_to_confirm(joiner, members)
-    learners = [member.name or hex_id(member.id) for member in members if member.is_learner]
-    if old is None and len(learners) >= max_learners:
+    if not damaged and any(member.id == joiner.member_id for member in members):
+        return Decision(Action.WAIT)
+    learners = [member.name or hex_id(member.id) for member in members if member.is_learner and member is not old]
+    if (old is None or damaged) and len(learners) >= max_learners:
         return Decision(Action.WAIT, f"--max-learners is reached; {', '.join(learners)} must be promoted or removed")
-    answers = {(each.phase, each.member_id) for url, each in reports.items() if url in urls and each.phase != SILENT}
-    if answers == {(EMPTY, joiner.member_id)}:
-        return Decision(Action.ADD) if old is None else Decision(Action.REMOVE, member_id=old.id)
+    if problem := _not_confirmed(joiner, old, reports):
+        return Decision(Action.WAIT, problem)
+    if old is None:
+        return Decision(Action.ADD)
+    if problem := _lives_elsewhere(joiner, old, heard) or (_not_in_turn(old, members, objection) if damaged else ""):
+        return Decision(Action.WAIT, problem)
+    return Decision(Action.REMOVE, member_id=old.id)
+
+
+def _not_confirmed(joiner: Report, old: Member | None, reports: Reports) -> str:
+    urls = (old or joiner).peer_urls
+    responses = [each for url, each in reports.items() if url in urls and each.phase != SILENT]
+    answers = {(each.phase, each.member_id, each.token) for each in responses}
+    if answers == {(DAMAGED if joiner.phase == DAMAGED else EMPTY, joiner.member_id, joiner.token)}:
+        return ""
     silence = f"does not respond ({_response(urls, reports).note})"
-    problem = "leads to another member; check --name" if answers else silence
-    reason = f"from the leader, {','.join(urls)} {problem}"
-    if old is not None and not _shares_url(old, joiner):
-        reason += f"; if the member named {old.name} there is gone, run `etcdctl member remove {hex_id(old.id)}`"
-    return Decision(Action.WAIT, reason)
+    reason = f"from the leader, {','.join(urls)} {'leads to another member; check --name' if answers else silence}"
+    return reason if old is None or _shares_url(old, joiner) else f"{reason}; {_removal_advice(old)}"
 
 
-def is_ready(learner: Member, reports: Reports) -> bool:
-    """Return whether a learner still has its disk, and has applied the log up to its own start."""
-    return any(report.member_id == learner.id and report.ready for report in reports.values())
+def _removal_advice(old: Member) -> str:
+    return f"if the member named {old.name} there is gone, run `etcdctl member remove {hex_id(old.id)}`"
+
+
+def _lives_elsewhere(joiner: Report, old: Member, heard: Collection[int]) -> str:
+    if old.id in heard:
+        return f"the leader is checking that no other process acts as member {hex_id(old.id)}"
+    if old.name != joiner.name and old.name in _listed_by(joiner):
+        return f"its peer URL is still registered to {old.name}, which may have moved; {_removal_advice(old)}"
+    return ""
+
+
+def _not_in_turn(old: Member, members: list[Member], objection: Callable[[int], str]) -> str:
+    joining = [each.name for each in members if each.is_learner and wants_promotion(each.id) and each is not old]
+    return f"{', '.join(joining)} must be promoted first" if joining else objection(old.id)
 
 
 def _replaced(joiner: Report, members: list[Member]) -> Member | None:
-    return next((member for member in members if member.name == joiner.name or _shares_url(member, joiner)), None)
+    matching = [member for member in members if member.name == joiner.name or _shares_url(member, joiner)]
+    return max(matching, key=lambda member: _shares_url(member, joiner), default=None)
 
 
 def _shares_url(member: Member, report: Report) -> bool:

@@ -14,6 +14,8 @@ EMPTY: Final = "empty"
 STARTING: Final = "starting"  # it has data or is restoring it, but does not run Raft yet
 RUNNING: Final = "running"
 REMOVED: Final = "removed"
+DAMAGED: Final = "damaged"  # its files are damaged, or were reverted to an earlier state
+COPY: Final = "copy"
 SILENT: Final = "silent"  # never sent: it stands for a missing response
 
 URLS_MAX: Final = 64
@@ -28,7 +30,10 @@ class Report:
     name: str = ""
     peer_urls: list[str] = field(default_factory=list)
     member_id: int = 0
-    """An empty member reports the random ID that it will have. It identifies the disk."""
+    """An empty member reports the random ID that it will have. It identifies the disk.
+
+    A damaged member reports the ID that it has had, or that it asks the leader to remove.
+    """
 
     cluster_id: int = 0
     """An empty member reports the cluster that it has seen running, if any."""
@@ -36,21 +41,32 @@ class Report:
     note: str = ""
     """Why a peer is silent, how its restore is going, or why a leader has not admitted the caller."""
 
-    # Of an empty member:
+    token: int = 0
+    """A random number that identifies the process."""
+
+    history: str = ""
     initial_cluster: str = ""
+    joining: bool = False
+    """Whether an empty member asks to be added, or a damaged one to be removed."""
+
+    # Of an empty member:
     archive_checked: bool = False
     backup: str = ""
     """The position of the newest backup in its archive, or "" if there is none. A newer one sorts later."""
 
     may_restore: bool = False
     plan: str = ""
-    joining: bool = False
 
     # Of a running member:
     members: list[Member] = field(default_factory=list)
     leading: bool = False
     ready: bool = False
+    """Only a leader of the release a8f09e4a reads this, to promote a learner."""
+
     caller_removed: bool = False
+    database_bytes: int = 0
+    moving: bool = False
+    """Whether its own settings have new peer URLs, which the member list lacks."""
 
 
 def encode(record: object) -> bytes:
@@ -68,7 +84,7 @@ def decode(kind: type[_Record], data: bytes) -> _Record:
             raise ValueError(f"invalid {name}")
         if name == "peer_urls":
             check_urls(value)
-        setattr(record, name, _members(value) if name == "members" else value)
+        setattr(record, name, _members(value) if name in ("members", "outdated") else value)
     return record
 
 

@@ -2,7 +2,8 @@
 
     must_wait -> run: rounds of (ask the peers, decide, store) -> configure -> Bootstrap -> started -> Raft
 
-A decision is stored before it takes effect. A member with data goes straight to `configure`.
+A decision is stored before it takes effect. A member with data goes straight to `configure`. If its start then proves
+that its files are `damaged`, it begins again at `run`.
 """
 
 from __future__ import annotations
@@ -10,23 +11,35 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
-from quorate.auto_membership.calls import PATH, ask_all, serve_report
-from quorate.auto_membership.decisions import Action, Decision, Reports, decide_empty, has_quorum
-from quorate.auto_membership.report import EMPTY, REMOVED, STARTING, URLS_MAX, Report, check_urls
+from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
+from quorate.auto_membership.damaged_files import DamagedFiles
+from quorate.auto_membership.decisions import (
+    Action,
+    Decision,
+    Reports,
+    decide_damaged,
+    decide_empty,
+    has_quorum,
+    successor,
+)
+from quorate.auto_membership.report import COPY, DAMAGED, EMPTY, REMOVED, STARTING, Report, check_urls
 from quorate.auto_membership.state import State, load_state, save_state
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import LostEntriesError
 from quorate.interfaces import DISK_FULL, Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id
 from quorate.peer.exchange import Dialer
 from quorate.peer.versions import PEER_URLS, value_of
+from quorate.server.boot import damage
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
 from quorate.server.boot.initial_cluster import check_initial
+from quorate.server.history import quarantine
+from quorate.server.history.id_file import read_owner
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
@@ -34,12 +47,14 @@ from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 ROUND_NS: Final = 250 * MILLISECOND
 LISTEN_NS: Final = 3 * SECOND  # before it promises anything, a member lets unlisted peers dial in for this long
 FORCE_WAIT_NS: Final = 10 * SECOND  # how long --force-new-cluster looks for a quorum
-CONTACT_NS: Final = 30 * SECOND  # how long an unlisted peer is asked after it was last heard of
+REMOVED_ROUND_NS: Final = 2 * SECOND
 ARCHIVE_RETRY_NS: Final = 10 * SECOND
 SAVE_RETRY_NS: Final = 10 * SECOND
 LOG_MIN_NS: Final = 1 * SECOND
 LOG_REPEAT_NS: Final = 30 * SECOND
 CALLER: Final = "auto_membership/startup.py"
+
+_REVERTED_TO_OLD_ID: Final = "its volume was reverted to the time of an earlier member ID"
 
 
 class Backups(Protocol):
@@ -69,7 +84,10 @@ class Startup(HttpHandler):
         self.reason = "contacting the other members"
         """Why the member has not started yet."""
 
-        self._contacts: dict[str, int] = {}  # peer URLs, and when they were last heard of
+        self._contacts = Contacts(loop)
+        self._files = DamagedFiles(disk, config)
+        self._quarantine = quarantine.Quarantine(disk, config.snap_dir)
+        self._diagnosis = ""  # of a damaged member
         self._stopped = False
         self._closed = False
         self._began_ns = loop.monotonic_ns()
@@ -77,24 +95,52 @@ class Startup(HttpHandler):
         self._archive_due_ns = 0
         self._force_flag = options.force_new_cluster
         self._own = Report(STARTING, config.name, sorted(options.peer_urls))
-        self._state = load_state(disk, config.data_dir)
-        if not has_data(loop, disk, config):
+        self._own.token = loop.random_bits(63) + 1
+        self.state = load_state(disk, config.data_dir)
+        """Other classes only read this."""
+
+        if self._files.is_moving(self.state.replacing):
+            self._move_aside()
+        elif has_data(loop, disk, config):
+            self._begin_with_data()
+        else:
             options.force_new_cluster = False
-            if not self._state.is_decided:
+            if not self.state.is_decided:
                 self._begin_empty()
-        elif self._state.removed:
-            self._own.phase = REMOVED
+
+    def _begin_with_data(self) -> None:
+        config, (finding, reason) = self._config, self._quarantine.read()
+        if finding == quarantine.COPY:
+            self._own.phase, self.reason = COPY, self._quarantine.copy_advice(reason)
+        elif self.state.removed:
+            self._begin_without_raft(REMOVED)
             files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
             self.reason = f"it was removed from its cluster; to join again, stop it and move {files} aside"
-        elif self._force_flag and self._state.force_flag_seen:
+            if self.state.replacing:
+                self._begin_damaged(_REVERTED_TO_OLD_ID)
+        elif finding == quarantine.REVERTED:
+            undo = f"deleting {self._quarantine.path} lets it vote again, which can lose acknowledged writes"
+            self._begin_damaged(f"its volume was reverted to an earlier state ({reason}); {undo}")
+        elif self._force_flag and self.state.force_flag_seen:
             self._ignore_force("the previous start had it too; to use it again, start once without it")
+
+    def _begin_without_raft(self, phase: str) -> None:
+        own = self._own
+        own.phase = phase
+        own.peer_urls = sorted(self._options.initial_cluster.get(own.name, []))
+        own.cluster_id, own.member_id, own.history = read_owner(self._disk, self._config.snap_dir)
+
+    def _begin_damaged(self, diagnosis: str) -> None:
+        self._begin_without_raft(DAMAGED)
+        self._options.force_new_cluster = False
+        self.reason = self._diagnosis = diagnosis
 
     def _begin_empty(self) -> None:
         own, listed = self._own, self._options.initial_cluster
         check_initial(own.name, listed, None)
-        if not self._state.member_id:
-            self._save(State(self._random_id(), self._state.cluster_id))
-        own.phase = EMPTY
+        if not self.state.member_id:
+            self._save(State(self._random_id(), self.state.cluster_id))
+        own.phase, own.member_id, own.cluster_id, own.history = EMPTY, 0, 0, ""
         if own.peer_urls != sorted(listed[own.name]):  # not an error, because both may resolve to one address
             text = "--initial-cluster and --initial-advertise-peer-urls differ for this member; using the former"
             self._log.warn(CALLER, text, name=own.name, listed=listed[own.name], advertised=own.peer_urls)
@@ -107,29 +153,46 @@ class Startup(HttpHandler):
         return with_promotion_mark(self._loop.random_bits(64), True)
 
     def _save(self, state: State) -> None:
-        if state != self._state:
+        if state != self.state:
             save_state(self._disk, self._config.data_dir, state)
-            self._state = state
+            self.state = state
 
     # -- The steps of a start
+
+    @property
+    def phase(self) -> str:
+        """The phase that the member reports to its peers."""
+        return self._own.phase
 
     def must_wait(self) -> bool:
         """Return whether the member needs `run` before it can start."""
         return self._own.phase != STARTING or self._options.force_new_cluster
 
     def run(self, dialer: Dialer, then: Callable[[], None]) -> None:
-        """Call `then` once the member may start. For a removed member, that is never."""
+        """Call `then` once the member may start. For a copy, or a member that was removed on purpose, that is never."""
         self._dialer = dialer
         self._then = then
+        self._stopped = False
         self._loop.soon(self._ask)
 
     def stop(self) -> None:
         """Make no more decisions."""
         self._stopped = True
 
+    def damaged(self, error: BaseException) -> bool:
+        """Take the error of a failed start. Return whether it proves damage, so that the member should `run` again."""
+        if damage.is_damage(error):
+            self._begin_damaged(f"its files are damaged ({error})")
+        return damage.is_damage(error)
+
+    def failed(self, error: BaseException) -> None:
+        """Record a running member's fatal error, if it proves a revert. A start could not find that by itself."""
+        if isinstance(error, LostEntriesError) and self._quarantine.read()[0] != quarantine.DIVERGED:
+            self._quarantine.write(quarantine.REVERTED, error.text)
+
     def configure(self) -> None:
         """Put the decided first start, if there is one, into the bootstrap options."""
-        state, options = self._state, self._options
+        state, options = self.state, self._options
         options.new_cluster = state.founding
         if state.is_decided:
             options.assigned = Cluster(self._log, self._config.max_learners)
@@ -140,26 +203,35 @@ class Startup(HttpHandler):
         """Record that the WAL now holds the member's ID. This must precede its first Raft message."""
         cluster = components.cluster
         # Until its own log lists it, a member may know no peer that could tell it of its removal.
-        peers = [] if components.member_id in cluster.members else self._state.members
+        peers = [] if components.member_id in cluster.members else self.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
-        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag)
-        if self._state.member_id or (self._force_flag and not self._state.force_flag_seen):
+        own, old = cluster.member(components.member_id), self.state
+        advertised = sorted(self._options.peer_urls)
+        home = advertised if own is None or sorted(own.peer_urls) == advertised else old.peer_urls
+        state = State(0, cluster.cluster_id, peers, False, self._force_flag, peer_urls=home, outdated=old.outdated)
+        if old.member_id or (self._force_flag and not old.force_flag_seen):
             self._save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
         else:
-            self._save_when_possible(state, first=True)
+            self.remember(**vars(state))
 
-    def _save_when_possible(self, state: State, first: bool = False) -> None:
-        """Store a state that Raft need not wait for. While the disk is full, keep the old file and retry."""
-        if self._closed or self._state.removed:
+    def remember(self, **fields: Any) -> None:
+        """Change fields of the state that Raft need not wait for. While the disk is full, retry storing them."""
+        state = replace(self.state, **fields)
+        if state != self.state:
+            self.state = state
+            self._save_when_possible(first=True)
+
+    def _save_when_possible(self, first: bool = False) -> None:
+        if self._closed or self.state.removed:
             return
         try:
-            self._save(state)
+            save_state(self._disk, self._config.data_dir, self.state)
         except OSError as error:
             if error.errno not in DISK_FULL:
                 raise
             if first:
                 self._log.warn(CALLER, "failed to update member/auto-membership; retrying", error=str(error))
-            self._loop.later(SAVE_RETRY_NS, partial(self._save_when_possible, state))
+            self._loop.later(SAVE_RETRY_NS, self._save_when_possible)
 
     def close(self) -> None:
         """Stop writing to the data directory."""
@@ -167,7 +239,7 @@ class Startup(HttpHandler):
 
     def removed(self) -> None:
         """Record that the cluster has removed this member."""
-        self._save(replace(self._state, removed=True))
+        self._save(replace(self.state, removed=True))
 
     # -- The peer port
 
@@ -179,41 +251,43 @@ class Startup(HttpHandler):
         with suppress(ValueError):
             urls = value_of(request.headers, PEER_URLS).decode().split(",")
             check_urls(urls)
-            self._heard_of(urls)
+            self._contacts.add(urls)
         reply.error(503, "member has not started")
 
     def _answer(self, caller: Report) -> Report:
-        self._heard_of(caller.peer_urls)
+        self._contacts.add(caller.peer_urls)
         return self._report()
 
     def _report(self) -> Report:
-        return replace(self._own, member_id=self._state.member_id, cluster_id=self._state.cluster_id)
-
-    def _heard_of(self, urls: list[str]) -> None:
-        for url in urls:
-            if url in self._contacts or len(self._contacts) < URLS_MAX:
-                self._contacts[url] = self._loop.monotonic_ns()
+        own, state = self._own, self.state
+        member_id = state.replacing or own.member_id if own.phase == DAMAGED else own.member_id or state.member_id
+        return replace(own, member_id=member_id, cluster_id=own.cluster_id or state.cluster_id)
 
     # -- One round
 
     def _ask(self) -> None:
         if self._stopped:
             return
-        if self._own.phase == REMOVED:
-            self._wait(self.reason)
-            return
-        oldest_ns = self._loop.monotonic_ns() - CONTACT_NS
-        self._contacts = {url: heard_ns for url, heard_ns in self._contacts.items() if heard_ns > oldest_ns}
-        urls = set(self._contacts).union(*self._options.initial_cluster.values()) - set(self._own.peer_urls)
-        ask_all(self._loop, self._dialer, urls, self._report(), self._decide)
+        own = self._report()
+        urls = set(self._contacts.urls()).union(*self._options.initial_cluster.values()) - set(own.peer_urls)
+        if own.phase == REMOVED:
+            own.peer_urls = []  # or empty members would count it among their peers
+        ask_all(self._loop, self._dialer, [] if own.phase == COPY else urls, own, self._decide)
 
     def _decide(self, reports: Reports) -> None:
         if self._stopped:
             return
-        self._heard_of([url for each in reports.values() for member in each.members for url in member.peer_urls])
-        listed = self._options.initial_cluster
-        if self._own.phase == EMPTY:
+        self._contacts.add([url for each in reports.values() for member in each.members for url in member.peer_urls])
+        listed, phase = self._options.initial_cluster, self._own.phase
+        if phase == EMPTY:
             self._carry_out(decide_empty(self._report(), listed, reports))
+        elif phase == DAMAGED:
+            self._repair(decide_damaged(self._report(), bool(self.state.replacing), self._obstacle, reports))
+        elif phase == REMOVED and successor(self._report(), reports):
+            self._begin_damaged(_REVERTED_TO_OLD_ID)
+            self._wait(self.reason)
+        elif phase != STARTING:
+            self._wait(self.reason, REMOVED_ROUND_NS)
         elif has_quorum(self._own, listed, reports):
             self._ignore_force("this member's cluster has a quorum")
             self._then()
@@ -239,7 +313,7 @@ class Startup(HttpHandler):
             self._check_archive(decision.reason)
         else:
             if action is not Action.WAIT:
-                member_id = self._random_id() if action is Action.NEW_ID else self._state.member_id
+                member_id = self._random_id() if action is Action.NEW_ID else self.state.member_id
                 self._save(State(member_id, decision.cluster_id))
                 own.archive_checked = self._backups is None  # a running cluster changes the archive
             self._wait(decision.reason)
@@ -253,14 +327,47 @@ class Startup(HttpHandler):
         self._log.info(CALLER, text, cluster_id=hex_id(decision.cluster_id), local_member_id=hex_id(decision.member_id))
         self._then()
 
-    def _wait(self, reason: str) -> None:
+    def _wait(self, reason: str, pause_ns: int = ROUND_NS) -> None:
         self.reason = reason
         now_ns = self._loop.monotonic_ns()
         logged, logged_ns = self._logged
         if now_ns >= logged_ns + (LOG_REPEAT_NS if reason == logged else LOG_MIN_NS):
             self._logged = (reason, now_ns)
             self._log.warn(CALLER, "member is waiting", reason=reason)
-        self._loop.later(ROUND_NS, self._ask)
+        self._loop.later(pause_ns, self._ask)
+
+    # -- Damage
+
+    def _obstacle(self, database_bytes: int) -> str:
+        finding, reason = self._quarantine.read()
+        if finding == quarantine.DIVERGED:
+            return reason
+        try:
+            return self._files.obstacle(self._loop.time_ns(), database_bytes)
+        except OSError as error:
+            return str(error)
+
+    def _repair(self, decision: Decision) -> None:
+        config, reason = self._config, f"{self._diagnosis}; {decision.reason}"
+        self._own.joining = decision.action is Action.ASK
+        if decision.action is Action.MOVE_ASIDE:
+            self._move_aside()
+            self._ask()
+        elif decision.action is Action.ASK:
+            self._save(replace(self.state, cluster_id=decision.cluster_id, replacing=decision.member_id))
+            self._wait(reason)
+        else:
+            self._wait(f"{reason}; {damage.advice(config.data_dir, config.dedicated_wal_dir)}")
+
+    def _move_aside(self) -> None:
+        member_id = self.state.replacing
+        assert member_id, "only an ID that the cluster has removed at this member's request gives up its files"
+        kept = self._files.move_aside(member_id, self._loop.time_ns())
+        text = "moved the damaged files aside; delete them when the cluster is healthy"
+        self._log.warn(CALLER, text, path=kept, member_id=hex_id(member_id))
+        self._save(State(self._random_id(), self.state.cluster_id))
+        self._options.force_new_cluster = False
+        self._begin_empty()
 
     # -- The archive
 
@@ -286,7 +393,7 @@ class Startup(HttpHandler):
             if has_data(self._loop, self._disk, self._config):
                 self._then()
             else:
-                save_state(self._disk, self._config.data_dir, self._state)  # a restore replaces the directory
+                save_state(self._disk, self._config.data_dir, self.state)  # a restore replaces the directory
                 self._own.phase = EMPTY
                 self._archive_failed(f"failed to restore the backup: {error}")
 

@@ -28,6 +28,14 @@ class State:
     """Whether the previous start had --force-new-cluster."""
 
     removed: bool = False
+    replacing: int = 0
+    """The ID that this member has asked the leader to remove, because its files are damaged."""
+
+    peer_urls: list[str] = field(default_factory=list)
+    """The URLs that this member advertised when its entry in the member list was last known to be right."""
+
+    outdated: list[Member] = field(default_factory=list)
+    """The entries of the member list whose URLs must not be dialed, because a majority has moved."""
 
     @property
     def is_decided(self) -> bool:

@@ -115,7 +115,7 @@ class Health:
 
     def _find_reason(self, excluded: set[str], serializable: bool, then: Callback) -> None:
         server = self.server
-        refusal = self._refusal()
+        refusal = self.server.refusals.error
         if not serializable and refusal is not None:
             then(refusal.text)
             return
@@ -182,13 +182,8 @@ class Health:
             response.body = reason.encode() + response.body
         reply(response)
 
-    def _refusal(self) -> RpcError | None:
-        """Return why the member stays out of its cluster, if it does."""
-        raft = self.server.raft
-        return raft.refusal if raft.detached_ns else self.server.history.refusal
-
     def _read(self, serializable: bool, then: Callback) -> None:
-        refusal = self._refusal()
+        refusal = self.server.refusals.error
         if refusal is not None and not serializable:  # the member stays alive, because a restart would not help
             then(refusal.text)
             return

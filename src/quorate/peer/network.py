@@ -106,6 +106,7 @@ class Network(PeerOwner):
         self.snapshots_sent: dict[int, TransferStats] = {}
         self.snapshots_received: dict[int, TransferStats] = {}
         self.flush_sockets: Callable[[], None] | None = None  # writes the queued output of the peer port's connections
+        self.redirects: dict[int, list[str]] = {}  # by member: the URLs to dial instead of its registered ones
         self._pool = ConnectionPool(loop, dialer)
         self._renewals = Renewals(loop, identity.member_id, self.peers, self._post_renewal)
         self._sends: dict[SnapshotSend, None] = {}
@@ -195,7 +196,7 @@ class Network(PeerOwner):
 
     def _add(self, member_id: int, urls: list[str], remote: bool) -> None:
         stats = self.stats.setdefault(member_id, PeerStats())
-        peer = Peer(self, member_id, urls, stats, remote)
+        peer = Peer(self, member_id, self.redirects.get(member_id, urls), stats, remote)
         self.peers[member_id] = peer
         if self._timer is not None:
             peer.start()
@@ -203,7 +204,18 @@ class Network(PeerOwner):
     def update_peer(self, member_id: int, urls: list[str]) -> None:
         peer = self.peers.get(member_id)
         if peer is not None:
-            peer.update(urls)
+            peer.update(self.redirects.get(member_id, urls))
+
+    def redirect(self, redirects: dict[int, list[str]]) -> None:
+        """Replace `redirects`. Connections to an address that is no longer wanted are closed."""
+        if redirects == self.redirects:
+            return
+        self.redirects = redirects
+        for member in self.server.cluster.member_list():
+            peer = self.peers.get(member.id)
+            if peer is not None and sorted(peer.urls) != sorted(redirects.get(member.id, member.peer_urls)):
+                peer.stop()
+                self._add(member.id, member.peer_urls, peer.remote)
 
     def remove_peer(self, member_id: int) -> None:
         peer = self.peers.pop(member_id, None)
@@ -251,7 +263,8 @@ class Network(PeerOwner):
         for message in messages:
             kind = message.type
             peer = peers.get(message.to)
-            if peer is None or (self._foreign and message.to in self._foreign and kind != MSG_HEARTBEAT):
+            barred = kind == MSG_SNAP and self.server.autopilot.bars_snapshot(message.to)
+            if peer is None or barred or (self._foreign and message.to in self._foreign and kind != MSG_HEARTBEAT):
                 if kind == MSG_SNAP:
                     self.server.raft.report_snapshot(message.to, False)
                 continue
@@ -330,6 +343,8 @@ class Network(PeerOwner):
             return "cannot process message to mismatch member"
         if message.type == MSG_SNAP and not database:
             return "cannot process snapshot without its database"
+        if message.type == MSG_SNAP and self.server.autopilot.bars_snapshot(message.frm):
+            return "this member keeps its data, which differs from that of a quorum"
         return "" if self.server.history.admits(message) else OTHER_HISTORY
 
     def received(self, peer_id: int, messages: list[Message]) -> None:

@@ -6,21 +6,23 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Poll(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "term", "ticket", "last_move")
+    __slots__ = ("cluster_id", "member_id", "term", "ticket", "last_move", "verdict")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
     LAST_MOVE_FIELD_NUMBER: _ClassVar[int]
+    VERDICT_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     term: int
     ticket: int
     last_move: LeaderMove
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ...) -> None: ...
+    verdict: Verdict
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ...) -> None: ...
 
 class MemberReport(_message.Message):
-    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move")
+    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +40,11 @@ class MemberReport(_message.Message):
     ERROR_FIELD_NUMBER: _ClassVar[int]
     EFFORT_FIELD_NUMBER: _ClassVar[int]
     LAST_MOVE_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_FIELD_NUMBER: _ClassVar[int]
+    WANTS_COMPARISON_FIELD_NUMBER: _ClassVar[int]
+    COMPARISON_TICKET_FIELD_NUMBER: _ClassVar[int]
+    STANDING_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     enabled: bool
     ticket: int
@@ -55,7 +62,24 @@ class MemberReport(_message.Message):
     error: str
     effort: Effort
     last_move: LeaderMove
-    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ...) -> None: ...
+    revision: int
+    settled: bool
+    wants_comparison: bool
+    comparison_ticket: int
+    standing: str
+    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ...) -> None: ...
+
+class Verdict(_message.Message):
+    __slots__ = ("ticket", "agrees", "outvoted", "dispute")
+    TICKET_FIELD_NUMBER: _ClassVar[int]
+    AGREES_FIELD_NUMBER: _ClassVar[int]
+    OUTVOTED_FIELD_NUMBER: _ClassVar[int]
+    DISPUTE_FIELD_NUMBER: _ClassVar[int]
+    ticket: int
+    agrees: bool
+    outvoted: str
+    dispute: str
+    def __init__(self, ticket: _Optional[int] = ..., agrees: _Optional[bool] = ..., outvoted: _Optional[str] = ..., dispute: _Optional[str] = ...) -> None: ...
 
 class Effort(_message.Message):
     __slots__ = ("started_ns", "now_ns", "cpu_ns", "stalled_ns", "fsyncs", "fsync_ns", "maintenance_ticks", "cpu_quota")

@@ -13,7 +13,7 @@ the storage is not read until the snapshot is durable.
 
 from __future__ import annotations
 
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, LostEntriesError
 from quorate.raft.codec import entry_size
 from quorate.raft.logger import INFO, Logger
 from quorate.raft.storage import TERM_COMPACTED, TERM_UNAVAILABLE, CompactedError, MemoryStorage, limited
@@ -281,10 +281,8 @@ class Log:
         if index <= self.committed:
             return
         if index > self.last_index():
-            raise log_corrupt(
-                f"tocommit({index}) is out of range [lastIndex({self.last_index()})]. "
-                "Was the raft log corrupted, truncated, or lost?"
-            )
+            text = f"tocommit({index}) is out of range [lastIndex({self.last_index()})]. "
+            raise LostEntriesError("raft log", -1, text + "Was the raft log corrupted, truncated, or lost?")
         self.committed = index
 
     def maybe_commit(self, index: int, term: int) -> bool:

@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from quorate.auto_membership.admission import Admission
 from quorate.base.urls import Url
 from quorate.gateway.handler import Gateway
 from quorate.http.collect import Metrics
@@ -70,13 +69,12 @@ class Handlers:
         )
         self._profiles = Profiles(sys.argv, loop.aio.call_soon_threadsafe)
 
-    def for_peers(self, network: Network, disk: Disk) -> HttpHandler:
-        """Return the handler for peer URLs."""
+    def for_peers(self, network: Network, disk: Disk, presence: Callable[[HttpHandler], HttpHandler]) -> HttpHandler:
+        """Return the handler for peer URLs. `presence` adds its route to a handler."""
         server = self._server
         mux = Mux(self._log)
         self._versions.register_peer(mux)
-        others = Admission(server, network.dialer, mux) if self._settings.auto_membership else mux
-        web = PeerWeb(self._loop, network.identity, server, others)
+        web = PeerWeb(self._loop, network.identity, server, presence(mux))
         handler = PeerHandler(self._loop, disk, self._log, network, server.config.snap_dir, web)
         self.metrics.peers = lambda: samples(network, handler, server.cluster)
         return handler

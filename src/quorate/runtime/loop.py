@@ -63,6 +63,7 @@ class UvLoop(Loop):
         self.aio: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self.log = log if log is not None else NullLog()
         self.exit_hook = exit_hook
+        self.on_fatal: Callable[[BaseException], None] | None = None  # may record a fatal error for the next start
         self.steps = Steps()
         self._random = random.SystemRandom()
         self._soon: list[Callable[[], None]] = []
@@ -270,6 +271,8 @@ class UvLoop(Loop):
         try:
             self.log_fatal_error(error)
             self.log.flush()
+            if self.on_fatal is not None:
+                self.on_fatal(error)
         finally:
             self.exit_hook(1 if isinstance(error, OSError) else 2)
 

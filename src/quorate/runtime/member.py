@@ -9,7 +9,7 @@ As in etcd, clients can connect before the member is ready, but get no response 
 that restarts and finds no leader (api.no_quorum). To embed a member, give `Member` its own loop, or use `MemberThread`
 (runtime.embedded).
 
-With --auto-membership, an empty or removed member waits after it has bound its ports (auto_membership.startup).
+With --auto-membership, an empty, damaged or removed member waits after it has bound its ports (`Startup`).
 
 A storage failure or corrupt state stops the member immediately, through `MemberLoop.fatal`.
 """
@@ -25,6 +25,7 @@ from typing import Final
 from quorate.api.callstats import CallStats
 from quorate.api.no_quorum import NoQuorumMode
 from quorate.api.services import Services
+from quorate.auto_membership.presence import Gate, Presence
 from quorate.auto_membership.startup import Startup
 from quorate.base.histogram import RPC_SECONDS, Histogram
 from quorate.base.start_error import StartError
@@ -54,6 +55,7 @@ from quorate.runtime.tracing import Tracing, start_tracing
 from quorate.runtime.usage import PAUSES
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
+from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import Router
 
@@ -120,6 +122,7 @@ class Member:
             if self.settings.auto_membership:
                 self._start_automatically(options)
             else:
+                Quarantine(self._disk, self.settings.server.snap_dir).refuse_copy()
                 self._start_server(options)
             failed.pop_all()
 
@@ -131,9 +134,18 @@ class Member:
             self._open.callback(archive.close)
         startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
         self._open.callback(startup.close)
-        if not startup.must_wait():
-            self._start_server(options)
-            return
+        self.loop.on_fatal = startup.failed
+        self._start_when_allowed(startup, options, startup.must_wait())
+
+    def _start_when_allowed(self, startup: Startup, options: BootstrapOptions, must_wait: bool) -> None:
+        if not must_wait:
+            try:
+                self._start_server(options)
+            except CorruptError as error:
+                if self.server is not None or not startup.damaged(error):
+                    raise
+            else:
+                return
         self._probes.answer(lambda: startup.reason)
         answers = Waiting(lambda: startup.reason)
         waiting = self._open.enter_context(ExitStack())
@@ -143,7 +155,7 @@ class Member:
         def start() -> None:
             waiting.close()
             try:
-                self._start_server(options)
+                self._start_when_allowed(startup, options, must_wait=False)
             except (StartError, CorruptError, OSError) as error:
                 self.loop.fatal(error)
 
@@ -154,14 +166,15 @@ class Member:
         with ExitStack() as failed:
             audit = open_audit_log(self.settings, self.loop, self.log)
             if audit is not None:
-                self._open.callback(audit.close)
+                failed.callback(audit.close)
             if self._startup is not None:
                 self._startup.configure()
             components = boot(self.settings, self.loop, self._disk, self.log, self._security, options)
             failed.callback(components.close)
             if self._startup is not None:
                 self._startup.started(components)
-            network = self._connect_peers(components)
+            gate = Gate(self._dialer)
+            network = self._connect_peers(components, gate)
             server = Server(components)
             failed.pop_all()
         self.server = server
@@ -174,6 +187,7 @@ class Member:
         files = self._open.enter_context(closing(FileMetrics(self.settings, self.loop)))
         handlers.metrics.files = lambda: files.samples
         if audit is not None:
+            self._open.callback(audit.close)
             audit.attach(components, server)
             handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)
         if self.settings.backup_url:
@@ -184,7 +198,8 @@ class Member:
         self._time_calls()
         network.start(server)
         server.start()
-        self.listeners.serve_peers(handlers.for_peers(network, self._disk))
+        presence = partial(Presence, server, components, gate, options, self._startup)
+        self.listeners.serve_peers(handlers.for_peers(network, self._disk, presence))
         self.listeners.serve_metrics(handlers.for_metrics())
         text = "now serving peer/client/metrics"
         self.log.info(_EMBED, text, local_member_id=hex_id(server.member_id), **self.settings.shown_urls())
@@ -206,8 +221,8 @@ class Member:
             self._open.callback(self._tracing.close)
             self.log.debug("embed/config_tracing.go", "distributed tracing enabled", **vars(wanted))
 
-    def _connect_peers(self, components: ServerComponents) -> Network:
-        """Return the peer network. It starts connecting when the server starts."""
+    def _connect_peers(self, components: ServerComponents, gate: Gate) -> Network:
+        """Return the peer network. It starts connecting when the server has started, and the gate is open."""
         config = components.config
         identity = Identity(
             components.member_id,
@@ -216,7 +231,7 @@ class Member:
             config.peer_read_timeout_ns,
             config.peer_write_timeout_ns,
         )
-        network = Network(self.loop, self.log, self._dialer, identity)
+        network = Network(self.loop, self.log, gate, identity)
         self._open.callback(network.stop)
         network.flush_sockets = self.listeners.flush_peers
         components.transport = network

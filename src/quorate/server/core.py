@@ -59,6 +59,7 @@ from quorate.server.read.responses import Responses
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.entry import RequestIds
+from quorate.server.shared.refusals import FILES_GONE
 
 ADVANCE_POLL_NS: Final = 50_000_000
 DRAIN_NS: Final = 5_000_000_000
@@ -88,6 +89,7 @@ class Server(RaftEvents):
         self._transport = components.transport
         self.stats = components.stats
         self.budgets = components.budgets
+        self.refusals = components.refusals
 
         self.tokens = _make_tokens(components)
         self.passwords = Passwords(components.loop, config.bcrypt_cost)
@@ -291,6 +293,7 @@ class Server(RaftEvents):
             return
         self.log.error(_CALLER, "the member's files are gone", path=path, advice=errors.FILES_GONE.text)
         self.raft.detach()
+        self.refusals.set(FILES_GONE, errors.FILES_GONE)
         self._fail_all(errors.FILES_GONE)
 
     def _maybe_stop(self) -> None:
@@ -376,6 +379,7 @@ class Server(RaftEvents):
     def restored(self) -> None:
         self._notes.pause()
         self.members.restored()
+        self.autopilot.agent.standing.restored()
 
 
 def _make_tokens(components: ServerComponents) -> Tokens:

@@ -14,8 +14,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import count, islice
 
-from quorate.sim.disk_loss.plan import FAULTS, LossPlan
+from quorate.sim.disk_loss.plan import FAULTS, VOLUME_FAULTS, LossPlan
 from quorate.sim.disk_loss.run import LossRun
+from quorate.sim.disk_loss.volume_run import make_run
 from quorate.sim.plan import NEMESES, Plan
 from quorate.sim.run import Run, describe
 
@@ -79,7 +80,7 @@ class Runner:
 
     def __call__(self, seed: int) -> Outcome:
         plan = self.plan(seed)
-        world = LossRun(plan) if isinstance(plan, LossPlan) else Run(plan)
+        world = make_run(plan) if isinstance(plan, LossPlan) else Run(plan)
         faults = world.injected if isinstance(world, LossRun) else world.nemesis.counts
         try:
             world.run()
@@ -133,7 +134,8 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument(
         "--faults",
         default="",
-        help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}; for disk-loss: {', '.join(FAULTS)}",
+        help=f"inject only these faults (comma-separated): {', '.join(NEMESES)}; for disk-loss: {', '.join(FAULTS)}"
+        f"; or, for its bad volumes: {', '.join(VOLUME_FAULTS)}",
     )
     parser.add_argument(
         "--without",

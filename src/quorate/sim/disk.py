@@ -413,6 +413,9 @@ class SimDisk(Disk):
             return None
         return folder.names.get(name)
 
+    def is_directory(self, path: str) -> bool:
+        return isinstance(self.node(path), _Dir)
+
     def has_name(self, node: object) -> bool:
         """Return whether any path leads to a file."""
         return any(file is node for file in _files(self._root))

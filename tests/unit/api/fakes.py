@@ -34,6 +34,7 @@ from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.lease_lists import LeaseView, key_fields
+from quorate.server.shared.refusals import Refusals
 from quorate.server.shared.stats import ServerStats
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
@@ -242,7 +243,8 @@ class FakeServer(Server):
         self.contact = SimpleNamespace(
             on_leaderless=[], has_leader=lambda: self.lead != 0, expects_leader=lambda: False
         )
-        self.history = SimpleNamespace(refusal=None, on_refusal=[])
+        self.history = SimpleNamespace(refusal=None)
+        self.refusals = Refusals()
         self.headers = Headers(99, 7)
         self.headers.set_term(2)
         self.tokens = SimpleTokens(self.loop, 300_000_000_000)

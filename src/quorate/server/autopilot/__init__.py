@@ -1,4 +1,4 @@
-"""`etcd --autopilot`: the leader defragments, compacts, disarms NOSPACE, promotes learners, and hands over if slow.
+"""`etcd --autopilot`: the leader maintains the databases, compares them, promotes learners, and hands over if slow.
 
 See docs/concepts/autopilot.md.
 
@@ -14,5 +14,9 @@ Reading order:
     space       the quota warnings, and compaction
     alarms      disarms NOSPACE
     leadership  moves leadership when `fitness` says so
-    driver      runs the rounds, and promotes learners
+    comparison  decides whether members have the same keys, as a pure state machine
+    standing    every member's side: asks for comparisons, and stops serving if its data is in doubt
+    comparer    the leader's side: gathers hashes, and gives the verdicts
+    promotion   promotes learners
+    driver      runs the rounds
 """

@@ -21,6 +21,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.fitness import MoveLimit
 from quorate.server.autopilot.meter import Meter
+from quorate.server.autopilot.standing import Standing
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.components import ServerComponents
 
@@ -32,6 +33,7 @@ class Agent:
         self.defragmenting = False  # on a leader's command
         self.meter = Meter(components)
         self.moves = MoveLimit()
+        self.standing = Standing(components)
         self._components = components
         self._applier = applier
         self._quota = quota
@@ -55,6 +57,8 @@ class Agent:
         if not poll.term == components.node.raft.term == self._applier.applied_term:
             return None
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
+        if poll.HasField("verdict"):
+            self.standing.accept(poll.verdict)
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._ticket, self._ticket_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
@@ -108,8 +112,13 @@ class Agent:
             defragmenting=components.backend.defragmenting,
             finished_ticket=self._finished_ticket,
             error=self._error,
-            effort=self.meter.effort() if components.config.autopilot else None,
+            effort=self.meter.effort() if components.config.autopilot and not self.standing.kind else None,
             last_move=self.moves.latest(components.loop.monotonic_ns()),
+            revision=components.store.current_rev,
+            settled=not self._applier.behind() and not self._applier.unfinished(),
+            wants_comparison=self.standing.wants_comparison(),
+            comparison_ticket=self.standing.ticket,
+            standing=self.standing.kind,
         )
 
     def compacting(self) -> bool:

@@ -6,35 +6,35 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from quorate import errors
-from quorate.base.promotion_mark import wants_promotion
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
-from quorate.proto.autopilot_pb2 import AutopilotAction
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.alarms import Disarmer
+from quorate.server.autopilot.comparer import Comparer
 from quorate.server.autopilot.defrag import RollingDefrag
 from quorate.server.autopilot.journal import NOT_ENABLED, Journal
 from quorate.server.autopilot.leadership import Leadership
 from quorate.server.autopilot.poll import Poller, Round
+from quorate.server.autopilot.promotion import Promotion
 from quorate.server.autopilot.space import Space
 from quorate.server.cluster.members import Members
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.transfer import Transfers
+from quorate.server.history.quarantine import DIVERGED
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.alarm import CORRUPT
 from quorate.server.shared.components import ServerComponents
 
 POLL_NS: Final = 1 * SECOND
+LEARNER_POLL_NS: Final = 250 * MILLISECOND
 BUSY_POLL_NS: Final = 100 * MILLISECOND  # while an action is in progress, or the database grows quickly
 LAG_NS: Final = 1 * SECOND  # a healthy member has applied what was committed this long ago
 GROWTH_NS: Final = 2 * SECOND  # the growth rate is averaged over about this time
 IDLE_NS: Final = 1 * SECOND  # after this long without a write, the average no longer counts
-PROMOTE_RETRY_NS: Final = 5 * SECOND
 
 
 class Delayed:
@@ -52,7 +52,7 @@ class Delayed:
 
 
 class Autopilot:
-    """One member's autopilot. Without --autopilot, only `agent` does anything."""
+    """One member's autopilot. Without --autopilot, it only responds to polls, unless `admits_members` is set."""
 
     def __init__(
         self,
@@ -65,13 +65,16 @@ class Autopilot:
         transfers: Transfers,
     ) -> None:
         self.enabled = components.config.autopilot
+        self.admits_members = False  # set by automatic membership, which needs comparisons and promotions
         self.journal = Journal(components)
+        self.comparer = Comparer(components, self.journal)
         self.agent = Agent(components, applier, quota)
         self._components = components
         self._raft = raft
-        self._members = members
+        self._transfers = transfers
+        self._promotion = Promotion(components, members, self.comparer, self.journal)
         self._leadership = Leadership(components, self.agent, transfers, self.journal)
-        self._poller = Poller(components, self.agent, self._act, self._leadership.responded)
+        self._poller = Poller(components, self.agent, self._act, self._leadership.responded, self.comparer.verdict)
         self._defrag = RollingDefrag(components, self.journal)
         self._space = Space(components, proposer, self.journal)
         self._disarmer = Disarmer(components, proposer, self.journal)
@@ -83,8 +86,7 @@ class Autopilot:
         self._sized_ns = components.loop.monotonic_ns()
         self._term = 0  # in which this member polls; 0 if it does not lead
         self._poll_ns = 0  # when the next round is due
-        self._promoting = False
-        self._promote_ns = 0  # no promotion is tried before this time
+        members.is_disputed = lambda member_id: bool(self.comparer.dispute(member_id))
 
     # -- Alarms that must be gone before a client's next write
 
@@ -108,31 +110,46 @@ class Autopilot:
     # -- Rounds
 
     def tick(self) -> None:
-        if not self.enabled:
+        if not self.enabled and not self.admits_members:
             return
         now_ns = self._components.loop.monotonic_ns()
-        self._old_rev.note(now_ns, self._components.store.current_rev)
-        self._recent_rev.note(now_ns, self._components.store.current_rev)
         self._old_commit.note(now_ns, self._raft.committed_index)
-        self._measure_growth(now_ns)
-        self.agent.pace_compaction()
-        self.agent.meter.tick()
+        if self.enabled:
+            self._tick_member(now_ns)
         term = self._leading_term()
         if term != self._term:
             self._term, self._poll_ns = term, now_ns
             self._poller.round = None
             self._defrag.reset()
             self._space.reset()
+            self.comparer.reset()
             self._leadership.reset(term)
             self.journal.end_round()
         current = self._poller.round
         if current is not None:
             if now_ns - current.started_ns >= self._components.config.election_ns // 2:
                 self._poller.end()
-        elif term and now_ns >= self._poll_ns:
+        elif term and now_ns >= self._poll_ns and self._needs_rounds():
             self._poller.begin(term, {}, self._wanted_index())
-        if term:
+        if term and self.enabled:
             self._leadership.tick(self._wanted_index())
+
+    def _tick_member(self, now_ns: int) -> None:
+        self._old_rev.note(now_ns, self._components.store.current_rev)
+        self._recent_rev.note(now_ns, self._components.store.current_rev)
+        self._measure_growth(now_ns)
+        self.agent.pace_compaction()
+        self.agent.meter.tick()
+        self.agent.standing.tick(self._raft.leader != 0)
+        if self.agent.standing.kind == DIVERGED:
+            self._transfers.hand_over()
+
+    def _needs_rounds(self) -> bool:
+        return self.enabled or self.comparer.requested or self.comparer.busy() or bool(self._promotion.learners())
+
+    def bars_snapshot(self, member_id: int) -> bool:
+        """Return whether no snapshot may go to or come from a member, because one of the two has diverged."""
+        return self.agent.standing.kind == DIVERGED or self.comparer.has_diverged(member_id)
 
     def _wanted_index(self) -> int:
         """Return the index that a member has reached if it keeps up with the Raft log."""
@@ -155,29 +172,37 @@ class Autopilot:
         """Act on a round that has ended."""
         if current.term != self._leading_term():
             return
+        healthy = self._healthy(current)
+        wrong_quota = self._space.check_quotas(current)
+        learners = [each.id for each in self._promotion.learners() if each.id not in wrong_quota]
+        self.comparer.after_round(current, healthy, learners)
+        self._promotion.after_round(current, [each for each in healthy if each in learners])
+        pause_ns = BUSY_POLL_NS if self.comparer.busy() else LEARNER_POLL_NS if learners else POLL_NS
+        self._poll_ns = current.started_ns + pause_ns
+        tickets = self._maintain(current, healthy, wrong_quota) if self.enabled else {}
+        self.journal.end_round()
+        if tickets:
+            self._poller.begin(current.term, tickets, self._wanted_index())
+
+    def _maintain(self, current: Round, healthy: list[int], wrong_quota: list[int]) -> dict[int, int]:
+        """Disarm and compact as needed. Return the tickets of the members that should defragment."""
         idle = self._recent_rev.value == self._components.store.current_rev
         # While NOSPACE is raised, the data cannot grow.
         growth = 0.0 if current.alarms or idle else self._growth
-        healthy = self._healthy(current)
         members = [each.id for each in self._components.cluster.member_list()]
         unhealthy = [each for each in members if each not in healthy]
         unhealthy += [member_id for _, member_id in self._components.alarms.list(CORRUPT)]
         self._defrag.follow(current)
         self._disarmer.after_round(current)
-        wrong_quota = self._space.check_quotas(current)
-        self._promote([each for each in healthy if each not in wrong_quota])
         self._warn_not_enabled(current)
         self._space.warn(current)
         due = self._defrag.due(current, growth, unhealthy)
         defragmenting = bool(due) or any(each.defragmenting for each in current.reports.values())
         compacting = self._space.compact(current, growth, self._old_rev.value, defragmenting, wrong_quota)
-        tickets = {} if compacting else self._defrag.choose(current, growth, due)
-        self.journal.end_round()
         growing = any(policy.fills_within(each, growth, policy.GROWING_S) for each in current.reports.values())
-        busy = compacting or defragmenting or growing
-        self._poll_ns = current.started_ns + (BUSY_POLL_NS if busy else POLL_NS)
-        if tickets:
-            self._poller.begin(current.term, tickets, self._wanted_index())
+        if compacting or defragmenting or growing:
+            self._poll_ns = current.started_ns + BUSY_POLL_NS
+        return {} if compacting else self._defrag.choose(current, growth, due)
 
     def _healthy(self, current: Round) -> list[int]:
         """Return the members that have responded and keep up with the Raft log."""
@@ -193,25 +218,3 @@ class Autopilot:
                 "automatically. Run `quorate maintain` regularly."
             )
             self.journal.warn(NOT_ENABLED, member_id, text)
-
-    # -- Learners
-
-    def _promote(self, healthy: list[int]) -> None:
-        """Promote a learner that was added for promotion, has published its name and has caught up."""
-        if self._promoting or self._components.loop.monotonic_ns() < self._promote_ns:
-            return
-        for member in self._components.cluster.member_list():
-            if member.is_learner and wants_promotion(member.id) and member.name and member.id in healthy:
-                self._promoting = True
-                action = self.journal.begin("promote", "caught-up", member.id, f"learner {member.name}")
-                self._members.promote(member.id, partial(self._promoted, action))
-                return
-
-    def _promoted(self, action: AutopilotAction, error: RpcError | None) -> None:
-        self._promoting = False
-        if error is errors.MEMBER_NOT_LEARNER:
-            self.journal.end(action, "done", "a client promoted it first")
-            return
-        if error is not None:
-            self._promote_ns = self._components.loop.monotonic_ns() + PROMOTE_RETRY_NS
-        self.journal.proposed(action, error)

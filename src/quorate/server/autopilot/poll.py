@@ -12,7 +12,7 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
+from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll, Verdict
 from quorate.server.autopilot.agent import Agent
 from quorate.server.shared.alarm import NOSPACE
 from quorate.server.shared.components import ServerComponents
@@ -41,7 +41,8 @@ class Round:
 class Poller:
     """Runs one round at a time, and passes it to `then` when it ends.
 
-    `on_response` gets the outcome of each poll of another member, even after the round has ended.
+    `on_response` gets the outcome of each poll of another member, even after the round has ended. `verdict`
+    returns the verdict for a member's poll.
     """
 
     def __init__(
@@ -50,12 +51,14 @@ class Poller:
         agent: Agent,
         then: Callable[[Round], None],
         on_response: Callable[[Round, int, MemberReport | None], None],
+        verdict: Callable[[int], Verdict],
     ) -> None:
         self.round: Round | None = None  # in progress
         self._components = components
         self._agent = agent
         self._then = then
         self._on_response = on_response
+        self._verdict = verdict
         self._in_flight: set[int] = set()
 
     def begin(self, term: int, tickets: dict[int, int], old_commit: int) -> None:
@@ -72,6 +75,7 @@ class Poller:
                 term=term,
                 ticket=tickets.get(member_id, 0),
                 last_move=self._agent.moves.latest(now_ns),
+                verdict=self._verdict(member_id),
             )
             if member_id == components.member_id:
                 self._note(current, member_id, self._agent.respond(poll))

@@ -176,7 +176,7 @@ class Bootstrap:
         _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
         release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
-        warn_of_stale_peer_urls(cluster.members.get(cluster.local_id), self.options.peer_urls, self.log)
+        warn_of_stale_peer_urls(cluster, self.options.peer_urls, self.options.initial_cluster, self.log)
         components = self._components(cluster)
         if known and config.initial_corrupt_check:
             check_history(components.store, cluster, self.probe, config.request_timeout_ns, self.log)

@@ -6,7 +6,8 @@ from typing import Final
 
 from quorate.base.start_error import StartError
 from quorate.interfaces import Log
-from quorate.membership.member import Member, format_initial_cluster, hex_id
+from quorate.membership.cluster import Cluster
+from quorate.membership.member import format_initial_cluster, hex_id
 from quorate.server.boot.url_compare import Resolve, difference, no_address
 
 _DEFAULT_PEER_URLS: Final = ["http://localhost:2380"]
@@ -51,17 +52,31 @@ def check_advertised(name: str, urls: list[str], advertised: list[str], resolve:
     raise StartError(f"--initial-advertise-peer-urls has {missing} but missing from --initial-cluster={given}")
 
 
-def warn_of_stale_peer_urls(own: Member | None, advertised: list[str], log: Log) -> None:
+def parking_url(member_id: int, like: str) -> str:
+    """Return a peer URL that leads nowhere. Two members cannot have one URL, so a swap needs it for a moment."""
+    return f"{like.partition('://')[0]}://{hex_id(member_id)}.invalid:2380"
+
+
+def warn_of_stale_peer_urls(cluster: Cluster, advertised: list[str], listed: dict[str, list[str]], log: Log) -> None:
     """Log a warning if the member list has other peer URLs for this member than it advertises.
 
     A restart may omit the flag, so its default is ignored. Hosts are not resolved, because that could delay the start.
     """
+    own = cluster.member(cluster.local_id)
     if own is None or advertised in ([], _DEFAULT_PEER_URLS) or not difference(own.peer_urls, advertised, no_address):
         return
-    command = f"etcdctl member update {hex_id(own.id)} --peer-urls={','.join(advertised)}"
+    updates = [(own.id, advertised)]
+    for other in cluster.member_list():
+        if other is not own and not set(other.peer_urls).isdisjoint(advertised):
+            urls = listed.get(other.name, advertised)
+            moved_to = urls if set(urls).isdisjoint(advertised) else own.peer_urls
+            updates = [(other.id, [parking_url(other.id, advertised[0])]), *updates, (other.id, moved_to)]
+    commands = ", then ".join(f"`etcdctl member update {each:x} --peer-urls={','.join(to)}`" for each, to in updates)
     fields: dict[str, object] = {
         "registered-peer-urls": own.peer_urls,
         "initial-advertise-peer-urls": advertised,
-        "advice": f"Other members connect to the registered URLs. If this member has moved, run `{command}`",
+        "advice": f"Other members connect to the registered URLs. If this member has moved, run {commands}. "
+        "Without a quorum, start all members with --auto-membership and their new URLs in --initial-cluster, "
+        "or see `quorate recover --help`",
     }
     log.warn("etcdserver/bootstrap.go", "the registered peer URLs differ from --initial-advertise-peer-urls", **fields)

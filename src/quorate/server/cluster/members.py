@@ -83,6 +83,7 @@ class Members:
         self.published = False
         """Whether this member's attributes have been applied, so that it is ready for clients."""
 
+        self.is_disputed: Callable[[int], bool] | None = None  # whether a learner's data is in doubt; set by autopilot
         self._out_since_ns = 0  # when this member first learned of its removal
         self._on_published: Callable[[], None] | None = None
         applier.membership.on_conf_change = self._changed
@@ -222,6 +223,8 @@ class Members:
             return errors.MEMBER_NOT_LEARNER
         own = progress.get(self._cluster.local_id)  # None if this leader has just been removed
         if own is None or progress[member_id].match < READY_PERCENT * own.match:
+            return errors.LEARNER_NOT_READY
+        if self.is_disputed is not None and self.is_disputed(member_id):
             return errors.LEARNER_NOT_READY
         if self._config.strict_reconfig_check and not self._cluster.ready_to_promote():
             return errors.MEMBER_NOT_ENOUGH_STARTED

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import LostEntriesError
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.server.consensus.periods import Periods
 from quorate.server.shared.components import ServerComponents
@@ -47,7 +47,7 @@ class DurableLog:
                 f"the Raft log ends at index {last}, but the database has applied entries up to {seen}; "
                 "replace this member"
             )
-            raise CorruptError("raft log", -1, text)
+            raise LostEntriesError("raft log", -1, text)
 
     def save(self, state: HardState | None, entries: list[Entry]) -> None:
         """Add new state and entries in memory. The next `sync` writes them and makes them durable."""

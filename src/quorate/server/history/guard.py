@@ -31,6 +31,7 @@ from quorate.server.history.evidence import (
 )
 from quorate.server.history.id_file import IdFile
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.refusals import OTHER_HISTORY
 
 LEADING_ELECTIONS: Final = 4  # a leader without quorum steps down within two election timeouts
 LOG_AGAIN_ELECTIONS: Final = 60
@@ -57,7 +58,6 @@ class HistoryGuard:
         self.refusal: RpcError | None = None  # the response to all calls, while this member does not serve
         self.snapshot_id = ""  # of the sender of the latest snapshot
         self.on_id: Callable[[], None] | None = None  # called when `id` has changed
-        self.on_refusal: list[Callable[[], None]] = []  # called when this member stops serving
         self._waiting: list[Callable[[], None]] | None = None  # for the latest write of the file, while it runs
         self._peer_ids: dict[int, str] = {}
         self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
@@ -215,15 +215,15 @@ class HistoryGuard:
         if not self.foreign or not self._is_left_out():
             if self.refusal is not None:
                 self._log.info(_CALLER, "serving again; peers of another history no longer prevent a quorum")
-            self.refusal = None
+                self.refusal = None
+                components.refusals.set(OTHER_HISTORY, None)
             self._refusing_ticks = 0
             return
         if self._refusing_ticks % (LOG_AGAIN_ELECTIONS * components.config.election_ticks) == 0:
             reason = self._explanation()
             self.refusal = RpcError(UNAVAILABLE, WAITING + reason)
             self._log.error(_CALLER, "not serving, because the cluster has another history", reason=reason)
-            for call in self.on_refusal:
-                call()
+            components.refusals.set(OTHER_HISTORY, self.refusal)
         self._refusing_ticks += 1
 
     def _is_left_out(self) -> bool:

@@ -16,6 +16,8 @@ from quorate.mvcc.watch.watcher import FROM_KEY
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.raft.types import NO_LIMIT
 from quorate.server.core import Server
+from quorate.server.history.quarantine import DIVERGED
+from quorate.sim.disk_loss.files import value_of
 from quorate.sim.environment import Violation
 
 
@@ -24,7 +26,8 @@ class Volume:
     """One disk, from its creation until it is emptied."""
 
     name: str
-    lost: bool = False
+    lost: bool = False  # or damaged or reverted, so that its member may be removed
+    diverged: bool = False  # its member has stopped serving after a comparison
     member_id: int = 0  # 0 until a server has run on it
     cluster_id: int = 0
     restored: bool = False
@@ -51,6 +54,16 @@ def keys_of(server: Server) -> list[bytes]:
     return [kv.key for kv in sorted(found, key=lambda kv: kv.create_revision)]
 
 
+def values_of(server: Server) -> dict[bytes, bytes]:
+    """Return a member's values, by key."""
+    return {kv.key: kv.value for kv in map(KeyValue.FromString, server.store.range(b"\0", FROM_KEY, 0, 0, False).kvs)}
+
+
+def has_flipped_value(server: Server) -> bool:
+    """Return whether a member has a value that was never written."""
+    return any(value != value_of(key) for key, value in values_of(server).items())
+
+
 class Ledger:
     """Observes all members. Its methods raise Violation. `reach` counts a situation."""
 
@@ -59,9 +72,13 @@ class Ledger:
         self.dismissed: set[int] = set()  # the member IDs that the operator has asked to remove
         self.diverged = False  # some members with one cluster ID have had contradicting Raft logs
         self.volumes: dict[int, Volume] = {}  # the first disk of each member ID
+        self.removed: set[int] = set()  # the member IDs whose removal some member has applied
+        self.flipped: list[Volume] = []  # the disks on which a value was changed
+        self.may_fork = not auto  # a member may vote without entries that were acknowledged under its ID
         self._auto = auto
         self._reach = reach
         self._entries: dict[int, dict[int, tuple[int, bytes]]] = {}  # committed terms and data, by cluster and index
+        self._evidence: list[Volume] = []  # the disks that have stopped serving with a flipped value
         self._first_keys: dict[bytes, bytes] = {}  # the history of each key
 
     def started(self, volume: Volume, server: Server) -> None:
@@ -83,6 +100,7 @@ class Ledger:
 
     def look(self, volume: Volume, server: Server) -> None:
         """Check a member after one of its events."""
+        self.removed |= server.cluster.removed
         if server.raft.committed_index != volume.committed:
             self._check_entries(volume, server)
         if server.raft.leading and server.raft.term != volume.leading_term:
@@ -91,6 +109,18 @@ class Ledger:
             self._check_keys(volume, server)
         if server.history.foreign and not self.diverged:
             raise Violation(f"{volume.name} refuses a healthy member: {server.history.foreign}")
+        if volume.diverged != (server.autopilot.agent.standing.kind == DIVERGED):
+            self._check_standing(volume, server)
+
+    def _check_standing(self, volume: Volume, server: Server) -> None:
+        volume.diverged = not volume.diverged
+        flipped = has_flipped_value(server)
+        if volume.diverged:
+            self._reach("members that stopped serving" + ("" if flipped else " without a flipped value"))
+        if volume.diverged and not self.flipped and not self.diverged:
+            raise Violation(f"the healthy member {volume.name} stopped serving")
+        if volume.diverged and flipped:
+            self._evidence.append(volume)
 
     def _check_entries(self, volume: Volume, server: Server) -> None:
         log, known = server.node.raft.log, self._entries.setdefault(server.cluster_id, {})
@@ -111,7 +141,7 @@ class Ledger:
                 self._diverge(f"{volume.name} leads without the committed entry {index}")
 
     def _diverge(self, text: str) -> None:
-        if self._auto:
+        if not self.may_fork:
             raise Violation(text)
         if not self.diverged:
             self._reach("runs with diverged logs")
@@ -130,3 +160,5 @@ class Ledger:
                 raise Violation(f"the data of {volume.name} was overwritten by another history")
             self._reach("overwrites by a fork of the same history")
         volume.keys = keys
+        if volume in self._evidence and volume.diverged and not has_flipped_value(server):
+            raise Violation(f"the data of the diverged member {volume.name} was overwritten")

@@ -1,14 +1,16 @@
-"""A member's process, assembled as in `runtime.member`, on a machine whose disk can be emptied."""
+"""A member's process, assembled as in `runtime.member`, on a machine whose disk can be replaced."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from quorate.auto_membership.admission import Admission
+from quorate.auto_membership.presence import Gate, Presence
+from quorate.auto_membership.report import COPY, DAMAGED
 from quorate.auto_membership.startup import Startup
 from quorate.auto_membership.state import load_state
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
+from quorate.errors import CorruptError, LostEntriesError
 from quorate.peer.exchange import Dialled
 from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
@@ -17,10 +19,12 @@ from quorate.peer.web import PeerWeb
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.join import Answer
 from quorate.server.core import Server
+from quorate.server.history.quarantine import CopyError
 from quorate.server.shared.components import ServerComponents
 from quorate.sim.boot import RemoteMembers, SimBootstrap
+from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.archive import Archive
-from quorate.sim.disk_loss.ledger import Volume
+from quorate.sim.disk_loss.ledger import Volume, has_flipped_value
 from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
 from quorate.sim.node import ChargedDisk, Node
@@ -59,7 +63,10 @@ class _Probe(RemoteMembers):
 class Machine(Node):
     """A name and a peer URL, across restarts and disks."""
 
-    def __init__(self, site: Site, name: str) -> None:
+    def __init__(
+        self, site: Site, name: str, member_name: str = "", listed: dict[str, list[str]] | None = None
+    ) -> None:
+        """A machine for a copy has the `member_name` of its original, and an --initial-cluster of its own."""
         super().__init__(site, name, "", self._begin, self._observe)
         self.site = site
         self.force_flag = False
@@ -71,19 +78,29 @@ class Machine(Node):
         self.startup: Startup | None = None
         self._archive: Archive | None = None
         self._handler: HttpHandler
-        self._config = site.plan.server_config(name)
+        self._config = site.plan.server_config(member_name or name)
         self._config.max_learners = 1
         self._disks = 0
         self._new_disk()
         site.nodes[name] = self
-        site.initial[name] = [self.url]
+        self._listed = site.initial if listed is None else dict(listed)
+        self._listed.setdefault(self._config.name, [self.url])
 
-    def _new_disk(self) -> None:
+    def _new_volume(self) -> None:
         self._disks += 1
         self.volume = self.site.volumes[self.name] = Volume(f"{self.name} (disk {self._disks})")
+        self.left = False  # the member has recorded its removal
+        self._original: Volume | None = None  # of which this disk is a copy
+        self._damaged_data: list[bytes] = []  # the files that a damaged member must keep
+
+    def _new_disk(self) -> None:
+        self._new_volume()
         self.disk = ChargedDisk(self.site.stream(self.volume.name))
         self.disk.sync_ns = self.site.plan.sync_ns
-        self.left = False  # the member has recorded its removal
+
+    @property
+    def is_copy(self) -> bool:
+        return self._original is not None
 
     def empty(self) -> None:
         """Cut the power and replace the disk."""
@@ -91,6 +108,30 @@ class Machine(Node):
         self.site.say(f"{self.volume.name} is emptied")
         self.volume.lost = True
         self._new_disk()
+
+    def revert(self, volume: Volume, image: files.Image) -> None:
+        """Replace the disk with a snapshot of `volume`."""
+        self.empty()
+        files.install(self.disk, image)
+        self.volume = self.site.volumes[self.name] = volume
+        volume.lost, volume.diverged, volume.keys = True, False, []
+
+    def become_copy_of(self, other: Machine) -> None:
+        """Replace the disk with a copy of another machine's."""
+        self.empty()
+        files.install(self.disk, files.image_of(other.disk))
+        self._original, self.volume.member_id = other.volume, other.volume.member_id
+
+    def has_files(self) -> bool:
+        """Return whether the disk has the database and the WAL of a member that is not being replaced."""
+        intact = self.volume.keys and not self._damaged_data and self.disk.exists(files.DATABASE)
+        return bool(intact and self.disk.content(files.DATABASE).strip(b"\0"))
+
+    def check_files_kept(self) -> None:
+        """Require that the files which were found damaged are still somewhere on the disk."""
+        kept = files.data_of(files.image_of(self.disk))
+        if any(content not in kept for content in self._damaged_data):
+            raise Violation(f"the repair of {self.volume.name} has deleted or changed a file")
 
     def disk_id(self) -> int:
         """Return the member ID that this disk has, or has drawn for its first start."""
@@ -100,6 +141,8 @@ class Machine(Node):
         """Return what the member is doing."""
         if not self.alive:
             return "down"
+        if self.server is None and self.startup is not None and self.startup.phase in (DAMAGED, COPY):
+            return self.startup.phase
         if self.server is None:
             return "restoring" if self._archive is not None and self._archive.restoring else "waiting"
         own = self.server.cluster.member(self.server.member_id)
@@ -113,16 +156,20 @@ class Machine(Node):
         site = self.site
         self._port = site.ports[self.url] = _Port(site, self, lambda: self._handler)
         self.on_end = self._close
-        self.options = BootstrapOptions(dict(site.initial), "sim", [self.url], self.new_cluster, self.force_flag)
+        urls = self._listed[self._config.name]
+        self.options = BootstrapOptions(dict(self._listed), "sim", urls, self.new_cluster, self.force_flag)
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns
         if site.plan.auto:
             self._archive = Archive(site, self) if site.plan.archive else None
             self.startup = Startup(self.loop, self.disk, self.lines, self._config, self.options, self._archive)
             if self.startup.must_wait():
-                self._handler = self.startup
-                self.startup.run(self._port, self._start_server)
+                self._wait(self.startup)
                 return
         self._start_server()
+
+    def _wait(self, startup: Startup) -> None:
+        self._handler = startup
+        startup.run(self._port, self._start_server)
 
     def _close(self, silently: bool) -> None:
         self.site.ports.pop(self.url).die(silently)
@@ -143,6 +190,11 @@ class Machine(Node):
         bootstrap.segment_bytes = site.plan.segment_bytes
         try:
             components = bootstrap.run()
+        except CorruptError as error:
+            if startup is None or not startup.damaged(error):
+                raise
+            self._wait(startup)
+            return
         except StartError as error:
             if site.plan.auto or self.volume.keys:
                 raise Violation(f"the healthy member {self.volume.name} cannot start: {error}") from error
@@ -155,6 +207,10 @@ class Machine(Node):
 
     def _check_decision(self) -> None:
         site, options = self.site, self.options
+        if self._damaged_data and options.assigned is not None:
+            site.reach("damaged members that joined again")
+            self.check_files_kept()
+            self._new_volume()
         if self.left:
             raise Violation(f"{self.volume.name} started again after its removal")
         alone = self.volume.restored and not self.volume.member_id
@@ -168,25 +224,26 @@ class Machine(Node):
             site.reach("joins")
 
     def _serve(self, components: ServerComponents) -> None:
-        identity = Identity(components.member_id, components.cluster.cluster_id, [self.url])
-        network = components.transport = Network(self.loop, self.lines, self._port, identity)
+        identity = Identity(components.member_id, components.cluster.cluster_id, self.options.peer_urls)
+        gate = Gate(self._port)
+        network = components.transport = Network(self.loop, self.lines, gate, identity)
         network.flush_sockets = self._port.flush
         for member_id, urls in components.peers_to_dial().items():
             network.add_peer(member_id, urls)
         server = Server(components)
         self.server, self.components, self.may_force = server, components, False
-        self.site.ledger.started(self.volume, server)
+        self._damaged_data = []
+        if not self.is_copy:
+            self.site.ledger.started(self.volume, server)
         server.on_removed = self.removed
-        others: HttpHandler = FunctionHandler(answer_probe)
-        if self.startup is not None:
-            others = Admission(server, self._port, others)
-        web = PeerWeb(self.loop, identity, server, others)
-        self._handler = PeerHandler(self.loop, self.disk, self.lines, network, self._config.snap_dir, web)
         network.start(server)
         server.start()
+        presence = Presence(server, components, gate, self.options, self.startup, FunctionHandler(answer_probe))
+        web = PeerWeb(self.loop, identity, server, presence)
+        self._handler = PeerHandler(self.loop, self.disk, self.lines, network, self._config.snap_dir, web)
 
     def removed(self) -> None:
-        if self.volume.member_id not in self.site.ledger.dismissed:
+        if self.volume.member_id not in self.site.ledger.dismissed and not (self._original or self.volume).lost:
             raise Violation(f"the healthy member {self.volume.name} was told that it is removed")
         self.loop.later(SECOND, self._exit_removed)
 
@@ -199,7 +256,18 @@ class Machine(Node):
 
     def _stopped(self, error: BaseException) -> None:
         reuses_id = self.site.ledger.volumes.get(self.volume.member_id, self.volume) is not self.volume
-        if reuses_id and "tocommit" in str(error):
+        if self.is_copy and isinstance(error, (CopyError, LostEntriesError)):
+            self.kill()
+        elif isinstance(error, CopyError) and not self.site.plan.one_volume:
+            self.site.reach("originals whose address a copy has taken")
+            self._original = self.volume
+            self.kill()
+        elif self.startup is not None and self.volume.lost and isinstance(error, LostEntriesError):
+            self.site.reach("reverts detected")
+            self.disk.no_faults()
+            self.startup.failed(error)
+            self.kill()
+        elif reuses_id and "tocommit" in str(error):
             # As in etcd, the leader still counts the entries that the lost disk had acknowledged under this ID.
             self.site.reach("exits of emptied members with an old ID")
             self.kill()
@@ -207,5 +275,38 @@ class Machine(Node):
             super()._stopped(error)
 
     def _observe(self) -> None:
-        if self.server is not None:
+        if self._original is not None:
+            self._observe_copy(self._original)
+        elif self.server is not None:
             self.site.ledger.look(self.volume, self.server)
+            self._check_new_member(self.server)
+        elif self.activity() == DAMAGED or self._damaged_data:
+            self._observe_repair()
+
+    def _observe_copy(self, original: Volume) -> None:
+        site = self.site
+        if self.components is None or not self.components.transport.active_peers():
+            return
+        if site.calm and site.plan.one_volume:
+            raise Violation(f"the copy {self.name} has connected to a peer, although its original answers")
+        if not original.lost:
+            site.reach("copies that ran while their original was silent")
+        original.lost = site.ledger.may_fork = True
+
+    def _observe_repair(self) -> None:
+        volume = self.volume
+        if not volume.lost:
+            raise Violation(f"the healthy member {volume.name} takes itself for damaged")
+        self._damaged_data = self._damaged_data or files.data_of(files.image_of(self.disk, "d/member"))
+        if not self.disk.exists(files.DATABASE) and volume.member_id not in self.site.ledger.removed:
+            raise Violation(f"{volume.name} has moved its files aside before its removal")
+
+    def _check_new_member(self, server: Server) -> None:
+        """Require that a flipped value reaches no client through a member that has copied it."""
+        site = self.site
+        if not site.calm or not site.plan.one_volume or self.volume in site.ledger.flipped or not site.ledger.flipped:
+            return
+        promoted = server.member_id in [voter.id for voter in server.cluster.voters()]
+        serves = server.members.published and server.refusals.error is None
+        if self.options.assigned is not None and (promoted or serves) and has_flipped_value(server):
+            raise Violation(f"the new member {self.volume.name} serves or votes with a flipped value")

@@ -15,16 +15,21 @@ FAULTS: Final = (
 )  # fmt: skip
 """The kinds of faults, which `run` implements."""
 
-_MANUAL_EVERY: Final = 3
+VOLUME_FAULTS: Final = (
+    "damage-db", "damage-wal", "old-db", "revert", "flip", "flip-and-empty", "clone", "overwrite", "move",
+)  # fmt: skip
+"""The kinds that `volume_run` implements. A run has only these, or none of them."""
+
+_KINDS_OF_RUNS: Final = 3
 
 
 class LossPlan(Plan):
-    """The decisions of one seed. Every third seed runs without --auto-membership."""
+    """The decisions of one seed. Seeds take turns: no --auto-membership, lost disks, and bad volumes."""
 
     def __init__(self, seed: int, members: int = 0) -> None:
         rng = random.Random(f"{seed}/disk-loss")
         super().__init__(seed, members or rng.choice((1, 1, 2, 3, 3, 3, 3, 3, 3, 5)))
-        self.auto = seed % _MANUAL_EVERY != 0
+        self.auto = seed % _KINDS_OF_RUNS != 0
         self.faults = [name for name in FAULTS if rng.random() < (0.7 if name == "empty-one" else 0.4)]
         self.steps = rng.randrange(2, 8)
         self.archive = self.auto and rng.random() < 0.5
@@ -38,9 +43,22 @@ class LossPlan(Plan):
         self.segment_bytes = 16 << 10
         if rng.random() < 0.3:  # reports are then out of date when they arrive
             self.links = LinkFaults(30 * MILLISECOND, 100 * MILLISECOND)
+        self.one_volume = rng.random() < 0.6
+        self.calm = rng.random() < 0.4  # no crash, pause or partition follows the bad volumes
+        if seed % _KINDS_OF_RUNS == 2:
+            self.faults = list(VOLUME_FAULTS)
+
+    def has_bad_volumes(self) -> bool:
+        return any(fault in VOLUME_FAULTS for fault in self.faults)
+
+    def use_bad_volumes(self) -> None:
+        """Choose the settings of `deploy/`."""
+        self.auto, self.autopilot, self.archive = True, True, False
 
     def describe(self) -> str:
         archive = (", archive to restore" if self.may_restore else ", archive") if self.archive else ""
+        if self.has_bad_volumes():
+            archive = f", {'one bad volume' if self.one_volume else 'bad volumes'}{', calm' if self.calm else ''}"
         return (
             f"{self.members} members {'with' if self.auto else 'without'} --auto-membership{archive}, "
             f"{self.steps} faults of {','.join(self.faults)}, snapshot {self.snapshot_count}/{self.catchup_entries}"

@@ -65,7 +65,7 @@ class Repair:
                 without_quorum = 0
                 if until_recovery:
                     return
-        raise Violation("the cluster did not become whole: " + "; ".join(map(_describe, machines)))
+        raise Violation("the cluster did not become whole: " + "; ".join(map(describe_machine, machines)))
 
     def _tend_members(self) -> None:
         for machine in self._machines:
@@ -124,7 +124,8 @@ def _log_position(machine: Machine) -> tuple[int, int, int]:
     return log.term(log.last_index()), log.last_index(), log.committed
 
 
-def _describe(machine: Machine) -> str:
+def describe_machine(machine: Machine) -> str:
+    """Return what a member is doing, and why."""
     text, server = f"{machine.name} is {machine.activity()} as {machine.disk_id():x}", machine.server
     if server is not None:
         return f"{text} (voters {','.join(f'{member.id:x}' for member in server.cluster.voters())})"

@@ -13,6 +13,7 @@ from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.server.shared.entry import PUT
 from quorate.sim.disk_loss.archive import back_up
+from quorate.sim.disk_loss.files import value_of
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.repair import Repair, is_whole
@@ -109,7 +110,9 @@ class LossRun(Site):
                 self.ledger.acknowledged.add(key)
                 self.reach("acknowledged writes")
 
-        machine.loop.call(partial(machine.member()[0].proposer.propose, PUT, PutRequest(key=key), done))
+        machine.loop.call(
+            partial(machine.member()[0].proposer.propose, PUT, PutRequest(key=key, value=value_of(key)), done)
+        )
         return key
 
     def _await_moment(self) -> None:

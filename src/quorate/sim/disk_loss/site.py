@@ -37,6 +37,7 @@ class Site(World):
         self.backup: Backup | None = None
         self.may_restore = plan.may_restore
         self.founded: set[int] = set()
+        self.calm = False  # members are down only to have their volumes changed
 
     def reach(self, situation: str) -> None:
         """Count a situation."""

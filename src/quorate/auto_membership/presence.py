@@ -1,0 +1,196 @@
+"""A running member's report, and its check of who answers at the members' addresses.
+
+Every member with peers asks its own registered URLs, with or without --auto-membership, because a copy of a data
+directory must not act under the ID of the original. The rest needs the setting: a member that has moved announces that,
+and those who hear of it dial the new addresses and, as the leader, correct the member list.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from quorate.auto_membership.admission import Admission
+from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
+from quorate.auto_membership.decisions import Reports, decide_moves, is_at_home, is_copy, redirects
+from quorate.auto_membership.report import RUNNING, Report
+from quorate.auto_membership.startup import Startup
+from quorate.base.units import SECOND
+from quorate.errors import RpcError
+from quorate.membership.member import Member, format_initial_cluster, hex_id
+from quorate.peer.exchange import Dialer, Dialled
+from quorate.peer.network import Network
+from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.core import Server
+from quorate.server.history.quarantine import COPY, CopyError, Quarantine
+from quorate.server.shared.components import ServerComponents
+from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
+
+STEP_NS: Final = 1 * SECOND
+UNCONFIRMED_NS: Final = 5 * SECOND  # between checks while the registered URLs do not lead to this process
+CONFIRMED_NS: Final = 60 * SECOND
+GATE_NS: Final = 1 * SECOND  # a member that advertises its registered URLs waits no longer for the first check
+CALLER: Final = "auto_membership/presence.py"
+
+
+class Gate(Dialer):
+    """Holds back a member's connections to its peers until `open`. Peers dial only the original, so that suffices."""
+
+    def __init__(self, dialer: Dialer) -> None:
+        self.dialer = dialer
+        self._held: list[tuple[str, Dialled]] | None = []
+
+    def dial(self, url: str, dialled: Dialled) -> None:
+        """Dial now, or when the gate opens."""
+        if self._held is None:
+            self.dialer.dial(url, dialled)
+        else:
+            self._held.append((url, dialled))
+
+    def open(self) -> None:
+        """Open the gate for good."""
+        held, self._held = self._held or [], None
+        for url, dialled in held:
+            if not dialled.closed:
+                self.dialer.dial(url, dialled)
+
+
+class Presence(HttpHandler):
+    """Serves /auto-membership, and passes other requests to `others`. It works until the server stops."""
+
+    def __init__(
+        self,
+        server: Server,
+        components: ServerComponents,
+        gate: Gate,
+        options: BootstrapOptions,
+        startup: Startup | None,
+        others: HttpHandler,
+    ) -> None:
+        """`gate` is the dialer of the server's network. `startup` is None without --auto-membership."""
+        network = components.transport
+        assert isinstance(network, Network)
+        self._server = server
+        self._network = network
+        self._gate = gate
+        self._listed = options.initial_cluster
+        self._startup = startup
+        self._others = others
+        self._quarantine = Quarantine(components.disk, server.config.snap_dir)
+        self._admission = None if startup is None else Admission(server, network, gate.dialer)
+        self._own = Report(RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id)
+        self._own.token = server.loop.random_bits(63) + 1
+        self._own.initial_cluster = format_initial_cluster(self._listed)
+        self._movers = Contacts(server.loop)
+        self._checked: list[str] = []  # the registered URLs at the latest check
+        self._due_ns = 0
+        self._updating = False
+        if startup is not None:
+            network.redirect(redirects(server.cluster.member_list(), startup.state.outdated, self._listed))
+        if self._registered() == self._own.peer_urls:
+            server.loop.later(GATE_NS, gate.open)
+        self._step()
+
+    # -- The peer port
+
+    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Answer a request on the peer port."""
+        if request.path() == PATH.encode() and not self._server.raft.dead:  # a successor may have its files already
+            serve_report(request, reply, self._answer)
+        else:
+            self._others.handle(request, reply)
+
+    def _answer(self, caller: Report) -> Report | None:
+        server = self._server
+        if self._admission is None:
+            return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
+        if caller.moving and caller.cluster_id == server.cluster_id:
+            self._movers.add(caller.peer_urls)
+        return replace(
+            self._report(),
+            note=self._admission.asked_by(caller),
+            members=server.cluster.member_list(),
+            leading=server.raft.leading,
+            ready=server.members.published,
+            caller_removed=caller.member_id in server.cluster.removed,
+            database_bytes=server.backend.size(),
+        )
+
+    def _report(self) -> Report:
+        return replace(self._own, history=self._server.history.id, moving=self._is_moving())
+
+    def _registered(self) -> list[str]:
+        own = self._server.cluster.member(self._server.member_id)
+        return [] if own is None else sorted(own.peer_urls)
+
+    def _is_moving(self) -> bool:
+        """Return whether its settings have changed, as opposed to its entry, which `member update` changes first."""
+        urls = self._own.peer_urls
+        return self._startup is not None and urls != self._startup.state.peer_urls and urls != self._registered()
+
+    # -- One round
+
+    def _step(self) -> None:
+        server, registered = self._server, self._registered()
+        if server.raft.stopping or server.raft.dead:
+            return
+        members, movers = server.cluster.member_list(), self._movers.urls()
+        due = registered != self._checked or server.loop.monotonic_ns() >= self._due_ns
+        urls = registered if due and len(members) > 1 else []
+        searching = bool(movers) or (bool(registered) and self._is_moving())
+        if searching:
+            urls = [url for each in (movers, *self._listed.values(), *(m.peer_urls for m in members)) for url in each]
+        then = partial(self._decide, registered, searching)
+        ask_all(server.loop, self._gate.dialer, urls, self._report(), then)
+
+    def _decide(self, registered: list[str], searching: bool, reports: Reports) -> None:
+        server, own = self._server, self._report()
+        if server.raft.stopping or server.raft.dead:
+            return
+        if registered == self._registered():
+            if is_copy(own, registered, reports):
+                self._stay_out(registered)
+                return
+            at_home = is_at_home(own, registered, reports)
+            if reports:
+                self._checked = registered
+                self._due_ns = server.loop.monotonic_ns() + (CONFIRMED_NS if at_home else UNCONFIRMED_NS)
+            if self._startup is not None and (at_home or registered == own.peer_urls):
+                self._startup.remember(peer_urls=own.peer_urls)
+        if self._startup is not None:
+            self._follow_moves(self._startup, reports if searching else {})
+        self._gate.open()
+        server.loop.later(STEP_NS, self._step)
+
+    def _stay_out(self, registered: list[str]) -> None:
+        found = f"another process answers as member {hex_id(self._own.member_id)} at {','.join(registered)}"
+        try:
+            self._quarantine.write(COPY, found)
+        except OSError as error:
+            self._server.log.warn(CALLER, "failed to record that this member is a copy", error=str(error))
+        self._server.raft.close()
+        self._server.loop.fatal(CopyError(self._quarantine.copy_advice(found)))
+
+    # -- Moves
+
+    def _follow_moves(self, startup: Startup, reports: Reports) -> None:
+        server = self._server
+        members = server.cluster.member_list()
+        moves = decide_moves(self._report(), members, startup.state.outdated, reports)
+        startup.remember(outdated=moves.outdated)
+        wanted = {**redirects(members, moves.outdated, self._listed), **moves.found}
+        for member_id, urls in wanted.items():
+            if urls != self._network.redirects.get(member_id):
+                text = "dialing a member at its new address"
+                server.log.info(CALLER, text, member_id=hex_id(member_id), peer_urls=urls)
+        self._network.redirect(wanted)
+        if moves.update is not None and server.raft.term_begun and not self._updating:
+            self._updating = True
+            server.members.update(moves.update.id, moves.update.peer_urls, partial(self._updated, moves.update))
+
+    def _updated(self, member: Member, error: RpcError | None) -> None:
+        self._updating = False
+        if error is None:
+            text = "changed the peer URLs of a member that has moved"
+            self._server.log.info(CALLER, text, member_id=hex_id(member.id), peer_urls=member.peer_urls)

@@ -1,0 +1,104 @@
+"""Every member's side of comparing data: it asks for comparisons, and stops serving if the verdict says so.
+
+    standing    event                                                       next
+    ----------  ----------------------------------------------------------  --------
+    (start)     it joins with an empty log                                  NEW
+    any         verdict: it differs from a quorum                           DIVERGED
+    NEW         verdict: its possible sources do not differ                 serving
+    NEW         its leader has sent no sign that it compares, for a while   serving
+    DIVERGED    verdict: a quorum has the same data                         serving
+
+The standing is stored in `history.quarantine`. A DIVERGED member still votes and applies entries, but hands leadership
+over, and neither sends nor installs a snapshot. Without --autopilot, a member ignores the file and all verdicts.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from quorate.base.units import HOUR, MINUTE
+from quorate.errors import UNAVAILABLE, WAITING, RpcError
+from quorate.proto.autopilot_peer_pb2 import Verdict
+from quorate.server.history.quarantine import DIVERGED, NEW, Quarantine
+from quorate.server.shared import refusals
+from quorate.server.shared.components import ServerComponents
+
+INTERVAL_NS: Final = 24 * HOUR
+RETRY_NS: Final = 10 * MINUTE  # after a verdict without agreement
+PATIENCE_ELECTIONS: Final = 5
+
+_CALLER: Final = "server/autopilot/standing.py"
+_NOT_COMPARED: Final = "it is new, and the members have not compared their data yet"
+_RESOLVE: Final = (
+    "A majority is not proof of being right, so do not remove or empty any member yet. "
+    'Follow "Resolve diverged data" (`quorate doctor --explain corrupt`)'
+)
+
+
+class Standing:
+    """This member's standing. Other classes only read the attributes."""
+
+    def __init__(self, components: ServerComponents) -> None:
+        self.kind = ""  # or NEW or DIVERGED
+        self.ticket = components.loop.time_ns()  # a verdict must quote it; it changes whenever the data is replaced
+        self._components = components
+        self._file = Quarantine(components.disk, components.config.snap_dir)
+        self._reason = ""
+        self._due_ns = 0
+        self._unheard_ticks = 0  # with a leader, since the last poll that had a verdict
+        if components.config.autopilot:
+            kind, reason = self._file.read()
+            if kind in (NEW, DIVERGED):
+                self._become(kind, reason, store=False)
+            elif components.raft_storage.last_index() == 0:
+                self._become(NEW, _NOT_COMPARED)
+
+    def wants_comparison(self) -> bool:
+        components = self._components
+        return components.config.autopilot and components.loop.monotonic_ns() >= self._due_ns
+
+    def restored(self) -> None:
+        """Ask for a comparison, and void those in progress, because a snapshot has replaced the data."""
+        self.ticket += 1
+        self._due_ns = 0
+
+    def tick(self, has_leader: bool) -> None:
+        if self.kind == NEW and has_leader:
+            self._unheard_ticks += 1
+            if self._unheard_ticks > PATIENCE_ELECTIONS * self._components.config.election_ticks:
+                self._become("", "")
+
+    def accept(self, verdict: Verdict) -> None:
+        """Act on the verdict in a poll, if it is about the current data and has not been seen before."""
+        self._unheard_ticks = 0
+        if verdict.ticket != self.ticket or not self._components.config.autopilot:
+            return
+        self.ticket += 1
+        settled = verdict.agrees and not verdict.dispute
+        self._due_ns = self._components.loop.monotonic_ns() + (INTERVAL_NS if settled else RETRY_NS)
+        if verdict.outvoted:
+            self._become(DIVERGED, f"its keys differ from those of a quorum ({verdict.outvoted}). {_RESOLVE}")
+        elif self.kind == NEW and verdict.dispute:
+            self._become(NEW, f"it is new, and {verdict.dispute}. {_RESOLVE}")
+        elif self.kind == NEW or verdict.agrees:
+            self._become("", "")
+
+    def _become(self, kind: str, reason: str, store: bool = True) -> None:
+        if (kind, reason) == (self.kind, self._reason):
+            return
+        components, changed = self._components, kind != self.kind or self._reason == _NOT_COMPARED
+        self.kind, self._reason = kind, reason
+        error = RpcError(UNAVAILABLE, WAITING + reason)
+        components.refusals.set(refusals.DIVERGED, error if kind == DIVERGED else None)
+        components.refusals.set(refusals.NOT_COMPARED, error if kind == NEW else None)
+        if changed and not kind:
+            components.log.info(_CALLER, "serving, because no difference in the members' data is known")
+        elif changed and reason != _NOT_COMPARED:
+            components.log.error(_CALLER, "not serving, because the members' data differs", reason=reason)
+        if store:
+            components.loop.work(partial(self._file.write, kind, reason), self._stored)
+
+    def _stored(self, _result: object, error: BaseException | None) -> None:
+        if error is not None:  # the next start asks for a comparison anyway
+            self._components.log.warn(_CALLER, "failed to store the standing", path=self._file.path, error=str(error))

@@ -1,0 +1,69 @@
+"""The file `member/snap/quarantine`: a finding about this data directory that a restart must not forget.
+
+Its first line is the kind of finding, and the rest is the explanation. It is beside the database, so that a restore or
+a recovery removes it. Upstream etcd ignores it. A file with an unknown kind counts as no finding.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Final
+
+from quorate.base.start_error import StartError
+from quorate.interfaces import Disk
+from quorate.storage.snapfile import QUARANTINE_FILE
+
+COPY: Final = "copy"  # another process has answered under this member's ID, at its registered address
+REVERTED: Final = "reverted"  # the log lacks entries that were acknowledged under this member's ID
+DIVERGED: Final = "diverged"  # the keys differ from those of a quorum
+NEW: Final = "new"  # the keys were received from members that may not agree with each other
+
+_KINDS: Final = (COPY, REVERTED, DIVERGED, NEW)
+
+
+class CopyError(StartError):
+    """The member must stay out of its cluster, because its data directory is a copy."""
+
+    headline = "the data directory is a copy of a running member's; stopping the member"
+
+
+class Quarantine:
+    """One member's file. The methods block, and raise OSError."""
+
+    def __init__(self, disk: Disk, snap_dir: str) -> None:
+        self.path = f"{snap_dir}/{QUARANTINE_FILE}"
+        self._disk = disk
+        self._directory = snap_dir
+
+    def read(self) -> tuple[str, str]:
+        """Return the kind of finding and its explanation, or two empty strings."""
+        content = self._disk.read(self.path) if self._disk.exists(self.path) else b""
+        kind, _, reason = content.decode(errors="replace").partition("\n")
+        return (kind, reason.strip()) if kind in _KINDS else ("", "")
+
+    def copy_advice(self, found: str) -> str:
+        """Return a finding of the kind COPY, with what a person can do."""
+        return (
+            f"its data directory is a copy: {found}. To join as a new member, stop it and empty the directory. To use "
+            "the data in a separate cluster, run `quorate recover` with --peer-urls. If this one should be the member, "
+            f"stop the other for good, and delete {self.path}"
+        )
+
+    def refuse_copy(self) -> None:
+        """Raise CopyError if the finding is COPY."""
+        kind, found = self.read()
+        if kind == COPY:
+            raise CopyError(self.copy_advice(found))
+
+    def write(self, kind: str, reason: str) -> None:
+        """Replace the finding atomically and durably, or remove it if `kind` is ""."""
+        disk, temporary = self._disk, f"{self._directory}/tmp-{QUARANTINE_FILE}"
+        if kind:
+            with closing(disk.open(temporary, create=True)) as file:
+                file.truncate(0)
+                file.write_at(f"{kind}\n{reason}\n".encode(), 0)
+                file.sync()
+            disk.rename(temporary, self.path)
+        elif disk.exists(self.path):
+            disk.remove(self.path)
+        disk.sync_dir(self._directory)
