@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.kv.txn import is_serializable
-from quorate.server.shared.refusals import NOT_COMPARED, OTHER_HISTORY
+from quorate.server.shared.refusals import DIVERGED, FILES_GONE, NOT_COMPARED
 
 STATUS: Final = b"/etcdserverpb.Maintenance/Status"
 
@@ -39,8 +39,6 @@ def is_serializable_read(path: bytes, raw: bytes) -> bool:
 
 def is_still_served(cause: int, path: bytes, raw: bytes) -> bool:
     """Return whether a member serves a call despite a cause from `server.shared.refusals`."""
-    if cause == OTHER_HISTORY:
-        return False
-    if cause == NOT_COMPARED:
-        return path == STATUS
-    return path.startswith(_ADMINISTRATION) or is_serializable_read(path, raw)
+    if cause == DIVERGED:
+        return path.startswith(_ADMINISTRATION) or is_serializable_read(path, raw)
+    return cause == FILES_GONE or (cause == NOT_COMPARED and path == STATUS)

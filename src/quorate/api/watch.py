@@ -29,6 +29,7 @@ from google.protobuf.message import DecodeError
 
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
+from quorate.api.local_calls import is_still_served
 from quorate.api.decode_errors import stream_error
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
@@ -73,9 +74,9 @@ class WatchService:
 
     def _close_all(self) -> None:
         """Make clients fail over, if the member has stopped serving."""
-        refusal = self.server.refusals.error
+        cause, refusal = self.server.refusals.cause, self.server.refusals.error
         for call in list(self.calls):
-            if refusal is not None and not call.ended:
+            if refusal is not None and not call.ended and not is_still_served(cause, call.path, b""):
                 call.guarded(call.abort)(refusal)
 
     def watch(self, call: ServerCall) -> None:

@@ -26,6 +26,7 @@ from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.server.core import Server
+from quorate.server.shared.refusals import DIVERGED, NOT_COMPARED
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 
@@ -92,6 +93,24 @@ class BackupAgent(Child):
         self._down = False  # the agent has failed, and no new process has reported yet
         self._stop_polls = 0
         self._stopped: Callable[[], None] | None = None
+        self._wanted = False  # from `start` until `stop`
+        server.refusals.on_change.append(self._follow_refusals)
+
+    def _is_suspended(self) -> bool:
+        """Return whether the member's data is in doubt, so that none of it may reach the archive."""
+        return self._server.refusals.cause in (DIVERGED, NOT_COMPARED)
+
+    def start(self) -> None:
+        self._wanted = True
+        if not self._is_suspended():
+            super().start()
+
+    def _follow_refusals(self) -> None:
+        if self.process is not None and self._is_suspended():
+            self.process.kill()
+        elif self.process is None and self._wanted:
+            self.stop_monitoring()
+            self.start()
 
     def metrics(self) -> dict[str, float]:
         """Return the values of the metrics by name."""
@@ -146,10 +165,13 @@ class BackupAgent(Child):
         if self._stop_polls:
             self._finish_stop()
             return False
-        self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)
         self._status["active"] = 0
-        self._status["errors"] += 1
-        self._down = True
+        if self._is_suspended():
+            self.log.warn(CALLER, "stopped the backup agent, because this member's data is in doubt")
+        else:
+            self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)
+            self._status["errors"] += 1
+            self._down = True
         for field in _COUNTERS:
             self._earlier[field] += self._status[field]
             self._status[field] = 0
@@ -157,7 +179,7 @@ class BackupAgent(Child):
 
     def stop(self, then: Callable[[], None]) -> None:
         """If this agent is the one to upload, let it archive the last writes. Then call `then`."""
-        self._stopped = then
+        self._stopped, self._wanted = then, False
         if self.stdin is not None and (self._status["active"] or self._server.raft.leader == self._server.member_id):
             with suppress(OSError):
                 self.stdin.send(b"\n")

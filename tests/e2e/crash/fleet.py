@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import random
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -27,8 +29,12 @@ CATCHUP_ENTRIES = (1, 10, 100)
 class Fleet(CuttableCluster):
     """The cluster of a crash test. Its members get new random snapshot settings each time they start."""
 
-    def __init__(self, kind: str, count: int, rng: random.Random, election_ms: int) -> None:
-        super().__init__([kind] * count)
+    def __init__(self, kind: str, count: int, rng: random.Random, election_ms: int, comparing: bool = False) -> None:
+        """With `comparing`, members compare their data through autopilot, and one of them runs upstream etcd."""
+        super().__init__([kind] * (count - 1) + ["3.7" if comparing and count > 1 else kind])
+        self.comparing = comparing
+        self.comparisons: Counter[str] = Counter()  # sums of the figures that leaders have logged
+        self._log_offsets: dict[Member, int] = {}
         self.kind = kind
         self.rng = rng
         self.election_ms = election_ms
@@ -72,6 +78,8 @@ class Fleet(CuttableCluster):
             if member.kind == self.kind:
                 member.flags.append(f"--snapshot-count={self.rng.choice(SNAPSHOT_COUNTS)}")
                 member.flags.append(f"--snapshot-catchup-entries={self.rng.choice(CATCHUP_ENTRIES)}")
+            if self.comparing:
+                member.env["ETCD_AUTOPILOT"] = "true"
             member.start(wait=False)
 
     def pause(self, timeouts: float) -> None:
@@ -84,6 +92,17 @@ class Fleet(CuttableCluster):
             assert member.process is not None
             status = member.process.poll()
             assert status is None, f"{member.name} has exited with {status}: {member.log_tail()}"
+
+    def check_comparisons(self) -> None:
+        """Assert that no comparison has found a difference since the last call, and count the comparisons."""
+        for member in self.members:
+            with open(member.log_path, "rb") as log:
+                log.seek(self._log_offsets.get(member, 0))
+                lines = [line for line in log if line.endswith(b"\n")]
+            self._log_offsets[member] = self._log_offsets.get(member, 0) + sum(map(len, lines))
+            for found in [json.loads(line) for line in lines if b"compared the members' data" in line]:
+                assert found["different-pairs"] == 0, f"{member.name} has found a difference: {found}"
+                self.comparisons.update(comparisons=1, attempts=found["attempts"], pairs=found["equal-pairs"])
 
     def raft_status(self, member: Member) -> Any:
         """Return a member's status, and fail early if any member has exited."""
@@ -110,7 +129,8 @@ class Fleet(CuttableCluster):
 
     def add(self, former: Member | None = None, learner: bool = False) -> Member:
         """Add a member without starting it. If `former` is given, reuse that member's peer URL."""
-        member = self._make(self.kind)
+        needs_upstream = self.comparing and all(each.kind == self.kind for each in self.members)
+        member = self._make("3.7" if needs_upstream else self.kind)
         if former is not None:
             member.peer_port, member.peer_listen_port = former.peer_port, former.peer_listen_port
         member.initial_cluster_state = "existing"

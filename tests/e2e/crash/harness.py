@@ -1,6 +1,6 @@
 """Disturbs members under load, and checks after each step that no acknowledged write is lost and members agree.
 
-    python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind upstream] [--plan] [--keep]
+    python -m tests.e2e.crash.harness [--members 3] [--steps 100] [--seed N] [--kind upstream] [--compare] [--plan]
 
 The seed determines the plan: a sequence of disturbances, each with its own seed for timing, target members and
 settings. The outcome also depends on the machine, so a failure may take several runs of its seed to reproduce. A plan
@@ -63,8 +63,8 @@ def make_plan(seed: int, members: int, steps: int, only: Sequence[str] = ()) -> 
 class Run:
     """The cluster and the verified history of one crash test."""
 
-    def __init__(self, kind: str, members: int, seed: int, election_ms: int) -> None:
-        self.fleet = Fleet(kind, members, random.Random(seed), election_ms)
+    def __init__(self, kind: str, members: int, seed: int, election_ms: int, comparing: bool) -> None:
+        self.fleet = Fleet(kind, members, random.Random(seed), election_ms, comparing)
         self.history = History()
 
     def disturb(self, number: int, step: Step) -> None:
@@ -80,6 +80,7 @@ class Run:
                 fleet.leader()
                 fleet.pause(0.5)
         check(fleet, self.history)
+        fleet.check_comparisons()
 
     def _load(self, number: int, seed: int) -> Load:
         fleet = self.fleet
@@ -95,9 +96,17 @@ class Run:
         check(self.fleet, self.history)
 
 
-def run(kind: str, members: int, seed: int, plan: Iterable[Step], keep: bool = False, election_ms: int = 1000) -> Run:
+def run(
+    kind: str,
+    members: int,
+    seed: int,
+    plan: Iterable[Step],
+    keep: bool = False,
+    election_ms: int = 1000,
+    comparing: bool = False,
+) -> Run:
     """Execute a plan, print each step, and return the finished run."""
-    result = Run(kind, members, seed, election_ms)
+    result = Run(kind, members, seed, election_ms, comparing)
     try:
         result.fleet.bootstrap()
         for number, step in enumerate(plan, 1):
@@ -134,6 +143,7 @@ def main() -> int:
         metavar="NAME",
         help="use only these disturbances: " + ", ".join(names),
     )
+    parser.add_argument("--compare", action="store_true", help="run autopilot, and one member with upstream etcd")
     parser.add_argument("--plan", action="store_true", help="print the seed's plan and exit")
     parser.add_argument("--keep", action="store_true", help="keep the members' data directories and logs")
     options = parser.parse_args()
@@ -142,8 +152,11 @@ def main() -> int:
     if options.plan:
         print("\n".join(f"{number}. {step}" for number, step in enumerate(plan, 1)))
         return 0
-    result = run(options.kind, options.members, options.seed, plan, options.keep)
+    result = run(options.kind, options.members, options.seed, plan, options.keep, comparing=options.compare)
     print(f"{options.steps} disturbances, {result.history.acknowledged} acknowledged writes and leases, none lost")
+    if options.compare:
+        counts = result.fleet.comparisons
+        print(f"{counts['comparisons']} comparisons in {counts['attempts']} attempts, {counts['pairs']} equal pairs")
     return 0
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from quorate.base.gotext import format_duration
 from quorate.base.units import MINUTE, SECOND
 from quorate.errors import RpcError
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Verdict
@@ -24,6 +25,8 @@ PAUSE_FACTOR: Final = 20  # so members hash for at most 5% of the time, except f
 REPEAT_MIN_NS: Final = 10 * SECOND  # the shortest pause after a comparison that found no agreement
 FRESH_NS: Final = 30 * SECOND  # a comparison justifies the removal of a damaged member until this long after its pause
 HASH_LIMIT_NS: Final = 10 * MINUTE
+
+_CALLER: Final = "server/autopilot/comparer.py"
 
 
 class _Attempt:
@@ -140,6 +143,9 @@ class Comparer:
             self._result, self._running = self._running, None
             self._result_ns, self.requested = self._ended_ns, False
             self._tickets = {each.member_id: each.comparison_ticket for each in attempt.reports.values()}
+            if len(attempt.samples) > 1:
+                took = format_duration(self._hashing_ns)
+                self._components.log.info(_CALLER, "compared the members' data", **self._result.counts(), took=took)
 
     # -- Results. They apply to the current member list, so a removal ends a dispute at once.
 

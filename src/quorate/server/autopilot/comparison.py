@@ -71,6 +71,11 @@ class Comparison:
         self._suspected = (self._suspected - self._equal) | {pair for pair, evidence in found.items() if evidence}
         return len(self._equal) + len(self._different) == len(found) or self._attempts == ATTEMPTS_MAX
 
+    def counts(self) -> dict[str, int]:
+        """Return the figures for the log."""
+        pairs = {"equal-pairs": len(self._equal), "different-pairs": len(self._different)}
+        return {"members": len(self.members), **pairs, "attempts": self._attempts}
+
     def difference(self, members: Collection[int]) -> tuple[Pair, str] | None:
         """Return two of these members that differ, with the evidence."""
         return next((each for each in self._different.items() if all(one in members for one in each[0])), None)

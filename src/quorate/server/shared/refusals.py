@@ -3,8 +3,8 @@
     cause            set by                      what the member still serves
     ---------------  --------------------------  ----------------------------------------------
     OTHER_HISTORY    `history.guard`             nothing
-    FILES_GONE       `maintenance.lost_files`    what a person needs to read and save its data
-    DIVERGED         `autopilot.standing`        the same
+    FILES_GONE       `maintenance.lost_files`    whatever needs no Raft, which refuses the rest
+    DIVERGED         `autopilot.standing`        serializable reads, and administration
     NOT_COMPARED     `autopilot.standing`        its status
 
 If there are several causes, the first applies.

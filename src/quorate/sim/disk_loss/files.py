@@ -53,7 +53,7 @@ def flip_value(disk: SimDisk, key: bytes) -> bool:
 def damage_database(disk: SimDisk, rng: random.Random) -> None:
     """Zero a page, both meta pages or all others, or truncate the file."""
     content = bytearray(disk.content(DATABASE))
-    used = len(content.rstrip(b"\0")) // _PAGE + 1
+    used = max(2, len(content.rstrip(b"\0")) // _PAGE + 1)
     page = rng.randrange(used)
     first, end = rng.choice(((page, page + 1), (0, 2), (2, used), (page, None)))
     content[first * _PAGE : None if end is None else end * _PAGE] = bytes(0 if end is None else (end - first) * _PAGE)
