@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 
 PAUSE_S = 0.05
@@ -21,3 +24,16 @@ def until(condition: Callable[[], Found], limit_s: float = 30, why: object = "ti
         assert time.monotonic() < deadline_s, why() if callable(why) else why
         time.sleep(PAUSE_S)
     return found
+
+
+def pause(pid: int) -> None:
+    """Send SIGSTOP to a process, and wait until all its threads have stopped. The signal is asynchronous."""
+    os.kill(pid, signal.SIGSTOP)
+    until(lambda: all(map(_is_stopped, Path(f"/proc/{pid}/task").iterdir())), why=f"process {pid} did not stop")
+
+
+def _is_stopped(thread: Path) -> bool:
+    try:
+        return (thread / "stat").read_text().rpartition(")")[2].split()[0] == "T"
+    except (FileNotFoundError, ProcessLookupError):
+        return True  # the thread has exited

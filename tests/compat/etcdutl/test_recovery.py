@@ -25,7 +25,7 @@ from tests.compat.offline.history import saved
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.support.oracle import ROOT, Member, free_port, upstream_release
 from tests.support.rpc import parts
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -208,7 +208,7 @@ def test_member_starts_from_volume_snapshot_taken_under_load(member: Member, tmp
             until(lambda enough=enough: acknowledged > enough)  # type: ignore[misc]
             before, target = acknowledged, tmp_path / f"copy{number}"
             assert member.process is not None
-            os.kill(member.process.pid, signal.SIGSTOP)
+            pause(member.process.pid)
             copy_sparse(member.data_dir, target)
             os.kill(member.process.pid, signal.SIGCONT)
             copy = SingleMember("quorate" if number % 2 else "3.7", str(target), name=member.name)

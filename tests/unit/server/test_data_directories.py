@@ -20,7 +20,7 @@ from quorate.server.boot.dirs import touch_directory
 from quorate.server.boot.restored_db import OldWalError
 from quorate.server.consensus.received_snapshot import save_received
 from quorate.server.shared.config import ServerConfig
-from quorate.storage.snapfile import SaveTimes, snap_db_name
+from quorate.storage.snapfile import SaveTimes, snap_db_name, snap_name
 from quorate.storage.wal import Wal, has_segments
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.unit.server.harness import SECOND, Node, new_disk
@@ -112,6 +112,15 @@ def restore_to(disk: SimDisk, data_dir: str, cluster: str = f"m1={PEER}", token:
 
 def reports_old_wal(disk: SimDisk) -> bool:
     return any("not written by that restore" in each.text for each in verify_directory(disk, Paths("d")).findings)
+
+
+@pytest.mark.parametrize("content", [b"", b"\x08\x01\x12\x40half"])
+def test_verify_only_notes_a_snap_file_that_a_crash_left_half_written(content: bytes) -> None:
+    disk = used(new_disk())
+    path = f"d/member/snap/{snap_name(2, 14)}"
+    disk.write(path, content)
+    used(disk)
+    assert [(each.level, each.path) for each in verify_directory(disk, Paths("d")).findings] == [("note", path)]
 
 
 def test_verify_accepts_a_restored_directory() -> None:

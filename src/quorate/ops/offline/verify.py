@@ -34,6 +34,7 @@ _REPLACE_MEMBER: Final = (
     "remove this member from the cluster and add it again with an empty data directory; "
     "if no healthy member is left, restore a backup with `etcdutl snapshot restore`"
 )
+_IGNORED: Final = "start the member as usual, which ignores this file; this is normal after a crash"
 _USE_ANOTHER: Final = "copy the file again, use another backup, or take a new snapshot"
 _SKIP_HASH_CHECK: Final = (
     "as a last resort, `etcdutl snapshot restore --skip-hash-check` accepts this file if there is no other problem, "
@@ -147,14 +148,16 @@ def _check_snaps(report: Report, paths: Paths, known: list[WalSnapshot] | None) 
                 report.add(BAD, path, -1, text, f"rename the file to {expected}, or delete it")
                 continue
         except ValueError as error:
+            if known is not None and name not in [snap_name(each.term, each.index) for each in known]:
+                report.add(NOTE, path, -1, f"incomplete snapshot file without a record in the WAL: {error}", _IGNORED)
+                continue
             older = "start the member, which falls back to the previous snapshot if the WAL reaches back to it"
             report.add(BAD, path, -1, str(error), f"{older}; if that fails, {_REPLACE_MEMBER}")
             continue
         if not membership.members:
             report.add(BAD, path, -1, "snapshot lists no members", _REPLACE_MEMBER)
         if known is not None and (snapshot.term, snapshot.index) not in [(each.term, each.index) for each in known]:
-            advice = "start the member as usual, which ignores this file; this is normal after a crash"
-            report.add(NOTE, path, -1, "snapshot has no committed record in the WAL", advice)
+            report.add(NOTE, path, -1, "snapshot has no committed record in the WAL", _IGNORED)
         elif newest is None:
             newest = WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)
     report.fact("snapshots", _count(count, ".snap file") + (f", newest usable index {newest.index}" if newest else ""))
