@@ -57,7 +57,7 @@ CLUSTER: Final = (
         (
             Edit(
                 "server/boot/bootstrap.py",
-                "            raise_commit(contents, index, decode_u64(self.backend.get(META, TERM)))",
+                "            raise_commit(contents, index, self._meta_number(TERM))",
                 "            pass",
             ),
         ),

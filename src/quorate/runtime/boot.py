@@ -61,6 +61,7 @@ def bootstrap_options(settings: MemberSettings, disk: Disk, log: Log, security: 
         new_cluster=settings.new_cluster,
         force_new_cluster=settings.force_new_cluster,
         unsafe_no_fsync=settings.unsafe_no_fsync,
+        replay_old_database=settings.auto_membership,
         backend=_backend_options(settings),
         store=_store_options(settings),
     )

@@ -34,6 +34,8 @@ from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
+from quorate.server.boot import damage
+from quorate.server.shared.config import ServerConfig
 
 Job = tuple[Callable[[], object], Callable[[object, BaseException | None], None]]
 Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseException | None]
@@ -304,13 +306,16 @@ class UvLoop(Loop):
 class MemberLoop(UvLoop):
     """The loop of a member. It reports a fatal error in one log line at level fatal."""
 
-    def __init__(self, log: ZapLog, exit_hook: Callable[[int], None] = os._exit) -> None:
+    def __init__(
+        self, log: ZapLog, exit_hook: Callable[[int], None] = os._exit, config: ServerConfig | None = None
+    ) -> None:
         super().__init__(log, exit_hook)
         self.zap = log
+        self._config = config
 
     def log_fatal_error(self, error: BaseException) -> None:
         """Log the error with `log_fatal`."""
-        log_fatal(self.zap, error)
+        log_fatal(self.zap, error, self._config)
 
 
 def permission_advice(error: BaseException | None) -> dict[str, object]:
@@ -328,13 +333,18 @@ def permission_advice(error: BaseException | None) -> dict[str, object]:
     return {}
 
 
-def log_fatal(log: ZapLog, error: BaseException) -> None:
-    """Log why a member must stop, with the file and offset if the error has them."""
+def log_fatal(log: ZapLog, error: BaseException, config: ServerConfig | None = None) -> None:
+    """Log why a member must stop, with the file and offset if the error has them. `config` names its directories."""
     if isinstance(error, CorruptError):
         fields: dict[str, object] = {"error": str(error), "path": error.path}
         if error.offset >= 0:
             fields["offset"] = error.offset
-        text = "data is corrupt; stopping the member. Replace the member, or restore the cluster from a snapshot"
+        text = "data is corrupt; stopping the member"
+        if damage.is_damage(error):
+            directories = (config.data_dir, config.dedicated_wal_dir) if config else ("DIR", "")
+            fields["advice"] = damage.advice(*directories)
+        else:
+            text += ". Replace the member, or restore the cluster from a snapshot"
         log.fatal("etcdserver/server.go", text, **fields)
     elif isinstance(error, StartError):
         log.fatal("etcdmain/etcd.go", error.headline, error=str(error), **permission_advice(error.__context__))

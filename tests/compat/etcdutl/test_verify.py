@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from quorate.server.boot.damage import advice
 from quorate.storage.bolt.page import PAGE_HEADER_SIZE, Meta, parse_meta
 from tests.compat.etcdutl.comparison import Pair, quorate
 from tests.compat.interchange.visible import Client
@@ -90,7 +91,7 @@ def test_verify_locates_wal_corruption(folder: Path) -> None:
     assert 200 < offset <= 300
     assert text.startswith("wal: ")
     done = quorate(folder, "verify", "--data-dir=d")
-    assert f"bad: {path}, offset {offset}: {text}\n  Try: remove this member".encode() in done.stdout
+    assert f"bad: {path}, offset {offset}: {text}\n  Try: {advice('d', '')}\n".encode() in done.stdout
     assert re.search(r"\nbad: \d+ problems? found\n$", done.stdout.decode())
 
 

@@ -2,10 +2,28 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
-from tests.e2e.corruption.cases import BAD, CLEAN, REFUSED, SHORTENED, TARGETS, UNPROTECTED, Case, run
-from tests.e2e.corruption.directories import base, intact_dump, start
+from quorate.errors import CorruptError
+from quorate.server.boot.damage import is_damage
+from tests.e2e.corruption.cases import (
+    BAD,
+    CLEAN,
+    CORRUPTIONS,
+    PAGE,
+    REFUSED,
+    SECTOR,
+    SHORTENED,
+    TARGETS,
+    UNPROTECTED,
+    Case,
+    run,
+)
+from tests.e2e.corruption.directories import DB, Files, base, intact_dump, start
+from tests.support.fakes.memory import MemoryDisk
+from tests.unit.server.harness import Node
 
 CASES = 60  # corruption cases for each seed
 KINDS = ("young", "old", "received", "upstream")
@@ -33,3 +51,29 @@ def test_file_corruption_never_silently_yields_wrong_data(seed: int) -> None:
     assert bad == []
     assert {name.rpartition(" ")[0] for name in found} == set(TARGETS)
     assert {REFUSED, CLEAN, SHORTENED, UNPROTECTED} >= seen >= {REFUSED, CLEAN}
+
+
+def overwritten(files: Files, disk: MemoryDisk) -> list[str]:
+    """Return the files whose content is gone. A start may append to the WAL, and may set a torn segment aside.
+
+    A database that ends within its first meta page has no content, and is initialized again.
+    """
+    after = disk.contents().values()
+    kept = {name: content.rstrip(b"\0") for name, content in files.items() if name != DB or len(content) > 80}
+    return [name for name, content in kept.items() if not any(each.startswith(content) for each in after)]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_refusal_counts_as_damage_and_changes_no_data(kind: str) -> None:
+    rng, refusals = random.Random(kind), []
+    for _ in range(CASES):
+        files = dict(base(kind))
+        path = rng.choice(sorted(name for name in files if name.endswith(("db", ".wal"))))
+        files[path] = rng.choice(CORRUPTIONS)(rng, files[path], SECTOR if path.endswith(".wal") else PAGE)
+        disk = MemoryDisk(files)
+        try:
+            Node(disk)
+        except CorruptError as error:
+            refusals.append((error, overwritten(files, disk)))
+    assert len(refusals) > CASES // 10
+    assert [(error, lost) for error, lost in refusals if lost or not is_damage(error)] == []

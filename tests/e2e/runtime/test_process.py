@@ -274,7 +274,7 @@ def test_listen_binds_tcp_and_unix_sockets_and_reports_errors(tmp_path: Path) ->
 def test_fatal_errors_log_cause_and_file_and_set_exit_code(tmp_path: Path) -> None:
     path = tmp_path / "log"
     codes: list[int] = []
-    loop = MemberLoop(ZapLog([FileOutput(str(path))]), codes.append)
+    loop = MemberLoop(ZapLog([FileOutput(str(path))]), codes.append, ServerConfig(data_dir="/d"))
     try:
         loop.fatal(CorruptError("/d/member/wal/0.wal", 512, "crc mismatch"))
         loop.fatal(OSError(errno.ENOSPC, "No space left on device", "/d/member/snap/db"))
@@ -287,6 +287,7 @@ def test_fatal_errors_log_cause_and_file_and_set_exit_code(tmp_path: Path) -> No
     found = [json.loads(line) for line in path.read_text().splitlines()]
     assert {line["level"] for line in found} == {"fatal"}
     assert (found[0]["path"], found[0]["offset"]) == ("/d/member/wal/0.wal", 512)
+    assert "`quorate recover --data-dir=/d`" in found[0]["advice"]
     assert found[1]["msg"] == "the disk is full; stopping the member. Free some disk space, then restart the member"
     assert found[1]["path"] == "/d/member/snap/db"
     assert found[4]["msg"].startswith("out of memory or address space; stopping the member")

@@ -175,6 +175,7 @@ class Node:
         config: ServerConfig | None = None,
         loop: FakeLoop | None = None,
         log: Log | None = None,
+        replay_old_database: bool = False,
     ) -> None:
         self.disk = new_disk() if disk is None else disk
         self.config = ServerConfig() if config is None else config
@@ -186,6 +187,7 @@ class Node:
         options = BootstrapOptions(
             initial_cluster={"m1": ["http://127.0.0.1:2380"]}, peer_urls=["http://127.0.0.1:2380"]
         )
+        options.replay_old_database = replay_old_database
         self.components = Bootstrap(self.loop, self.disk, self.log, self.config, options).run()
         self.server = Server(self.components)
 

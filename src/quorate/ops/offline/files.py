@@ -27,6 +27,7 @@ class Paths:
 
     def __init__(self, data_dir: str, wal_dir: str = "", member: str = "member") -> None:
         self.data_dir = data_dir
+        self.wal_dir = wal_dir
         self.member = join(data_dir, member)
         self.snap = f"{self.member}/snap"
         self.db = f"{self.snap}/db"

@@ -23,6 +23,8 @@ from quorate.ops.offline.files import BackupError, Paths, leaves, reading
 from quorate.ops.offline.findings import BAD, NOTE, Report
 from quorate.ops.offline.status import check_digest
 from quorate.raft.codec import decode_hard_state
+from quorate.server.boot import damage
+from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import DATA_BUCKETS, REMEDY, is_old_wal
 from quorate.server.boot.wal import check_commit, read_metadata
 from quorate.storage.schema import MEMBERS
@@ -30,10 +32,6 @@ from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments
 from quorate.storage.wal_record import SNAPSHOT, STATE, WalSnapshot, decode_wal_snapshot
 
-_REPLACE_MEMBER: Final = (
-    "remove this member from the cluster and add it again with an empty data directory; "
-    "if no healthy member is left, restore a backup with `etcdutl snapshot restore`"
-)
 _IGNORED: Final = "start the member as usual, which ignores this file; this is normal after a crash"
 _USE_ANOTHER: Final = "copy the file again, use another backup, or take a new snapshot"
 _SKIP_HASH_CHECK: Final = (
@@ -71,16 +69,23 @@ def verify_directory(disk: Disk, paths: Paths) -> Report:
     contents = _check_replay(report, paths, start) if known is not None else None
     index = -1
     if disk.exists(paths.db):
-        index = check_database(report, paths.db, _REPLACE_MEMBER)
+        index = check_database(report, paths.db, _repair(paths))
     else:
-        report.add(BAD, paths.db, -1, "database file is missing", _REPLACE_MEMBER)
+        report.add(BAD, paths.db, -1, "database file is missing", _repair(paths))
     received = _check_received(report, paths, start)
     if index > 0 and not received and known is not None and _is_old_wal(disk, paths, index, known):
         text = "the database was restored from a snapshot, but this WAL was not written by that restore"
         report.add(BAD, paths.wal, -1, text, REMEDY)
-    if contents is not None and start is not None:
-        _check_indexes(report, paths, start, contents, index, received)
+    if contents is not None and start is not None and index >= 0:
+        if index < start.index and not received:
+            error = old_database_error(paths.db, index, start.index, _is_replayable(disk, paths, known or []))
+            report.add_error(error, paths.db, _repair(paths))
+        _check_wal_end(report, paths, start, contents, index)
     return report
+
+
+def _repair(paths: Paths) -> str:
+    return damage.advice(paths.data_dir, paths.wal_dir)
 
 
 def _count(number: int, noun: str) -> str:
@@ -112,11 +117,11 @@ def _check_wal(report: Report, paths: Paths) -> list[WalSnapshot] | None:
             )  # fmt: skip
         report.fact("log", f"{_count(len(files), 'WAL segment')}, {records} records, commit index {commit}")
     except FileNotFoundError:
-        advice = "pass --wal-dir if the member uses it; otherwise do not start the member, but " + _REPLACE_MEMBER
+        advice = "pass --wal-dir if the member uses it; if the WAL is lost, do not start the member: " + _repair(paths)
         report.add(BAD, paths.wal, -1, "no WAL files found", advice)
         return None
     except (CorruptError, ValueError) as error:
-        report.add_error(error, paths.wal, _REPLACE_MEMBER)
+        report.add_error(error, paths.wal, _repair(paths))
         return None
     finally:
         for file in files:
@@ -152,10 +157,10 @@ def _check_snaps(report: Report, paths: Paths, known: list[WalSnapshot] | None) 
                 report.add(NOTE, path, -1, f"incomplete snapshot file without a record in the WAL: {error}", _IGNORED)
                 continue
             older = "start the member, which falls back to the previous snapshot if the WAL reaches back to it"
-            report.add(BAD, path, -1, str(error), f"{older}; if that fails, {_REPLACE_MEMBER}")
+            report.add(BAD, path, -1, str(error), f"{older}; if that fails, {_repair(paths)}")
             continue
         if not membership.members:
-            report.add(BAD, path, -1, "snapshot lists no members", _REPLACE_MEMBER)
+            report.add(BAD, path, -1, "snapshot lists no members", _repair(paths))
         if known is not None and (snapshot.term, snapshot.index) not in [(each.term, each.index) for each in known]:
             report.add(NOTE, path, -1, "snapshot has no committed record in the WAL", _IGNORED)
         elif newest is None:
@@ -173,7 +178,7 @@ def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> Wa
         member_id, cluster_id = read_metadata(contents.metadata, paths.wal)
         check_commit(contents, start.index, paths.wal)
     except CorruptError as error:
-        report.add_error(error, paths.wal, _REPLACE_MEMBER)
+        report.add_error(error, paths.wal, _repair(paths))
         return None
     last, term = start.index, start.term
     if contents.entries:
@@ -195,7 +200,7 @@ def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> 
         found = found or wanted
         text = "database received from the leader, not installed yet"
         report.add(NOTE, path, -1, text, "start the member as usual, which installs it if it is needed")
-        advice = f"delete this file if {paths.db} is newer; otherwise " + _REPLACE_MEMBER
+        advice = f"delete this file if {paths.db} is newer; otherwise " + _repair(paths)
         index = check_database(report, path, advice)
         if wanted and start is not None and 0 <= index < start.index:
             text = f"consistent index {index} is lower than the index {start.index} of its snapshot"
@@ -216,15 +221,16 @@ def _is_old_wal(disk: Disk, paths: Paths, index: int, known: list[WalSnapshot]) 
         return False  # the other checks have reported it
 
 
-def _check_indexes(
-    report: Report, paths: Paths, start: WalSnapshot, contents: WalContents, index: int, received: bool
-) -> None:
+def _is_replayable(disk: Disk, paths: Paths, known: list[WalSnapshot]) -> bool:
+    try:
+        with reading(disk, paths.db, NullLog()) as (_, tx):
+            return replay_start(disk, paths.snap, paths.wal, tx, known) is not None
+    except CorruptError:
+        return False  # the other checks have reported it
+
+
+def _check_wal_end(report: Report, paths: Paths, start: WalSnapshot, contents: WalContents, index: int) -> None:
     last = contents.entries[-1].index if contents.entries else start.index
-    if index < 0:
-        return
-    if index < start.index and not received:
-        text = f"database (consistent index {index}) is older than the snapshot (index {start.index}): entries are lost"
-        report.add(BAD, paths.db, -1, text, _REPLACE_MEMBER)
     if index > last:
         text = f"WAL ends at index {last}, but the database has applied index {index}: acknowledged entries are lost"
-        report.add(BAD, paths.wal, -1, text, _REPLACE_MEMBER)
+        report.add(BAD, paths.wal, -1, text, _repair(paths))

@@ -13,8 +13,8 @@ after it supply the rest. From 3.6 on, .snap files are written but not read. The
 mark a snapshot record in the WAL as valid, because `--force-new-cluster` abandons records of the old cluster.
 
 Everything is validated before it is used. A CorruptError names the file, and the offset if there is one, and nothing is
-left half loaded. The lock on `db` protects all files of the member: nothing is listed, removed or read before it is
-held.
+left half loaded. Old files are purged only once everything has loaded, because `quorate recover` may need them. The
+lock on `db` protects all files of the member: nothing is listed, removed or read before it is held.
 
 For crash safety, nothing refers to a file before that file is durable. A crash between creating the WAL and writing its
 first entries leaves a WAL with IDs but no entries. The next start then writes them.
@@ -28,7 +28,7 @@ Source: etcd's server/etcdserver/bootstrap.go, server/config/config.go, server/s
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -68,7 +68,9 @@ from quorate.server.boot.join import (
     join,
     join_if_added,
 )
+from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
+from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.wal import check_commit, newest_recorded, raise_commit, read_metadata
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.components import ServerComponents
@@ -100,7 +102,6 @@ PROPOSING_MEMBERS: Final = 7  # the largest recommended cluster
 LOADED_LOGS: Final = 2
 
 _CALLER: Final = "etcdserver/bootstrap.go"
-_RESTORE_ADVICE: Final = "Restore the database with `etcdutl snapshot restore --skip-hash-check`"
 _WAL_ADVICE: Final = "check --wal-dir, or if the WAL is lost, replace this member or restore a snapshot"
 
 
@@ -123,6 +124,9 @@ class BootstrapOptions:
 
     assigned: Cluster | None = None
     """The members and IDs that --auto-membership has chosen for a first start. They replace `initial_cluster`."""
+
+    replay_old_database: bool = False
+    """Whether to start on a database that is older than the newest snapshot, if the WAL has the missing entries."""
 
     backend: BackendOptions = field(default_factory=BackendOptions)
     store: StoreOptions = field(default_factory=StoreOptions)
@@ -175,9 +179,11 @@ class Bootstrap:
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
-        release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
         warn_of_stale_peer_urls(cluster, self.options.peer_urls, self.options.initial_cluster, self.log)
         components = self._components(cluster)
+        release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
+        if known:
+            Purge(self.loop, self.disk, config.wal_dir, ".wal", config.max_wals, self.log).purge_now()
         if known and config.initial_corrupt_check:
             check_history(components.store, cluster, self.probe, config.request_timeout_ns, self.log)
         return components
@@ -283,25 +289,49 @@ class Bootstrap:
 
     # -- Restart
 
-    def _restart(self, index: int) -> Cluster:
+    def _starting_snapshot(self, records: list[WalSnapshot], index: int) -> tuple[Snapshot | None, bool]:
+        """Return the snapshot to start from, and whether the database holds the complete membership."""
         config = self.config
-        records = valid_snapshots(self.disk, config.wal_dir, self.log)
         complete = _stored_version(self.backend) >= V3_6
         snapshot = newest_recorded(records, self.disk.list_dir(config.snap_dir), index) if complete else None
         if snapshot is not None and not snapshot.conf_state.voters:
             complete = False  # etcd before 3.5 wrote the record without the configuration
         if not complete:
             snapshot = load_newest(self.disk, config.snap_dir, records, self.log)
+        if snapshot is None and index == 0 and any(record.index for record in records):
+            # The .snap files are missing too, so the data volume may just not be mounted.
+            raise StartError(
+                f"database file ({self.db_path}) is missing or empty, but the WAL in {config.wal_dir} depends on "
+                "it; check --data-dir, or if the database is lost, move the WAL away and replace this member"
+            )
         if snapshot is None or not self.disk.exists(f"{config.snap_dir}/{snap_db_name(snapshot.index)}"):
             refuse_old_wal(self.backend, index, records, config.wal_dir)
+            if snapshot is not None and index < snapshot.index:
+                snapshot = self._earlier_snapshot(snapshot, records, index, complete)
+        return snapshot, complete
+
+    def _earlier_snapshot(
+        self, newest: Snapshot, records: list[WalSnapshot], index: int, complete: bool
+    ) -> Snapshot | None:
+        """Return the snapshot from which to replay an old database; None for the WAL's beginning. See `old_db`."""
+        start = replay_start(self.disk, self.config.snap_dir, self.config.wal_dir, self.backend.tx, records)
+        if start is None or not self.options.replay_old_database:
+            raise old_database_error(self.db_path, index, newest.index, start is not None)
+        found = None
+        if start.index > 0 and complete:
+            found = Snapshot(None, start.index, start.term, start.conf_state)
+        elif start.index > 0 and (found := load_newest(self.disk, self.config.snap_dir, [start], self.log)) is None:
+            raise old_database_error(self.db_path, index, newest.index, False)
+        fields: dict[str, object] = {"consistent-index": index, "snapshot-index": newest.index}
+        self.log.warn(_CALLER, "the database is older than the newest snapshot; replaying the WAL", **fields)
+        return found
+
+    def _restart(self, index: int) -> Cluster:
+        config = self.config
+        records = valid_snapshots(self.disk, config.wal_dir, self.log)
+        snapshot, complete = self._starting_snapshot(records, index)
         membership = Membership({}, set(), None)
         if snapshot is None:
-            if index == 0 and any(record.index for record in records):
-                # Replaying the WAL is not enough: it lacks the keys that came from a restore or a leader's snapshot.
-                raise StartError(
-                    f"database file ({self.db_path}) is missing or empty, but the WAL in {config.wal_dir} depends on "
-                    "it; check --data-dir, or if the database is lost, move the WAL away and replace this member"
-                )
             self.log.info(_CALLER, "No snapshot found. Recovering WAL from scratch!")
         else:
             fields: dict[str, object] = {"snapshot-index": snapshot.index, "walSnaps-count": len(records)}
@@ -314,20 +344,17 @@ class Bootstrap:
         load_bytes = LOADED_LOGS * config.raft_log_bytes if config.memory_bytes else NO_LIMIT
         self.wal, contents = Wal.open(self.disk, config.wal_dir, start, self.log, self._wal_options(), load_bytes)
         self._opened.callback(self.wal.close)
-        Purge(self.loop, self.disk, config.wal_dir, ".wal", config.max_wals, self.log).purge_now()
         local_id, cluster_id = read_metadata(contents.metadata, config.wal_dir)
         if snapshot is None and self._is_unfinished(contents, index):
             if index > 0:
-                raise StartError(
-                    f"database file ({self.db_path}) has data, but the WAL in {config.wal_dir} is empty; {_WAL_ADVICE}"
-                )
+                raise CorruptError(config.wal_dir, -1, f"the WAL is empty, but the database ({self.db_path}) has data")
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
         self._fill_log(snapshot, contents, index, local_id)
         if self.options.force_new_cluster:
             self._force_new_cluster(snapshot, contents, index, local_id, cluster_id)
         else:
-            raise_commit(contents, index, decode_u64(self.backend.get(META, TERM)))
+            raise_commit(contents, index, self._meta_number(TERM))
             # Save this before any new snapshot record, because records beyond the WAL's commit index are ignored.
             self.wal.save(contents.hard_state, [])
             fields = {
@@ -384,21 +411,14 @@ class Bootstrap:
         fields: dict[str, object] = {"consistent-index": index, "snapshot-index": snapshot.index}
         self.log.info("storage/backend.go", "Recovering from snapshot backend", **fields)
         received = f"{self.config.snap_dir}/{snap_db_name(snapshot.index)}"
-        if not self.disk.exists(received):
-            raise CorruptError(
-                self.db_path,
-                -1,
-                f"database file ({self.db_path} index {index}) does not match with snapshot (index {snapshot.index}): "
-                "failed to find database snapshot file (snap: snapshot file doesn't exist)",
-            )
-        # Open it read-only first. Otherwise an empty file would be initialized as a new database.
-        Db.open(self.disk, received, self.log, read_only=True).close()
-        self.backend.adopt_blocking(received)
-        index = self._consistent_index()
+        # A damaged file must not replace the old database, and an empty one must not be initialized as a new one.
+        with closing(Db.open(self.disk, received, self.log, read_only=True)) as db, closing(db.begin_read()) as tx:
+            check_loads(tx)
+            index = read_state(tx).index
         if 0 < index < snapshot.index:
-            text = f"index {index} does not match with snapshot (index {snapshot.index})"
-            raise CorruptError(self.db_path, -1, text)
-        return index
+            raise CorruptError(received, -1, f"index {index} does not match with snapshot (index {snapshot.index})")
+        self.backend.adopt_blocking(received)
+        return self._consistent_index()
 
     def _open_backend(self) -> int:
         """Open or create the database and return its consistent index. Waits while another process has it locked."""
@@ -414,10 +434,13 @@ class Bootstrap:
         """Create any missing buckets, and return the database's consistent index."""
         for bucket in BUCKETS:
             self.backend.create_bucket(bucket)
+        return self._meta_number(CONSISTENT_INDEX)
+
+    def _meta_number(self, key: bytes) -> int:
         try:
-            return decode_u64(self.backend.get(META, CONSISTENT_INDEX))
+            return decode_u64(self.backend.get(META, key))
         except ValueError as error:
-            raise CorruptError(self.db_path, -1, f"bucket meta: consistent_index: {error}") from error
+            raise CorruptError(self.db_path, -1, f"bucket meta: {key.decode()}: {error}") from error
 
     def _fill_log(self, snapshot: Snapshot | None, contents: WalContents, index: int, local_id: int) -> None:
         """Pad a WAL that ends before the database's index, if no other member can supply the missing entries.
@@ -436,13 +459,14 @@ class Bootstrap:
         path = self.config.wal_dir
         what = f"the WAL ends at index {last}, but the database ({self.db_path}) has applied entries up to {index}"
         if index - last > FILLED_ENTRIES_MAX:
-            raise CorruptError(path, -1, f"{what}; too many entries are missing. {_RESTORE_ADVICE}")
+            raise CorruptError(path, -1, f"{what}; too many entries are missing")
         stored = Cluster(self.log)
         stored.load(self.backend)
         if not self.options.force_new_cluster and {member.id for member in stored.voters()} - {local_id}:
-            raise CorruptError(path, -1, f"{what}; the missing entries changed the membership. {_RESTORE_ADVICE}")
+            raise CorruptError(path, -1, f"{what}; the missing entries changed the membership")
+        check_loads(self.backend.tx)  # before the WAL is changed to match it
         state = contents.hard_state
-        term = max(state.term, decode_u64(self.backend.get(META, TERM)))
+        term = max(state.term, self._meta_number(TERM))
         added = filling_entries(last, index, term)
         contents.hard_state = HardState(term, state.vote if term == state.term else 0, index)
         contents.entries = contents.entries + added
@@ -468,6 +492,7 @@ class Bootstrap:
                 f"a new cluster from its data, run: etcdutl snapshot restore {self.db_path} "
                 "--skip-hash-check --data-dir NEW"
             )
+        check_loads(self.backend.tx)  # before any entry is dropped
         # A snapshot from the old leader, left uninstalled by a crash, would become valid once the log reached it.
         remove_beyond(self.disk, self.config.snap_dir, commit)
         added = force_new_cluster_entries(named_members(snapshot, entries), local_id, state.term, commit)
