@@ -300,7 +300,7 @@ class _Replay:
             if kind == ENTRY:
                 self._entry(decode_entry(self._reader.data))
             elif kind == STATE:
-                self._state(_decode_state(self._reader.data))
+                self._state(decode_state(self._reader.data))
             elif kind == METADATA:
                 if self.metadata is not None and self.metadata != self._reader.data:
                     raise self._reader.corrupt("conflicting metadata found")
@@ -385,8 +385,8 @@ class _Replay:
             self.mismatch = self._reader.corrupt(text)
 
 
-def _decode_state(data: bytes) -> HardState:
-    # Stricter than raft.codec: an entry must not pass for a hard state.
+def decode_state(data: bytes) -> HardState:
+    """Stricter than `raft.codec`: an entry must not pass for a hard state. Raises ValueError."""
     fields = FieldScanner(data)
     state = HardState()
     while fields.next():
@@ -476,7 +476,7 @@ def valid_snapshots(disk: Disk, path: str, log: Log) -> list[WalSnapshot]:
                 if kind == SNAPSHOT:
                     snapshots.append(decode_wal_snapshot(reader.data))
                 elif kind == STATE:
-                    state = _decode_state(reader.data)
+                    state = decode_state(reader.data)
             except ValueError as error:
                 raise reader.corrupt(str(error)) from error
             kind = reader.next()

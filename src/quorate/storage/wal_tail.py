@@ -32,14 +32,7 @@ def proves_corruption(data: bytes) -> bool:
     crc = -1  # the checksum after the previous record; -1 if the preceding bytes are not a record
     stage = 0  # 1 after an entry, 2 after a hard state that follows an entry
     while at + FRAME_BYTES < size:
-        length = int.from_bytes(data[at : at + 7], "little")
-        pad = -length & 7
-        end = at + FRAME_BYTES + length + pad
-        if length == 0 or end > size or data[at + 7] != (0x80 | pad if pad else 0):
-            at += 8
-            crc = -1
-            continue
-        kind, stored, body = _decode(data[at + FRAME_BYTES : end - pad])
+        kind, stored, body, end = record_at(data, at)
         if kind == 0:
             at += 8
             crc = -1
@@ -56,6 +49,17 @@ def proves_corruption(data: bytes) -> bool:
         crc = stored
         at = end
     return False
+
+
+def record_at(data: bytes, at: int) -> tuple[int, int, bytes, int]:
+    """Return the type, stored checksum, data and end of the record at `at`. The type is 0 if there is none."""
+    length = int.from_bytes(data[at : at + 7], "little")
+    pad = -length & 7
+    end = at + FRAME_BYTES + length + pad
+    if length == 0 or end > len(data) or data[at + 7] != (0x80 | pad if pad else 0):
+        return 0, 0, b"", at
+    kind, crc, body = _decode(data[at + FRAME_BYTES : end - pad])
+    return kind, crc, body, end
 
 
 def _decode(record: bytes) -> tuple[int, int, bytes]:

@@ -260,3 +260,32 @@ def test_the_backup_agent_continues_after_recover_has_discarded_archived_writes(
         archive_until(survivor.start())
         verified = run(*QUORATE, "backup", "verify", str(tmp_path))
         assert verified.returncode == 0, verified.stdout + verified.stderr
+
+
+@pytest.mark.parametrize("repair", ["auto-membership", "replayed", "recovered"])
+def test_upstream_starts_on_a_repaired_directory(repair: str) -> None:
+    with cluster(["upstream"], FLAGS) as made:
+        member = made.leader()
+        database = Path(Paths(member.data_dir).db)
+        member.stop()
+        old = database.read_bytes()
+        member.start()
+        made.puts(member, KEYS)
+        member.stop()
+        database.write_bytes(old)
+        if repair == "recovered":
+            with next(Path(member.data_dir).glob("member/wal/*.wal")).open("r+b") as segment:
+                segment.seek(segment.read(4096).index(member.peer_url.encode()))
+                segment.write(b"garbage")
+        if repair == "auto-membership":
+            member.kind, member.flags = "quorate", [*FLAGS, "--auto-membership"]
+            member.start()
+            assert keys_of(made, member) == KEYS
+            member.stop()
+        else:
+            done = json.loads(run(*QUORATE, "recover", f"--data-dir={member.data_dir}", "--yes", "-w", "json").stdout)
+            assert (done["result"], done["mayLoseWrites"], done["bumpRevision"]) == (repair, False, 0)
+        member.kind, member.flags = "upstream", FLAGS
+        member.start()
+        assert keys_of(made, member) == KEYS
+        assert made.status(member)["header"]["revision"] == len(KEYS) + 1

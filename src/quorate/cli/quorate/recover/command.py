@@ -19,8 +19,8 @@ from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
 from quorate.errors import CorruptError
 from quorate.membership.member import parse_urls
-from quorate.ops.offline.files import BackupError
-from quorate.ops.offline.recover.install import Options, check, copy_path, recover
+from quorate.ops.offline.files import BackupError, Paths
+from quorate.ops.offline.recover.install import Options, check, copy_path, recover, replay_in_place
 from quorate.ops.offline.recover.plan import MAX_BUMP, Plan, make_plan
 from quorate.ops.offline.recover.report import MAX_BYTES, decode_report, encode_report, fields_of
 from quorate.ops.offline.recover.survivor import Survivor, inspect
@@ -51,26 +51,44 @@ def run(context: Context) -> None:
             raise ExitError(ERROR, text.elsewhere(plan))
         if plan.is_done:
             context.print(_as_json(plan, "not-needed") if wants_json else text.not_needed(plan))
+        elif plan.can_replay and not {"bump-revision", "peer-urls"} & set(context.changed):
+            _replay(context, plan, wants_json)
         else:
             _recover(context, plan, wants_json)
+
+
+def _replay(context: Context, plan: Plan, wants_json: bool) -> None:
+    disk, options = OsDisk(), _options(context, plan)
+    check(disk, plan.best, options)
+    copy = copy_path(plan.best, options)
+    facts = {"replayOnly": True, "mayLoseWrites": False, "bumpRevision": 0, "copy": copy}
+    if _is_confirmed(context, plan, text.replay_plan(plan, copy), facts, wants_json):
+        revision = replay_in_place(disk, plan.best, options)
+        done = _as_json(plan, "replayed", **facts, revision=revision) if wants_json else text.replayed(plan, revision)
+        context.print(done)
 
 
 def _recover(context: Context, plan: Plan, wants_json: bool) -> None:
     disk, options = OsDisk(), _options(context, plan)
     check(disk, plan.best, options)
     copy = copy_path(plan.best, options)
-    shown = text.plan(plan, options, copy)
     facts = {"mayLoseWrites": plan.may_lose_writes, "bumpRevision": options.bump, "copy": copy}
+    if _is_confirmed(context, plan, text.plan(plan, options, copy), facts, wants_json):
+        revision = recover(disk, plan, options)
+        done = _as_json(plan, "recovered", **facts, revision=revision) if wants_json else text.recovered(plan, revision)
+        context.print(done)
+
+
+def _is_confirmed(context: Context, plan: Plan, shown: str, facts: dict[str, object], wants_json: bool) -> bool:
+    """Show the plan and ask. Return False for a dry run."""
     if context.on("dry-run"):
         context.print(_as_json(plan, "planned", **facts) if wants_json else f"{shown}Dry run: nothing was changed.\n")
-        return
+        return False
     if not wants_json:
         context.print(shown)
     if not context.on("yes"):
         confirm((shown if wants_json else "") + "Recover?")
-    revision = recover(disk, plan, options)
-    done = _as_json(plan, "recovered", **facts, revision=revision) if wants_json else text.recovered(plan, revision)
-    context.print(done)
+    return True
 
 
 def _check_flags(context: Context) -> None:
@@ -88,19 +106,22 @@ def _check_flags(context: Context) -> None:
             raise bad_args(f"--write-report recovers nothing, so --{others[0]} does not apply")
 
 
-def _options(context: Context, plan: Plan) -> Options:
+def _peer_urls(context: Context) -> list[str]:
     try:
-        urls = parse_urls(context.strings("peer-urls")) if "peer-urls" in context.changed else []
+        return parse_urls(context.strings("peer-urls")) if "peer-urls" in context.changed else []
     except ValueError as error:
         raise bad_args(f"invalid --peer-urls: {clean(str(error))}") from None
+
+
+def _options(context: Context, plan: Plan) -> Options:
     bump = context.number("bump-revision") if "bump-revision" in context.changed else plan.default_bump
     copy_dir = context.text("copy-dir")
-    return Options(bump, urls, copy_dir and os.path.abspath(copy_dir), _owner_setter(plan.best.paths.db))
+    return Options(bump, _peer_urls(context), copy_dir and os.path.abspath(copy_dir), _owner_setter(plan.best.paths))
 
 
-def _owner_setter(db_path: str) -> Callable[[str], None]:
+def _owner_setter(paths: Paths) -> Callable[[str], None]:
     """Return a function that gives a file the owner of the database, so that the member can use what root creates."""
-    owner = os.stat(db_path)
+    owner = os.stat(paths.db if os.path.exists(paths.db) else paths.member)
 
     def set_owner(path: str) -> None:
         if os.geteuid() != owner.st_uid:
@@ -134,7 +155,8 @@ def _inspect_all(context: Context) -> list[Survivor]:
     for wal_dir in filter(None, distinct.values()):
         if len(users := [data_dir for data_dir, each in distinct.items() if each == wal_dir]) > 1:
             raise bad_args(clean(f"--wal-dir {wal_dir} is given for {' and '.join(users)}; each member has its own"))
-    return [inspect(OsDisk(), socket.gethostname(), data_dir, wal_dir) for data_dir, wal_dir in distinct.items()]
+    host, urls = socket.gethostname(), _peer_urls(context)
+    return [inspect(OsDisk(), host, data_dir, wal_dir, urls) for data_dir, wal_dir in distinct.items()]
 
 
 def _place(survivor: Survivor) -> tuple[object, ...]:
@@ -163,5 +185,5 @@ def _read_report(path: str) -> list[Survivor]:
 def _as_json(plan: Plan, result: str, **facts: object) -> str:
     """Format the outcome. The best survivor comes first."""
     survivors = [fields_of(each) for each in plan.survivors]
-    commands = [] if result == "elsewhere" else text.rejoin_commands(plan)
+    commands = [] if result == "elsewhere" or "replayOnly" in facts else text.rejoin_commands(plan)
     return json.dumps({"result": result, **facts, "survivors": survivors, "nextCommands": commands}) + "\n"

@@ -29,6 +29,8 @@ RECOVER = Command(
     ],
     long="Turn the intact survivor with the most complete Raft log into a one-member cluster. Use this only if a "
     "majority of the voters is permanently lost. If you can start them again, do that instead: it loses no writes."
+    "\n\nIf a survivor's files are damaged, the command saves what they still hold. If the only survivor given has a "
+    "database that is just older than its WAL, it replays the WAL and leaves the membership as it is."
     "\n\nStop all surviving members first. The command works on the files of Quorate and of upstream etcd. It shows "
     "what may be lost, asks, keeps a copy of the old data, and then prints how to add the other members again. It is "
     "safe to interrupt and to run again. With -w json it prints one JSON object.",

@@ -9,7 +9,8 @@ from quorate.cli.framework.terminal import clean, columns
 from quorate.membership.member import Member, hex_id
 from quorate.ops.offline.recover.install import Options
 from quorate.ops.offline.recover.plan import Plan
-from quorate.ops.offline.recover.survivor import Survivor
+from quorate.ops.offline.recover.survivor import QUARANTINE_FILE, Survivor
+from quorate.server.boot.damage import advice
 
 
 def _wrapped(text: str, lead: str = "") -> str:
@@ -21,7 +22,7 @@ def _wrapped(text: str, lead: str = "") -> str:
 
 
 def _list(title: str, items: list[str]) -> str:
-    return f"{title}:\n" + "".join(_wrapped(each, "  - ") for each in items) + "\n"
+    return f"{title}:\n" + "".join(_wrapped(each, "  - ") for each in items) + "\n" if items else ""
 
 
 def _name(survivor: Survivor) -> str:
@@ -41,13 +42,16 @@ def survivors(plan: Plan, local: list[Survivor]) -> str:
         role = ("removed" if each.members else "empty") if each.own is None else "learner"
         role = "voter" if each.member_id in each.voters else role
         role = "corrupt" if each in plan.corrupt else "empty" if each in plan.emptied else role
+        role = "damaged" if each.damage else "quarantined" if each.is_quarantined else role
         place = clean(each.data_dir if each in local else f"{each.host}:{each.data_dir}")
         place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
         data = (each.contents.revision, each.contents.keys, _alarms(each) or "none") if each.contents else ("?",) * 3
         cells = (each.last_term, each.last_index, each.commit_index, *data)
         rows.append((_name(each), role, *map(str, cells), place))
     title = f"Survivors of cluster {hex_id(plan.best.cluster_id)}, the best first:"
-    return f"{title}\n{columns(rows, '<<>>>>><<')}\n"
+    # Not wrapped, so that a search for the line in the member's log finds it.
+    damage = "".join(f"{_name(each)}: {clean(each.damage.diagnosis)}\n\n" for each in plan.survivors if each.damage)
+    return f"{title}\n{columns(rows, '<<>>>>><<')}\n{damage}"
 
 
 def _alarms(survivor: Survivor) -> str:
@@ -75,6 +79,9 @@ def plan(plan: Plan, options: Options, copy: str) -> str:
     """Return what the recovery will do, what may be lost, and the warnings."""
     best = plan.best
     steps = [f"Keep a copy of the old data in {copy}"]
+    if best.damage:
+        source = f"the database member/snap/{best.damage.base} and the WAL" if best.damage.base else "the WAL alone"
+        steps.append(f"Rebuild the data up to Raft index {best.last_index} from {source}.")
     if count := best.last_index - best.commit_index:
         entries = "the last entry, which" if count == 1 else f"the last {count} entries, which"
         steps.append(f"Commit {entries} may have been acknowledged.")
@@ -90,8 +97,35 @@ def plan(plan: Plan, options: Options, copy: str) -> str:
     return _list("Plan", steps) + _list("What may be lost", _losses(plan)) + _list("Warnings", _warnings(plan, options))
 
 
+def replay_plan(plan: Plan, copy: str) -> str:
+    """Return the plan for a survivor that needs only a replay of its WAL."""
+    name = _name(plan.best)
+    steps = [
+        f"Keep a copy of the old data in {copy}",
+        f"Apply the committed entries of the WAL, up to Raft index {plan.best.commit_index}, to the old database.",
+        f"Leave the WAL and the membership as they are, so that {name} stays a member of its cluster.",
+    ]
+    warnings = [] if plan.is_alone else [_still_needs_quorum(plan)]
+    return _list("Plan", steps) + _list("What may be lost", ["Nothing."]) + _list("Warnings", warnings)
+
+
+def _still_needs_quorum(plan: Plan) -> str:
+    return (
+        f"The replay does not restore quorum. Only if a majority of the voters is permanently lost, run the command a "
+        f"second time, which makes {_name(plan.best)} a one-member cluster."
+    )
+
+
+def replayed(plan: Plan, revision: int) -> str:
+    name = _name(plan.best)
+    text = _wrapped(f"Replayed the WAL of {name} up to revision {revision}. Start {name} with its usual flags.")
+    return text if plan.is_alone else text + _wrapped(_still_needs_quorum(plan))
+
+
 def _losses(plan: Plan) -> list[str]:
     best = plan.best
+    if best.missing_writes:
+        return [f"{best.missing_writes} A backup or another member may be newer."]
     if not plan.may_lose_writes:
         return [
             "No acknowledged write, if none of these survivors was ever restarted on an empty disk or an old copy of "
@@ -119,7 +153,16 @@ def _data_warnings(plan: Plan) -> list[str]:
     ]
     if best.is_blank:
         found.append(f"{_name(best)} holds no writes. If it was emptied, use another survivor or restore a backup.")
-    if best in plan.corrupt:
+    if best.is_quarantined:
+        found.append(
+            f"{_name(best)} has recorded that it is a copy, was reverted, or holds other data than its peers (see "
+            f"member/snap/{QUARANTINE_FILE}). The recovery clears that. If its cluster still runs, do not continue."
+        )
+    if best.damage and not plan.is_alone:
+        found.append(
+            f"{_name(best)} is damaged. Do not continue unless quorum is lost: {advice(best.data_dir, best.wal_dir)}."
+        )
+    if best in plan.corrupt and not best.missing_writes and not best.is_quarantined:
         found.append(
             f"{_name(best)} has a CORRUPT alarm or invalid records, so any of its keys may be wrong or missing. New "
             "members will copy its data. If you can, use another survivor or restore a backup."
@@ -143,17 +186,18 @@ def _warnings(plan: Plan, options: Options) -> list[str]:
         )
     if plan.best.own is None:
         found.append(f"{_name(plan.best)} was removed from the cluster. The other members may have much newer data.")
-    elif plan.has_quorum:
+    elif plan.has_quorum and not plan.is_alone:
         found.append("These survivors are a majority of the voters. If they can run, start them instead of recovering.")
     if plan.may_lose_writes and not options.bump:
         found.append(
             "Without a revision bump, the revisions of lost writes are used again. Restart all clients that watch or "
             "cache keys. A backup agent may need `quorate backup run --new-history` once."
         )
-    found.append(
-        "Recover only one member, and never start the others with their old data. If a majority of them starts and "
-        "cannot reach the recovered member, they form a second cluster with the same ID."
-    )
+    if plan.former_members or not plan.is_alone:
+        found.append(
+            "Recover only one member, and never start the others with their old data. If a majority of them starts and "
+            "cannot reach the recovered member, they form a second cluster with the same ID."
+        )
     return found
 
 
@@ -183,6 +227,8 @@ def _next_steps(plan: Plan) -> str:
     if plan.best.alarms:
         use = f"Before clients can use it, resolve {_alarms(plan.best)} and run `etcdctl alarm disarm`."
     text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. {use}", "  1. ")
+    if plan.best.damage and plan.is_alone and not plan.former_members:
+        return text
     text += _wrapped(
         "With --auto-membership, start the other members on empty data directories. Without it, add them one at a time "
         "with the commands below and your usual TLS and user flags. Each adds a learner, prints the settings with "

@@ -61,7 +61,8 @@ RECOVER_QUORUM = Procedure(
           can form a second cluster. A member that was restarted on an empty disk counts as lost, not as a survivor.
         - If only one member survives, run this on its machine, and continue with step 6. If the member uses
           `--wal-dir`, pass that flag to every `quorate recover`. The command shows what may be lost, asks, keeps a copy
-          of the old data, and turns the directory into a one-member cluster, which clients can use at once.
+          of the old data, and turns the directory into a one-member cluster, which clients can use at once. If the
+          files are damaged, it saves what they still hold. If it only replays the WAL, repeat this step.
           $ stop_member
           $ quorate recover --data-dir="$DATA_DIR" && start_member
         - If several members survive, write a report on all of their machines but one. Do not start a member after

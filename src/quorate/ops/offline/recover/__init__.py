@@ -3,6 +3,7 @@
 Reading order:
 
     survivor    what a stopped member's files say about its Raft log and its cluster
+    salvage     the latest state that its files still hold, if they are damaged
     contents    its revision, keys and alarms, and the samples that identify its history
     report      the same as JSON, for comparing survivors on different machines
     plan        which survivor is used, and whether writes may be lost
@@ -10,5 +11,6 @@ Reading order:
     install     keeps a copy of the directory, and atomically replaces its state
 
 The member and the cluster keep their IDs. The other members count as removed, so one that starts with its old data is
-told so and exits.
+told so and exits. The exception is a single survivor whose database is only old: it is replayed, and the member stays
+in its cluster.
 """

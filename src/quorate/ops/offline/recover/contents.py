@@ -24,6 +24,7 @@ from quorate.raft.codec import decode_entry
 from quorate.raft.types import ENTRY_NORMAL, Entry
 from quorate.server.shared.alarm import CORRUPT, NOSPACE
 from quorate.storage import schema
+from quorate.storage.wal import has_segments
 from quorate.storage.wal_reader import RecordReader, list_segments
 from quorate.storage.wal_record import ENTRY
 
@@ -49,12 +50,15 @@ class Contents:
 
 
 def read_contents(disk: Disk, db_path: str, unapplied: list[Entry], samples: dict[str, int]) -> Contents:
-    """Summarize a database and the entries after its consistent index. Raises CorruptError, ValueError, OSError."""
-    with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
-        records = RecordCheck.of(tx)
-        for scan in leaves(tx.bucket(schema.KEY)):
-            records.add(scan.keys, scan.values)
-        alarms = {schema.decode_alarm(key) for scan in leaves(tx.bucket(schema.ALARM)) for key in scan.keys}
+    """Summarize a database ("": none) and the entries after it. Raises CorruptError, ValueError, OSError."""
+    records = RecordCheck(1)
+    alarms: set[tuple[int, int]] = set()
+    if db_path:
+        with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
+            records = RecordCheck.of(tx)
+            for scan in leaves(tx.bucket(schema.KEY)):
+                records.add(scan.keys, scan.values)
+            alarms = {schema.decode_alarm(key) for scan in leaves(tx.bucket(schema.ALARM)) for key in scan.keys}
     revision = max(records.revision, records.compacted)
     has_writes = revision > 1
     for request in map(_request, unapplied):
@@ -79,7 +83,7 @@ def sample_log(disk: Disk, wal: str, last_index: int) -> dict[str, int]:
     """Return `Contents.samples` from all WAL segments, including those before the newest snapshot."""
     samples: dict[str, int] = {}
     wanted: set[int] = set()
-    for name in list_segments(disk, wal, NullLog()):
+    for name in list_segments(disk, wal, NullLog()) if has_segments(disk, wal) else []:
         # Corruption in a segment that the member no longer needs must not prevent the recovery.
         with closing(disk.open(f"{wal}/{name}", read_only=True)) as file, suppress(CorruptError, ValueError):
             reader = RecordReader([file])

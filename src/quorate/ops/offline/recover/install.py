@@ -9,12 +9,17 @@ Quorate both complete at their next start. That needs no exchange of directories
 3. Rename a new WAL segment into place, which records the snapshot and commits it. This is the only step that changes
    the member's state.
 4. Replace `db`, and delete the old segments and .snap files.
+
+If the files are damaged, a member refuses to start until step 4 is complete, because the new segment does not continue
+the old ones. Another run then finds the new database, and completes the recovery.
+
+`replay_in_place` replaces only `db`, and leaves the WAL and the membership as they are.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -25,13 +30,14 @@ from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, raise_if_corrupt, reading
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.replay import replay
-from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect
+from quorate.ops.offline.recover.salvage import rebuild
+from quorate.ops.offline.recover.survivor import QUARANTINE_FILE, Survivor, in_use_error, inspect, metadata_of
 from quorate.ops.offline.restore import bump_revision
 from quorate.raft.types import ConfState, HardState, Snapshot
-from quorate.server.boot.dirs import MEMBERSHIP_STATE
+from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
 from quorate.storage import schema, snapfile
 from quorate.storage.bolt.tx import WriteTx
-from quorate.storage.wal_reader import RecordReader, list_segments
+from quorate.storage.wal_reader import RecordReader
 from quorate.storage.wal_record import (
     METADATA,
     SEGMENT_BYTES,
@@ -45,6 +51,7 @@ from quorate.storage.wal_record import (
 
 _SCRATCH: Final = "recover.tmp"
 _SNAP_SUFFIXES: Final = (".snap", ".snap.db")
+_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, QUARANTINE_FILE)
 
 
 @dataclass(frozen=True)
@@ -93,23 +100,56 @@ def _require_space(disk: Disk, path: str, needed: int, advice: str) -> None:
 
 def recover(disk: Disk, plan: Plan, options: Options) -> int:
     """Recover the best survivor and return its revision. Raises BackupError, StartError, CorruptError, OSError."""
-    survivor, paths = plan.best, plan.best.paths
-    with closing(disk.open(paths.db)) as lock:
+    survivor = plan.best
+    with _scratch_copy(disk, survivor, options) as scratch:
+        if _is_salvaged(survivor):
+            rebuild(disk, scratch, metadata_of(survivor.member_id, survivor.cluster_id))
+        snapshot, revision = _build(disk, plan, options, scratch)
+        _install(disk, survivor, scratch, snapshot, options.set_owner)
+    return revision
+
+
+def replay_in_place(disk: Disk, survivor: Survivor, options: Options) -> int:
+    """Apply the committed entries to an old database, and return its revision. Raises as `recover` does."""
+    with _scratch_copy(disk, survivor, options) as scratch:
+        revision = replay(disk, scratch.data_dir, survivor.commit_index).revision
+        options.set_owner(scratch.db)
+        disk.rename(scratch.db, survivor.paths.db)
+        disk.sync_dir(survivor.paths.snap)
+    return revision
+
+
+def _is_salvaged(survivor: Survivor) -> bool:
+    return survivor.damage is not None and not survivor.damage.is_replayable
+
+
+@contextmanager
+def _scratch_copy(disk: Disk, survivor: Survivor, options: Options) -> Iterator[Paths]:
+    """Lock a survivor's directory, keep a copy of it, and yield a second copy."""
+    paths, set_owner = survivor.paths, options.set_owner
+    for directory in (each for each in (paths.snap, paths.wal) if not disk.exists(each)):
+        disk.make_dirs(directory)
+        set_owner(directory)
+        make_path_durable(disk, directory)
+    has_db = disk.exists(paths.db)
+    with closing(disk.open(paths.db, create=True)) as lock:
         if not lock.lock(LOCK_FLOCK, wait=False) or not lock.named():
             raise in_use_error(paths)
+        if not has_db:
+            set_owner(paths.db)
         scratch = Paths(f"{paths.member}/{_SCRATCH}")
         try:
-            _copy_directory(disk, paths, scratch, options.set_owner)
-            found = inspect(disk, survivor.host, scratch.data_dir)
+            _copy_directory(disk, paths, scratch, set_owner)
+            found = inspect(disk, survivor.host, scratch.data_dir, peer_urls=options.peer_urls)
             if replace(found, data_dir=survivor.data_dir, wal_dir=survivor.wal_dir) != survivor:
                 raise BackupError(f"{paths.data_dir} has changed since it was inspected; run the command again")
-            _keep_copy(disk, paths, copy_path(survivor, options), options.set_owner)
-            snapshot, revision = _build(disk, plan, options, scratch)
-            _install(disk, paths, scratch, snapshot, options.set_owner)
+            _keep_copy(disk, paths, copy_path(survivor, options), set_owner)
+            if survivor.is_quarantined:
+                disk.remove(f"{scratch.snap}/{QUARANTINE_FILE}")
+            yield scratch
         finally:
             with suppress(OSError):
                 disk.remove_tree(scratch.data_dir)
-    return revision
 
 
 # -- Copies
@@ -118,7 +158,8 @@ def recover(disk: Disk, plan: Plan, options: Options) -> int:
 def _files(disk: Disk, paths: Paths) -> tuple[list[str], list[str]]:
     """Return the names of the files that a member needs, in `snap` and in the WAL directory."""
     snap, wal = (disk.list_dir(each) if disk.exists(each) else [] for each in (paths.snap, paths.wal))
-    return [name for name in snap if name == "db" or name.endswith(_SNAP_SUFFIXES)], list(filter(parse_wal_name, wal))
+    needed = [name for name in snap if name in _SNAP_NAMES or name.endswith(_SNAP_SUFFIXES)]
+    return needed, list(filter(parse_wal_name, wal))
 
 
 def _size(disk: Disk, paths: Paths) -> int:
@@ -200,7 +241,10 @@ def _build(disk: Disk, plan: Plan, options: Options, scratch: Paths) -> tuple[Sn
     return snapshot, replayed.revision + options.bump
 
 
-def _install(disk: Disk, paths: Paths, scratch: Paths, snapshot: Snapshot, set_owner: Callable[[str], None]) -> None:
+def _install(
+    disk: Disk, survivor: Survivor, scratch: Paths, snapshot: Snapshot, set_owner: Callable[[str], None]
+) -> None:
+    paths = survivor.paths
     snaps, segments = _files(disk, paths)
     received, name = snapfile.snap_db_name(snapshot.index), snapfile.snap_name(snapshot.term, snapshot.index)
     # A crash may have left a snapshot from the leader that never took effect. It could have the same index.
@@ -213,28 +257,32 @@ def _install(disk: Disk, paths: Paths, scratch: Paths, snapshot: Snapshot, set_o
     with suppress(FileNotFoundError):
         disk.remove(f"{paths.member}/{MEMBERSHIP_STATE}")  # it would keep a removed member from starting
         disk.sync_dir(paths.member)
-    _commit(disk, paths.wal, snapshot, set_owner)
+    _commit(disk, survivor, segments, snapshot, set_owner)
     # The lock belongs to the old `db`, so that file is replaced last.
     for segment in segments:
         disk.remove(f"{paths.wal}/{segment}")
         disk.sync_dir(paths.wal)
-    for old in sorted(set(snaps) & set(disk.list_dir(paths.snap)) - {"db", received, name}):
+    for old in sorted(set(snaps) & set(disk.list_dir(paths.snap)) - {"db", snapfile.HISTORY_FILE, received, name}):
         disk.remove(f"{paths.snap}/{old}")
     disk.rename(f"{paths.snap}/{received}", paths.db)
     disk.sync_dir(paths.snap)
 
 
-def _commit(disk: Disk, wal: str, snapshot: Snapshot, set_owner: Callable[[str], None]) -> None:
-    """Add the WAL segment that makes the snapshot take effect."""
-    last = list_segments(disk, wal, NullLog())[-1]
-    metadata = b""
-    with closing(disk.open(f"{wal}/{last}")) as tail:
-        reader = RecordReader([tail])
-        while (kind := reader.next()) > 0:
-            metadata = reader.data if kind == METADATA else metadata
-        tail.truncate(reader.valid)  # only the last segment may have a torn end
-        tail.sync()
-    framer = Framer(reader.crc)
+def _commit(
+    disk: Disk, survivor: Survivor, segments: list[str], snapshot: Snapshot, set_owner: Callable[[str], None]
+) -> None:
+    """Add the WAL segment that makes the snapshot take effect. A damaged segment is never cut."""
+    wal, crc = survivor.paths.wal, 0
+    metadata = metadata_of(survivor.member_id, survivor.cluster_id)
+    if not _is_salvaged(survivor):
+        with closing(disk.open(f"{wal}/{segments[-1]}")) as tail:
+            reader = RecordReader([tail])
+            while (kind := reader.next()) > 0:
+                metadata = reader.data if kind == METADATA else metadata
+            tail.truncate(reader.valid)  # only the last segment may have a torn end
+            tail.sync()
+        crc = reader.crc
+    framer = Framer(crc)
     framer.add_crc()
     framer.add(METADATA, metadata)
     framer.add(SNAPSHOT, encode_wal_snapshot(WalSnapshot(snapshot.index, snapshot.term, snapshot.conf_state)))
@@ -246,7 +294,6 @@ def _commit(disk: Disk, wal: str, snapshot: Snapshot, set_owner: Callable[[str],
         file.allocate(SEGMENT_BYTES)
         file.write_at(framer.take(), 0)
         file.sync()
-    number = parse_wal_name(last)
-    assert number is not None, last
-    disk.rename(temporary, f"{wal}/{wal_name(number[0] + 1, snapshot.index)}")
+    number = max((parsed[0] for parsed in map(parse_wal_name, segments) if parsed), default=0)
+    disk.rename(temporary, f"{wal}/{wal_name(number + 1, snapshot.index)}")
     disk.sync_dir(wal)

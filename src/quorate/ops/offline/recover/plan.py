@@ -22,7 +22,7 @@ class Plan:
 
     survivors: list[Survivor]
     emptied: list[Survivor]  # those without any write, and without a request in common with a survivor that has one
-    corrupt: list[Survivor]
+    corrupt: list[Survivor]  # those whose data may be wrong or incomplete
 
     @property
     def best(self) -> Survivor:
@@ -30,8 +30,20 @@ class Plan:
 
     @property
     def is_done(self) -> bool:
-        """Whether the best survivor is the only voter, and therefore needs no other member for quorum."""
+        """Whether the best survivor can start, and needs no other member for quorum."""
+        return self.is_alone and self.best.damage is None and not self.best.is_quarantined
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the best survivor is the only voter."""
         return self.best.voters == {self.best.member_id} and not self.best.is_changing
+
+    @property
+    def can_replay(self) -> bool:
+        """Whether there is one survivor, and a replay of its own WAL lets it start as the member that it was."""
+        best = self.best
+        is_replayable = best.damage is not None and best.damage.is_replayable
+        return is_replayable and len(self.survivors) == 1 and best.own is not None and not best.is_quarantined
 
     @property
     def quorum(self) -> int:
@@ -45,6 +57,8 @@ class Plan:
     def _is_witness(self, one: Survivor) -> bool:
         best = self.best
         # A member that starts on an empty disk writes the entries of term 1 without any leader.
+        if one.missing_writes or one.is_quarantined:
+            return False
         if one.is_blank or not 1 < one.last_term <= best.last_term or one.last_index > best.last_index:
             return False
         return one is best or _matches(one, best) is True
@@ -71,7 +85,7 @@ class Plan:
 
         An intact majority needs no recovery, so survivors that are a majority may all have been emptied together.
         """
-        return DEFAULT_BUMP if self.may_lose_writes or self.has_quorum else 0
+        return DEFAULT_BUMP if self.may_lose_writes or (self.has_quorum and not self.is_alone) else 0
 
     @property
     def new_term(self) -> int:
@@ -87,7 +101,8 @@ class Plan:
 def make_plan(survivors: list[Survivor]) -> Plan:
     """Rank survivors as a Raft election does. Raises BackupError if they cannot be compared or have no data.
 
-    Corrupt survivors come after the others, and emptied ones last.
+    Corrupt survivors come after the others, and emptied ones last. A damaged one that has lost nothing wins only with
+    a longer log.
 
     Equal logs are ranked the same way on every machine. Otherwise two machines could each choose their own member.
     Copies of one member's directory keep their order.
@@ -103,10 +118,11 @@ def make_plan(survivors: list[Survivor]) -> Plan:
     candidates = [each for each in survivors if each not in emptied]
     _check_one_history(candidates)
 
-    def rank(one: Survivor) -> tuple[bool, int, int, bool, int]:
+    def rank(one: Survivor) -> tuple[bool, int, int, bool, bool, int]:
         # A deposed leader's last term can be the highest, although a later leader has committed a longer log.
         is_superseded = any(each.commit_index > one.last_index for each in candidates)
-        return is_superseded, -one.last_term, -one.last_index, one.member_id not in one.voters, one.member_id
+        is_damaged, is_learner = one.damage is not None, one.member_id not in one.voters
+        return is_superseded, -one.last_term, -one.last_index, is_damaged, is_learner, one.member_id
 
     ranked = sorted(candidates, key=rank)
     if not ranked[0].members:
@@ -132,6 +148,8 @@ def _corrupt(ranked: list[Survivor]) -> list[Survivor]:
         for each in ranked
         if {(0, "CORRUPT"), (each.member_id, "CORRUPT")} & set(alarms)
         or (each.contents and each.contents.has_invalid_records)
+        or each.missing_writes
+        or each.is_quarantined
     ]
 
 
@@ -143,7 +161,8 @@ def _check_common_origin(best: Survivor, other: Survivor) -> None:
     if matches is False:
         raise _undecided("the survivors have different histories, so one was emptied or restored", [best, other])
     is_recovered = best.voters == {best.member_id} and best.last_term - other.term > TERM_GAP // 2
-    if matches is None and not is_recovered and best.contents != other.contents:
+    lacks_log = bool(other.missing_writes) and other.contents.revision <= best.contents.revision
+    if matches is None and not is_recovered and not lacks_log and best.contents != other.contents:
         problem = "no common entry was found in the survivors' Raft logs, so one was emptied, restored or far behind"
         raise _undecided(problem, [best, other])
 

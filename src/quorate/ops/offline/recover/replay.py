@@ -1,7 +1,7 @@
-"""Applies all entries of a data directory's WAL to its database, with the server's own code but without Raft.
+"""Applies the entries of a data directory's WAL to its database, with the server's own code but without Raft.
 
-Entries after the commit index are applied too: the leader may have committed and acknowledged them without telling this
-member. The directory must be a scratch copy, because it cannot rejoin its cluster afterward.
+A recovery also applies the entries after the commit index: the leader may have committed and acknowledged them without
+telling this member. The directory must be a scratch copy, because it cannot rejoin its cluster after that.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
     """Apply the entries up to `last_index` and commit the database. Raises StartError, CorruptError, OSError."""
     loop = _BlockingLoop()
     config = ServerConfig(data_dir=data_dir, quota_bytes=-1)
-    components = Bootstrap(loop, disk, NullLog(), config, BootstrapOptions(new_cluster=False)).run()
+    options = BootstrapOptions(new_cluster=False, replay_old_database=True)
+    components = Bootstrap(loop, disk, NullLog(), config, options).run()
     try:
         applier, log = Server(components).applier, components.raft_storage
         first, last = log.first_index(), min(last_index, log.last_index())
@@ -46,6 +47,8 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
         committed: list[None] = []
         components.backend.commit(partial(committed.append, None))
         loop.run_until(lambda: bool(committed))
+        # A compaction may have begun another commit, which would keep the database locked after it is closed.
+        loop.run_until(loop.is_idle)
         return Replayed(components.store.current_rev, components.cluster.membership())
     finally:
         components.close()
@@ -98,6 +101,9 @@ class _BlockingLoop(Loop):
             self._calls.popleft()()
         if self._error is not None:
             raise self._error
+
+    def is_idle(self) -> bool:
+        return not self._calls
 
     def run_until(self, is_done: Callable[[], bool]) -> None:
         while not is_done():

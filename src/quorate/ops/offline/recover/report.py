@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.membership.member import Member, hex_id, member_from_fields, parse_hex_id
 from quorate.ops.offline.recover.contents import Contents
-from quorate.ops.offline.recover.survivor import Survivor
+from quorate.ops.offline.recover.survivor import Damage, Survivor
 
 T = TypeVar("T")
 
@@ -45,6 +45,17 @@ def fields_of(survivor: Survivor, with_samples: bool = False) -> dict[str, objec
         "membershipChangePending": survivor.is_changing,
         "members": members,
         **(_content_fields(survivor.contents, with_samples) if survivor.contents else {}),
+        **({"damage": _damage_fields(survivor.damage)} if survivor.damage else {}),
+        **({"quarantined": True} if survivor.is_quarantined else {}),
+    }
+
+
+def _damage_fields(damage: Damage) -> dict[str, object]:
+    return {
+        "diagnosis": damage.diagnosis,
+        "replayable": damage.is_replayable,
+        "missing": damage.missing,
+        "base": damage.base,
     }
 
 
@@ -97,7 +108,14 @@ def _survivor(fields: Any) -> Survivor:
         members=[_member(each) for each in _field(fields, "members", list)],
         is_changing=_field(fields, "membershipChangePending", bool),
         contents=_contents(fields) if "logSamples" in fields else None,
+        damage=_damage(fields["damage"]) if "damage" in fields else None,
+        is_quarantined="quarantined" in fields and _field(fields, "quarantined", bool),
     )
+
+
+def _damage(fields: object) -> Damage:
+    diagnosis, missing, base = (_field(fields, name, str) for name in ("diagnosis", "missing", "base"))
+    return Damage(diagnosis, _field(fields, "replayable", bool), missing, base)
 
 
 def _contents(fields: object) -> Contents:

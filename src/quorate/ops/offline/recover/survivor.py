@@ -2,25 +2,44 @@
 
 from __future__ import annotations
 
-from contextlib import closing
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import Final
 
 from quorate.errors import CorruptError
-from quorate.interfaces import Disk, NullLog
+from quorate.interfaces import LOCK_FLOCK_SHARED, LOCK_OFD, Disk, NullLog
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, hex_id, parse_hex_id, parse_member_json
+from quorate.membership.member import Member, hex_id
 from quorate.membership.v2store import Membership
 from quorate.ops.offline.contents import read_wal
-from quorate.ops.offline.files import BackupError, Paths, leaves, meta_value, reading
+from quorate.ops.offline.files import BackupError, Paths, reading
+from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
+from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.codec import decode_conf_change
-from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry
-from quorate.server.boot.wal import newest_recorded, read_metadata
-from quorate.storage import schema
+from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState
+from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
+from quorate.server.boot.stored_state import StoredState, check_loads, read_state
+from quorate.server.boot.wal import check_commit, newest_recorded, read_metadata
 from quorate.storage.snapfile import snap_db_name
 from quorate.storage.wal import has_segments
-from quorate.storage.wal_reader import RecordReader, list_segments, valid_snapshots
+from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import METADATA, WalSnapshot
+from quorate.storage.wal_scan import WalScan
+
+QUARANTINE_FILE: Final = "quarantine"
+"""The file in `snap` in which a member records that it must stay out of its cluster."""
+
+
+@dataclass(frozen=True)
+class Damage:
+    """Why a member cannot start on its files, and what they still hold."""
+
+    diagnosis: str = field(compare=False)  # it names paths, so it differs for a copy of the directory
+    is_replayable: bool = False  # the database is only old, and the WAL is intact
+    missing: str = ""  # describes the writes that may be lost; "" if there are none
+    base: str = "db"  # the database in `snap` to which the entries are applied; "" for an empty one
 
 
 @dataclass(frozen=True)
@@ -39,6 +58,8 @@ class Survivor:
     members: list[Member]  # after the last entry, whether committed or not
     is_changing: bool  # the log has a membership change after the commit index
     contents: Contents | None = None  # None if a report lacks it
+    damage: Damage | None = None  # if set, the other fields describe what can be saved
+    is_quarantined: bool = False
 
     @property
     def paths(self) -> Paths:
@@ -55,6 +76,11 @@ class Survivor:
         return self.contents is not None and not self.contents.has_writes
 
     @property
+    def missing_writes(self) -> str:
+        """The description of the writes that damage may have destroyed, or ""."""
+        return self.damage.missing if self.damage else ""
+
+    @property
     def alarms(self) -> list[tuple[int, str]]:
         return self.contents.alarms if self.contents else []
 
@@ -68,70 +94,137 @@ def in_use_error(paths: Paths) -> BackupError:
     return BackupError(f"{paths.data_dir} is in use by another process; stop its member first")
 
 
-def inspect(disk: Disk, host: str, data_dir: str, wal_dir: str = "") -> Survivor:
-    """Read a data directory. Raises BackupError if it is none or is in use, CorruptError, and OSError."""
+def inspect(disk: Disk, host: str, data_dir: str, wal_dir: str = "", peer_urls: Sequence[str] = ()) -> Survivor:
+    """Read a data directory. `peer_urls` identify its member if the files no longer do.
+
+    Raises BackupError if it is no data directory, is in use or holds nothing that can be saved, and OSError.
+    """
     paths = Paths(data_dir, wal_dir)
     try:
-        disk.mode(paths.db)
+        disk.mode(paths.member)
     except (FileNotFoundError, NotADirectoryError):
-        raise BackupError(f"{data_dir} is not the data directory of a member: {paths.db} does not exist") from None
-    try:
-        with reading(disk, paths.db, NullLog(), wait=False):  # the lock protects all files
-            return _inspect(disk, host, paths, wal_dir)
-    except BlockingIOError:
-        raise in_use_error(paths) from None
-    except ValueError as error:
-        raise CorruptError(paths.member, -1, str(error)) from error
+        raise BackupError(f"{data_dir} is not the data directory of a member: {paths.member} does not exist") from None
+    if not wal_dir and not disk.exists(paths.wal):
+        raise BackupError(
+            f"there is no WAL in {paths.wal}; if the member uses --wal-dir, pass the same directory. If the WAL is "
+            f"lost, pass --wal-dir={paths.wal} to recover from the database alone"
+        )
+    with _locked(disk, paths):
+        try:
+            found = _inspect(disk, host, paths)
+        except (CorruptError, ValueError) as error:
+            found = _inspect_damaged(disk, host, paths, str(error), list(peer_urls))
+    return replace(found, is_quarantined=disk.exists(f"{paths.snap}/{QUARANTINE_FILE}"))
 
 
-def _inspect(disk: Disk, host: str, paths: Paths, wal_dir: str) -> Survivor:
+@contextmanager
+def _locked(disk: Disk, paths: Paths) -> Iterator[None]:
+    """Hold the lock that protects all files. If the database was deleted, a running member still locks its WAL."""
+    if disk.exists(paths.db):
+        file, kind = disk.open(paths.db, read_only=True), LOCK_FLOCK_SHARED
+    elif has_segments(disk, paths.wal):
+        file, kind = disk.open(f"{paths.wal}/{list_segments(disk, paths.wal, NullLog())[-1]}"), LOCK_OFD
+    else:
+        yield
+        return
+    with closing(file):
+        if not file.lock(kind, wait=False):
+            raise in_use_error(paths)
+        yield
+
+
+def _inspect(disk: Disk, host: str, paths: Paths) -> Survivor:
+    """Raises CorruptError or ValueError if a member could not start on the files, even with a replay."""
+    if not disk.exists(paths.db):
+        raise CorruptError(paths.db, -1, "database file is missing")
     if not has_segments(disk, paths.wal):
-        raise BackupError(f"there is no WAL in {paths.wal}; if the member uses --wal-dir, pass the same directory")
-    db_path = paths.db
-    applied, applied_term, stored = _read_database(disk, db_path)
+        raise CorruptError(paths.wal, -1, "no WAL files found")
+    db_path, stored = paths.db, _read_database(disk, paths.db)
     snapshots = valid_snapshots(disk, paths.wal, NullLog())
-    newest = newest_recorded(snapshots, disk.list_dir(paths.snap), applied)
+    newest = newest_recorded(snapshots, disk.list_dir(paths.snap), stored.index)
     start = WalSnapshot() if newest is None else WalSnapshot(newest.index, newest.term, newest.conf_state)
-    if applied < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
-        db_path = received  # a start would install it
-        applied, applied_term, stored = _read_database(disk, db_path)
-    if 0 < applied < start.index:
-        raise CorruptError(paths.db, -1, f"index {applied} does not match with snapshot (index {start.index})")
+    damage = None
+    if stored.index < start.index and disk.exists(received := f"{paths.snap}/{snap_db_name(start.index)}"):
+        db_path, stored = received, _read_database(disk, received)  # a start would install it
+    with reading(disk, db_path, NullLog(), wait=False) as (_, tx):
+        check_loads(tx)
+        if stored.index < start.index or (stored.index == 0 and any(each.index for each in snapshots)):
+            is_own = db_path == paths.db and newest is not None
+            earlier = replay_start(disk, paths.snap, paths.wal, tx, snapshots) if is_own else None
+            error = old_database_error(db_path, stored.index, snapshots[-1].index, earlier is not None)
+            if earlier is None:
+                raise error
+            start, damage = earlier, Damage(str(error), is_replayable=True)
     contents = read_wal(disk, paths.wal, start, NullLog())
+    check_commit(contents, start.index, paths.wal)
+    if paths.wal_dir:
+        _check_wal_dir(disk, paths, stored.membership, ids_until(stored.index, snapshots, contents.entries))
+    found = _survivor(disk, host, paths, db_path, stored, start, contents)
+    last = contents.entries[-1].index if contents.entries else start.index
+    if last < stored.index and found.voters == {found.member_id}:  # a sole voter applies only what its WAL has
+        text = f"the WAL ends at index {last}, but the database ({db_path}) has applied entries up to {stored.index}"
+        raise CorruptError(paths.wal, -1, text)
+    return replace(found, damage=damage)
+
+
+def _inspect_damaged(disk: Disk, host: str, paths: Paths, diagnosis: str, peer_urls: list[str]) -> Survivor:
+    scan = WalScan(disk, paths.wal)
+    if (saved := salvage.find(disk, paths, scan)) is None:
+        raise _nothing_left(paths, diagnosis)
+    if paths.wal_dir and scan.metadata:
+        with suppress(CorruptError):
+            _check_wal_dir(disk, paths, saved.stored.membership, set())
+    ids = salvage.identify(disk, paths, scan, saved, peer_urls)
+    contents = WalContents(metadata_of(*ids), HardState(scan.term, 0, scan.commit), saved.entries)
+    start = WalSnapshot(saved.stored.index, saved.stored.term)
+    found = _survivor(disk, host, paths, saved.base and f"{paths.snap}/{saved.base}", saved.stored, start, contents)
+    missing = salvage.missing_writes(disk, paths, scan, saved)
+    if missing and found.is_blank and not saved.base:
+        raise _nothing_left(paths, diagnosis)
+    return replace(found, damage=Damage(diagnosis, missing=missing, base=saved.base))
+
+
+def _nothing_left(paths: Paths, diagnosis: str) -> BackupError:
+    return BackupError(
+        f"{diagnosis}. Nothing can be saved from {paths.data_dir}: it has no intact database, and its WAL does not "
+        "reach back to the cluster's beginning. Nothing was changed. Use another survivor, or restore a backup "
+        "(see `quorate restore --help`)"
+    )
+
+
+def metadata_of(member_id: int, cluster_id: int) -> bytes:
+    """Return the metadata of a member's WAL."""
+    return Metadata(NodeID=member_id, ClusterID=cluster_id).SerializeToString(deterministic=True)
+
+
+def _survivor(
+    disk: Disk, host: str, paths: Paths, db_path: str, stored: StoredState, start: WalSnapshot, contents: WalContents
+) -> Survivor:
+    """Describe a database and the log after `start`."""
     member_id, cluster_id = read_metadata(contents.metadata, paths.wal)
-    entries = contents.entries
-    if wal_dir:
-        _check_wal_dir(disk, paths, stored, _ids_until(applied, snapshots, entries))
+    applied, entries = stored.index, contents.entries
     last_term, last_index = (entries[-1].term, entries[-1].index) if entries else (start.term, start.index)
     # If the WAL was copied before the database, it may end too early, or with entries that were overwritten later.
-    is_stale = any(each.index == applied and applied_term not in (0, each.term) for each in entries)
+    is_stale = any(each.index == applied and stored.term not in (0, each.term) for each in entries)
     if applied > last_index or is_stale:
-        last_term, last_index = applied_term or last_term, applied
+        last_term, last_index = stored.term or last_term, applied
     commit = min(max(contents.hard_state.commit, applied), last_index)
     unapplied = [each for each in entries if applied < each.index <= last_index]
     changes = [each for each in unapplied if each.type == ENTRY_CONF_CHANGE]
     return Survivor(
         host=host,
         data_dir=paths.data_dir,
-        wal_dir=wal_dir,
+        wal_dir=paths.wal_dir,
         cluster_id=cluster_id,
         member_id=member_id,
         term=max(contents.hard_state.term, last_term),
         last_term=last_term,
         last_index=last_index,
         commit_index=commit,
-        members=_members_after(stored, changes),
+        members=_members_after(stored.membership, changes),
         is_changing=any(each.index > commit for each in changes),
         contents=read_contents(disk, db_path, unapplied, sample_log(disk, paths.wal, last_index)),
     )
-
-
-def _ids_until(index: int, snapshots: list[WalSnapshot], entries: list[Entry]) -> set[int]:
-    """Return IDs that were certainly members at or before `index`. Only the changes of term 1 are never rejected."""
-    states = [each.conf_state for each in snapshots if each.index <= index and each.conf_state is not None]
-    initial = [each for each in entries if each.type == ENTRY_CONF_CHANGE and each.term == 1 and each.index <= index]
-    ids = {member_id for each in states for member_id in (*each.voters, *each.learners)}
-    return ids | {decode_conf_change(each.data or b"").node_id for each in initial}
 
 
 def _check_wal_dir(disk: Disk, paths: Paths, stored: Membership, wal_ids: set[int]) -> None:
@@ -170,14 +263,9 @@ def _owner(disk: Disk, wal: str) -> tuple[int, int]:
     raise CorruptError(wal, -1, "the first segment has no metadata")
 
 
-def _read_database(disk: Disk, path: str) -> tuple[int, int, Membership]:
-    """Return a database's consistent index, its term (0 if unknown) and its membership."""
+def _read_database(disk: Disk, path: str) -> StoredState:
     with reading(disk, path, NullLog(), wait=False) as (_, tx):
-        members = [parse_member_json(each)[0] for scan in leaves(tx.bucket(schema.MEMBERS)) for each in scan.values]
-        keys = [each for scan in leaves(tx.bucket(schema.MEMBERS_REMOVED)) for each in scan.keys]
-        stored = Membership({each.id: each for each in members}, {parse_hex_id(key.decode()) for key in keys}, None)
-        index, term = (schema.decode_u64(meta_value(tx, name)) for name in (schema.CONSISTENT_INDEX, schema.TERM))
-        return index, term, stored
+        return read_state(tx)
 
 
 def _members_after(stored: Membership, changes: list[Entry]) -> list[Member]:

@@ -1,0 +1,130 @@
+"""Finds the latest state that a member's damaged files still hold, and rebuilds a directory with that state.
+
+A state is a base and the WAL's readable entries that follow it without a gap. The base is the database or a received
+one, if it is intact, or else the empty state of a new cluster. Nothing is taken from a damaged database, because its
+pages have no checksums that could tell the good ones from the bad.
+
+The rebuilt WAL may lack entries and votes that other members rely on. It must never run in the old cluster, so it is
+written only to the scratch directory of a recovery.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+
+from quorate.errors import CorruptError
+from quorate.interfaces import Disk, NullLog
+from quorate.membership.member import compute_cluster_id, parse_hex_id
+from quorate.membership.v2store import Membership, encode_v2store
+from quorate.ops.offline.contents import write_wal
+from quorate.ops.offline.files import BackupError, Paths, reading
+from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapshot
+from quorate.server.boot.old_db import has_padding, highest_snap_index, mismatch
+from quorate.server.boot.stored_state import StoredState, check_loads, read_state
+from quorate.server.boot.wal import read_metadata
+from quorate.server.history.id_file import IdFile
+from quorate.storage import snapfile
+from quorate.storage.wal_reader import WalContents
+from quorate.storage.wal_record import WalSnapshot
+from quorate.storage.wal_scan import WalScan
+
+
+@dataclass(frozen=True)
+class Salvage:
+    """A state that can be rebuilt."""
+
+    base: str  # the name of a database in `snap`; "" for the empty state
+    stored: StoredState
+    entries: list[Entry]
+
+    @property
+    def last_index(self) -> int:
+        return self.stored.index + len(self.entries)
+
+    @property
+    def last_term(self) -> int:
+        return self.entries[-1].term if self.entries else self.stored.term
+
+
+def find(disk: Disk, paths: Paths, scan: WalScan) -> Salvage | None:
+    """Return the latest state, if there is any. Raises BackupError if the files do not belong together, and OSError."""
+    names = _snap_files(disk, paths)
+    log = [scan.entries[index] for index in sorted(scan.entries)]
+    found = []
+    for name in (each for each in names if each == "db" or each.endswith(".snap.db")):
+        with suppress(CorruptError, ValueError), reading(disk, f"{paths.snap}/{name}", NullLog(), False) as (_, tx):
+            stored = read_state(tx)
+            if not stored.membership.members:
+                continue
+            check_loads(tx)
+            if name == "db" and (reason := mismatch(tx, scan.snapshots, log, scan.commit)):
+                raise BackupError(
+                    f"{paths.db} does not belong to the WAL in {paths.wal}: {reason}. Check --wal-dir, or move the "
+                    "wrong one of the two away, and run the command again"
+                )
+            found.append(Salvage(name, stored, scan.following(stored.index, stored.term)))
+    is_restored = scan.is_restored or any(name.startswith(f"{1:016x}-") for name in names)
+    if not is_restored and (entries := scan.following(0, 0)):
+        found.append(Salvage("", StoredState(0, 0, Membership({}, set(), None)), entries))
+    return max(found, key=lambda each: (each.last_index, each.stored.index), default=None)
+
+
+def _snap_files(disk: Disk, paths: Paths) -> list[str]:
+    return disk.list_dir(paths.snap) if disk.exists(paths.snap) else []
+
+
+def missing_writes(disk: Disk, paths: Paths, scan: WalScan, found: Salvage) -> str:
+    """Describe the writes that this member may have had and that `found` lacks. Return "" if there are none."""
+    last, reached = found.last_index, max(scan.last_index, highest_snap_index(_snap_files(disk, paths)))
+    with suppress(CorruptError, FileNotFoundError), reading(disk, paths.db, NullLog(), False) as (_, tx):
+        reached = max(reached, read_state(tx).index)
+    if reached > last:
+        return f"The writes in Raft entries {last + 1} to {reached}, and any later ones, cannot be recovered."
+    if scan.ends_in_gap or scan.last_index < last:
+        return f"The WAL's end is unreadable or missing, so any writes after Raft index {last} cannot be recovered."
+    if has_padding([Entry(ENTRY_NORMAL, found.stored.term, found.stored.index, None), *found.entries]):
+        return "The WAL has empty entries that may stand for writes that only the lost database had."
+    return ""
+
+
+def identify(disk: Disk, paths: Paths, scan: WalScan, found: Salvage, peer_urls: list[str]) -> tuple[int, int]:
+    """Return the member ID and the cluster ID, which a database does not record. Raises BackupError."""
+    with suppress(CorruptError):
+        return read_metadata(scan.metadata, paths.wal)
+    with suppress(OSError, ValueError):
+        words = disk.read(f"{paths.snap}/{snapfile.HISTORY_FILE}").decode().split()
+        cluster_id, member_id = map(parse_hex_id, words[:2])
+        if IdFile(disk, paths.snap, cluster_id, member_id).read():
+            return member_id, cluster_id
+    membership = found.stored.membership
+    members = list(membership.members.values())
+    own = members if len(members) == 1 else [each for each in members if set(each.peer_urls) & set(peer_urls)]
+    if len(own) != 1:
+        listed = "".join(f"; {each.name or 'a new member'} has {','.join(each.peer_urls)}" for each in members)
+        raise BackupError(
+            f"the files in {paths.data_dir} no longer show which member they belong to. Give its registered peer URL "
+            f"with --peer-urls{listed}"
+        )
+    # This is the old cluster ID if no member was ever added.
+    return own[0].id, compute_cluster_id([*membership.members, *membership.removed])
+
+
+def rebuild(disk: Disk, scratch: Paths, metadata: bytes) -> None:
+    """Turn a scratch copy of a damaged directory into one on which a member starts, with the latest state."""
+    found = find(disk, scratch, WalScan(disk, scratch.wal))
+    assert found is not None, scratch.data_dir
+    for name in set(disk.list_dir(scratch.snap)) - {found.base}:
+        disk.remove(f"{scratch.snap}/{name}")
+    if found.base not in ("", "db"):
+        disk.rename(f"{scratch.snap}/{found.base}", scratch.db)
+    disk.remove_tree(scratch.wal)
+    stored, start = found.stored, WalSnapshot()
+    if found.base:
+        members = stored.membership.members.values()
+        voters, learners = ([each.id for each in members if each.is_learner == flag] for flag in (False, True))
+        start = WalSnapshot(stored.index, stored.term or 1, conf_state := ConfState(voters, learners))
+        snapshot = Snapshot(encode_v2store(stored.membership), start.index, start.term, conf_state)
+        snapfile.save(disk, scratch.snap, snapshot, NullLog())
+    state = HardState(found.last_term or 1, 0, found.last_index)
+    write_wal(disk, scratch.wal, WalContents(metadata, state, found.entries), start, NullLog())
