@@ -128,6 +128,27 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     assert lab.run(READ) == "yes\n"
 
 
+def test_lost_root_password_is_reset_on_a_member_without_client_tls(unstarted: Lab) -> None:
+    lab = unstarted
+    plain = """unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY
+        CLIENT_URL=${CLIENT_URL/https/http}; export ETCDCTL_ENDPOINTS=$CLIENT_URL
+        """
+    lab.run(
+        plain
+        + """sed -i -E '/^ETCD_(CERT_FILE|KEY_FILE|TRUSTED_CA_FILE|CLIENT_CERT_AUTH)=/d' "$CONF"
+        printf '%s\\n' ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS=$CLIENT_URL ETCD_INITIAL_CLUSTER=etcd1=$PEER_URL >> "$CONF"
+        start_member; wait_member
+        etcdctl put kept yes; etcdctl user add root:lost; etcdctl user grant-role root root; etcdctl auth enable
+        """
+    )
+    settings = (lab.directory / "etcd1/etcd.conf").read_text()
+    output = lab.run(plain + "".join(commands("Reset a lost root password", "operate/security.md")))
+    (password,) = re.findall(r"the new password is (\w+)", output)
+    until(lambda: lab.attempt(f"{plain}{READ} --user=root:{password}") == (0, "yes\n"), 120)
+    assert "authentication failed" in lab.attempt(f"{plain}{READ} --user=root:lost")[1]
+    assert (lab.directory / "etcd1/etcd.conf").read_text() == settings
+
+
 def test_emptied_member_rejoins_under_a_new_id(lab: Lab) -> None:
     before = set(lab.run("etcdctl member list").splitlines())
     assert healthy_count(lab.run(REJOIN + HEALTH, "etcd2")) == 3
