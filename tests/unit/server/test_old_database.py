@@ -7,7 +7,8 @@ import random
 import pytest
 
 from quorate.errors import CorruptError
-from quorate.ops.offline.files import Paths
+from quorate.interfaces import NullLog
+from quorate.ops.offline.files import Paths, change
 from quorate.ops.offline.verify import verify_directory
 from quorate.proto.rpc_pb2 import CompactionRequest
 from quorate.raft.types import ConfState, HardState, Snapshot
@@ -16,6 +17,7 @@ from quorate.server.consensus.received_snapshot import save_received
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import COMPACTION
 from quorate.sim.disk import PowerCut, SimDisk
+from quorate.storage.schema import META, STORAGE_VERSION
 from quorate.storage.snapfile import SaveTimes, snap_db_name
 from tests.unit.server.harness import SECOND, Node, new_disk
 from tests.unit.server.test_data_directories import DB, database, restored
@@ -83,6 +85,14 @@ def test_old_database_is_replayed_only_with_the_option(before: int) -> None:
     node.stop()
     assert not verify_directory(disk, Paths("d")).corrupt
     assert keys(member(disk)) == wanted
+
+
+def test_database_of_etcd_3_5_is_replayed_from_the_beginning_if_its_snap_file_was_purged() -> None:
+    disk, wanted = with_old_database(12)
+    change(disk, DB, NullLog(), lambda tx: tx.create_bucket(META).delete(STORAGE_VERSION))
+    for name in [each for each in disk.list_dir("d/member/snap") if each.endswith(".snap")][:-1]:
+        disk.remove(f"d/member/snap/{name}")
+    assert keys(member(disk, replay=True)) == wanted
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -33,6 +33,7 @@ from quorate.server.boot.stored_state import read_state, view_of
 from quorate.server.shared import entry as kinds
 from quorate.storage import schema
 from quorate.storage.bolt.tx import ReadTx
+from quorate.storage.snapfile import decode_snap, snap_name
 from quorate.storage.view import ReadView
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
 from quorate.storage.wal_record import WalSnapshot
@@ -63,6 +64,9 @@ def replay_start(disk: Disk, snap_dir: str, wal_dir: str, tx: ReadTx, records: l
     """
     index = read_state(tx).index
     earlier = sorted((each for each in records if each.index <= index), key=lambda each: each.index)
+    if not view_of(tx).get(schema.META, schema.STORAGE_VERSION):
+        # Below storage version 3.6, a start needs the membership in the .snap file, which may have been purged.
+        earlier = [each for each in earlier if each.index == 0 or _has_snap_file(disk, snap_dir, each)]
     if not earlier or any(each.term == 1 and each.index > index for each in records):
         return None
     start = earlier[-1]
@@ -79,6 +83,14 @@ def replay_start(disk: Disk, snap_dir: str, wal_dir: str, tx: ReadTx, records: l
     newest = max(each.index for each in records)
     log = [Entry(ENTRY_NORMAL, start.term, start.index, None), *(each for each in entries if each.index > start.index)]
     return None if has_padding([each for each in log if index <= each.index <= newest]) else start
+
+
+def _has_snap_file(disk: Disk, snap_dir: str, record: WalSnapshot) -> bool:
+    try:
+        decode_snap(disk.read(f"{snap_dir}/{snap_name(record.term, record.index)}"))
+    except (FileNotFoundError, ValueError):
+        return False
+    return True
 
 
 def _read(disk: Disk, wal_dir: str, start: WalSnapshot, opened: ExitStack) -> WalContents | None:
