@@ -23,7 +23,7 @@ class MemberThread:
     """One member and its thread."""
 
     def __init__(self, settings: MemberSettings, log: ZapLog) -> None:
-        self.loop = MemberLoop(log, self._exit)
+        self.loop = MemberLoop(log, self._exit, settings.server)
         self.member = Member(settings, log, self.loop, OsDisk(LOCK_TIMEOUT_S))
         self.exit_code: int | None = None
         self._begun = threading.Event()

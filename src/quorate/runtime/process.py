@@ -51,7 +51,7 @@ class Process:
         self._probes = probes
         self.settings = settings
         self.log = log
-        self.loop = MemberLoop(log)
+        self.loop = MemberLoop(log, config=settings.server)
         self.member = Member(settings, log, self.loop, OsDisk(), probes)
         self.member.on_ready = self._ready
         self.member.on_removed = self._removed
@@ -75,7 +75,7 @@ class Process:
             self.log.fatal(_MAIN, StartError.headline, error=str(error))
             return 1
         except (StartError, CorruptError, OSError) as error:
-            log_fatal(self.log, error)
+            log_fatal(self.log, error, self.settings.server)
             return 1
         self.loop.run()
         self.log.flush()

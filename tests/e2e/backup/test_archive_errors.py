@@ -38,7 +38,7 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.support.oracle import run, running
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.process
 KEY, VALUE, USER = b"/confidential-key", b"confidential-value", "confidential-user"
@@ -377,14 +377,14 @@ def test_agent_resumes_uploads_after_store_outage(tmp_path):
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
-        agent.process.send_signal(signal.SIGSTOP)
+        pause(agent.process.pid)
         path.rename(tmp_path / "away")
         path.write_text("not a directory")
         agent.process.send_signal(signal.SIGCONT)
         client.put("during", "1")
         until(lambda: "failed to upload" in agent.log)
         revision = client.put("during", "2").header.revision
-        agent.process.send_signal(signal.SIGSTOP)
+        pause(agent.process.pid)
         path.unlink()
         (tmp_path / "away").rename(path)
         agent.process.send_signal(signal.SIGCONT)
