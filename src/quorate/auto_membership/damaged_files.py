@@ -1,10 +1,8 @@
 """Moves a damaged member's files aside, so that it can join as an empty one. Nothing is deleted or copied.
 
-    DATA_DIR/member/*   ->  DATA_DIR/damaged-TIME-ID/member/*     except the file `auto-membership`
-    WAL_DIR/*           ->  WAL_DIR/damaged-TIME-ID/*             with --wal-dir, which may be another volume
-
-The first of these directories is made only after the cluster has removed the ID. So if it exists, an interrupted move
-continues without asking the peers again.
+`member/snap` gets the suffix `.damaged-TIME-ID`, and then `member/wal` does. With --wal-dir, which may be a mount
+point, the segments get it instead. The first rename happens only after the cluster has removed the ID. So if it has
+happened, an interrupted move continues without asking the peers again.
 """
 
 from __future__ import annotations
@@ -15,14 +13,13 @@ from typing import Final
 from quorate.base.units import HOUR, SECOND, human_bytes
 from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
-from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.wal_record import SEGMENT_BYTES, parse_wal_name
 
 REPEAT_NS: Final = 24 * HOUR  # damage that comes back sooner suggests a faulty disk
 WAL_BYTES: Final = 3 * SEGMENT_BYTES
 
-_KEPT: Final = re.compile(r"damaged-([0-9]{1,12})-([0-9a-f]+)")
+_KEPT: Final = re.compile(r"snap(\.damaged-([0-9]{1,12})-([0-9a-f]+))")
 
 
 class DamagedFiles:
@@ -33,16 +30,16 @@ class DamagedFiles:
         self._config = config
 
     def _kept(self) -> list[re.Match[str]]:
-        return [found for name in self._disk.list_dir(self._config.data_dir) if (found := _KEPT.fullmatch(name))]
+        return [found for name in self._disk.list_dir(self._config.member_dir) if (found := _KEPT.fullmatch(name))]
 
     def obstacle(self, now_ns: int, database_bytes: int) -> str:
         """Return why the member should not be replaced now, with the next step, or ""."""
         config = self._config
         for kept in self._kept():
-            if abs(now_ns - int(kept[1]) * SECOND) < REPEAT_NS:
+            if abs(now_ns - int(kept[2]) * SECOND) < REPEAT_NS:
                 return (
                     "it was already replaced within the last day, so check its disk; to replace it again, move "
-                    f"{config.data_dir}/{kept[0]} elsewhere"
+                    f"{config.member_dir}/{kept[0]} elsewhere"
                 )
         needs = {config.data_dir: database_bytes + WAL_BYTES}
         if config.dedicated_wal_dir:
@@ -52,27 +49,27 @@ class DamagedFiles:
                 return f"it keeps its old files, so it needs {human_bytes(needed)} of free space in {path}; make room"
         return ""
 
+    def _suffix(self, member_id: int) -> str:
+        return next((kept[1] for kept in self._kept() if kept[3] == hex_id(member_id)), "")
+
     def is_moving(self, member_id: int) -> bool:
         """Return whether a move of this ID's files has begun."""
-        return bool(member_id) and any(kept[2] == hex_id(member_id) for kept in self._kept())
+        return bool(member_id and self._suffix(member_id))
 
     def move_aside(self, member_id: int, now_ns: int) -> str:
-        """Begin or continue the move, and return the directory that has the database now."""
-        config = self._config
-        begun = [kept[0] for kept in self._kept() if kept[2] == hex_id(member_id)]
-        name = begun[0] if begun else f"damaged-{now_ns // SECOND}-{hex_id(member_id)}"
-        others = [each for each in self._disk.list_dir(config.member_dir) if not each.startswith(MEMBERSHIP_STATE)]
-        self._move(config.member_dir, others, f"{config.data_dir}/{name}/member")
+        """Begin or continue the move, and return the suffix."""
+        config, disk = self._config, self._disk
+        suffix = self._suffix(member_id) or f".damaged-{now_ns // SECOND}-{hex_id(member_id)}"
+        self._rename(config.member_dir, ["snap"], suffix)
         if wal_dir := config.dedicated_wal_dir:
-            files = [each for each in self._disk.list_dir(wal_dir) if parse_wal_name(each.removesuffix(".broken"))]
-            self._move(wal_dir, files, f"{wal_dir}/{name}")
-        return f"{config.data_dir}/{name}"
+            self._rename(wal_dir, [name for name in disk.list_dir(wal_dir) if parse_wal_name(name)], suffix)
+        else:
+            self._rename(config.member_dir, ["wal"], suffix)
+        return suffix
 
-    def _move(self, source: str, names: list[str], target: str) -> None:
-        disk = self._disk
-        disk.make_dirs(target)
-        make_path_durable(disk, target)
-        for name in names:
-            disk.rename(f"{source}/{name}", f"{target}/{name}")
-        disk.sync_dir(target)
-        disk.sync_dir(source)
+    def _rename(self, directory: str, names: list[str], suffix: str) -> None:
+        for path in [f"{directory}/{name}" for name in names]:
+            if self._disk.exists(path):
+                assert not self._disk.exists(path + suffix), "a rename must not replace kept files"
+                self._disk.rename(path, path + suffix)
+        self._disk.sync_dir(directory)

@@ -86,6 +86,8 @@ class Presence(HttpHandler):
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
         self._updating = False
+        # A sole member has no peer to harm, so it may leave its old URLs to its original, as in a recovery drill.
+        self._left_behind = self._registered() if len(server.cluster.members) == 1 and self._is_moving() else []
         if startup is not None:
             network.redirect(redirects(server.cluster.member_list(), startup.state.outdated, self._listed))
         if self._registered() == self._own.peer_urls:
@@ -142,12 +144,15 @@ class Presence(HttpHandler):
         if searching:
             urls = [url for each in (movers, *self._listed.values(), *(m.peer_urls for m in members)) for url in each]
         then = partial(self._decide, registered, searching)
+        urls = [url for url in urls if url not in self._left_behind or url in self._own.peer_urls]
         ask_all(server.loop, self._gate.dialer, urls, self._report(), then)
 
     def _decide(self, registered: list[str], searching: bool, reports: Reports) -> None:
         server, own = self._server, self._report()
         if server.raft.stopping or server.raft.dead:
             return
+        if registered != self._left_behind:
+            self._left_behind = []
         if registered == self._registered():
             if is_copy(own, registered, reports):
                 self._stay_out(registered)

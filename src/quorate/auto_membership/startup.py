@@ -362,9 +362,9 @@ class Startup(HttpHandler):
     def _move_aside(self) -> None:
         member_id = self.state.replacing
         assert member_id, "only an ID that the cluster has removed at this member's request gives up its files"
-        kept = self._files.move_aside(member_id, self._loop.time_ns())
+        suffix = self._files.move_aside(member_id, self._loop.time_ns())
         text = "moved the damaged files aside; delete them when the cluster is healthy"
-        self._log.warn(CALLER, text, path=kept, member_id=hex_id(member_id))
+        self._log.warn(CALLER, text, directory=self._config.member_dir, suffix=suffix)
         self._save(State(self._random_id(), self.state.cluster_id))
         self._options.force_new_cluster = False
         self._begin_empty()

@@ -23,7 +23,7 @@ from quorate.server.shared.peer_hash import PeerHash
 ATTEMPT_GAP_NS: Final = 1 * SECOND
 PAUSE_FACTOR: Final = 20  # so members hash for at most 5% of the time, except for a new member's first comparison
 REPEAT_MIN_NS: Final = 10 * SECOND  # the shortest pause after a comparison that found no agreement
-FRESH_NS: Final = 30 * SECOND  # a comparison justifies the removal of a damaged member until this long after its pause
+FRESH_NS: Final = 30 * SECOND  # for how long a comparison justifies the removal of a damaged member
 HASH_LIMIT_NS: Final = 10 * MINUTE
 
 _CALLER: Final = "server/autopilot/comparer.py"
@@ -54,12 +54,14 @@ class Comparer:
     def reset(self) -> None:
         """Forget all results, because the leader has changed."""
         self.requested = False  # by `check_voters`
+        self._repeating = False  # the previous comparison was requested too
         self._running: Comparison | None = None
         self._attempt: _Attempt | None = None
         self._result = Comparison()
         self._result_ns = -ATTEMPT_GAP_NS
         self._tickets: dict[int, int] = {}  # of the members in `_result`
         self._standings: dict[int, str] = {}  # as last reported
+        self._asking: list[int] = []  # the healthy members that want a comparison, as of the last round
 
     def busy(self) -> bool:
         """Return whether polls should follow each other closely, to start a hash or to deliver verdicts."""
@@ -73,6 +75,8 @@ class Comparer:
     def after_round(self, current: Round, healthy: list[int], learners: list[int]) -> None:
         """Compare the healthy members, if that is due. `learners` wait for their promotion."""
         self._standings.update({each.member_id: each.standing for each in current.reports.values()})
+        asking = {each.member_id: each.comparison_ticket for each in current.reports.values() if each.wants_comparison}
+        self._asking = [each for each in healthy if each in asking and asking[each] != self._tickets.get(each)]
         if dispute := self.dispute():
             advice = 'No learner is promoted, and no member is replaced. Follow "Resolve diverged data".'
             self._journal.warn("data-differs", 0, f"{dispute}. {advice}")
@@ -81,27 +85,22 @@ class Comparer:
             for member_id in sorted(attempt.waiting - {self._components.member_id}):
                 if not self._components.transport.active_since_ns(member_id):
                     self._hashed(attempt, 0, PeerHash(member_id, "disconnected"))
-        elif self._components.member_id in healthy and self._is_due(current, healthy, learners):
+        elif self._components.member_id in healthy and self._is_due(healthy, learners):
             if self._running is None:
                 self._running, self._hashing_ns = Comparison(), 0
             self._begin(_Attempt(self._components.loop.monotonic_ns(), current.reports, healthy))
 
-    def _is_due(self, current: Round, healthy: list[int], learners: list[int]) -> bool:
+    def _is_due(self, healthy: list[int], learners: list[int]) -> bool:
         idle_ns = self._since(self._ended_ns)
         if self._running is not None:
             return idle_ns >= ATTEMPT_GAP_NS
-        asking = [
-            each.member_id
-            for each in current.reports.values()
-            if each.wants_comparison and each.comparison_ticket != self._tickets.get(each.member_id)
-        ]
         joining = [each for each in healthy if each in learners or self._standings.get(each) == NEW]
         if any(each not in self._result.members for each in joining):
             return idle_ns >= self._hashing_ns
         waiting = [each for each in joining if not self.admits(each)]
-        repeated = bool(waiting or self.dispute()) or (self.requested and self._is_fresh())
+        repeated = bool(waiting or self.dispute()) or (self.requested and self._repeating)
         pause_ns = max(PAUSE_FACTOR * self._hashing_ns, REPEAT_MIN_NS if repeated else ATTEMPT_GAP_NS)
-        return idle_ns >= pause_ns and (self.requested or any(each in healthy for each in asking + waiting))
+        return idle_ns >= pause_ns and bool(self.requested or self._asking or waiting)
 
     def _begin(self, attempt: _Attempt) -> None:
         components = self._components
@@ -141,7 +140,8 @@ class Comparer:
         assert self._running is not None, "an attempt belongs to a comparison"
         if self._running.add(attempt.samples):
             self._result, self._running = self._running, None
-            self._result_ns, self.requested = self._ended_ns, False
+            self._result_ns, self._asking = self._ended_ns, []
+            self._repeating, self.requested = self.requested, False
             self._tickets = {each.member_id: each.comparison_ticket for each in attempt.reports.values()}
             if len(attempt.samples) > 1:
                 took = format_duration(self._hashing_ns)
@@ -183,14 +183,12 @@ class Comparer:
             dispute=self.dispute(member_id),
         )
 
-    def _is_fresh(self) -> bool:
-        return bool(self._result.members) and self._since(self._result_ns) < FRESH_NS + PAUSE_FACTOR * self._hashing_ns
-
     def check_voters(self, without: int) -> str:
         """Return "" if the other voters have just been seen to agree. Otherwise return why not, and compare them."""
         dispute = self.dispute(without=without)
-        agreed = self._is_fresh() and self._result.agrees(self._components.member_id, *self._witnesses(without))
-        if agreed and not dispute:
+        # The event that has damaged this member may have hit others, so the comparison must have followed it.
+        fresh = without not in self._result.members and not self._asking and self._since(self._result_ns) < FRESH_NS
+        if fresh and not dispute and self._result.agrees(self._components.member_id, *self._witnesses(without)):
             return ""
         self.requested = True
         return f'{dispute}; follow "Resolve diverged data"' if dispute else "the other voters must compare their data"

@@ -5,7 +5,7 @@
     (start)     it joins with an empty log                                  NEW
     any         verdict: it differs from a quorum                           DIVERGED
     NEW         verdict: its possible sources do not differ                 serving
-    NEW         its leader has sent no sign that it compares, for a while   serving
+    NEW         no verdict so far, and its leader does not seem to compare  serving
     DIVERGED    verdict: a quorum has the same data                         serving
 
 The standing is stored in `history.quarantine`. A DIVERGED member still votes and applies entries, but hands leadership
@@ -56,7 +56,7 @@ class Standing:
 
     def wants_comparison(self) -> bool:
         components = self._components
-        return components.config.autopilot and components.loop.monotonic_ns() >= self._due_ns
+        return components.config.autopilot and (self.kind == NEW or components.loop.monotonic_ns() >= self._due_ns)
 
     def restored(self) -> None:
         """Ask for a comparison, and void those in progress, because a snapshot has replaced the data."""
@@ -64,7 +64,7 @@ class Standing:
         self._due_ns = 0
 
     def tick(self, has_leader: bool) -> None:
-        if self.kind == NEW and has_leader:
+        if self._reason == _NOT_COMPARED and has_leader:
             self._unheard_ticks += 1
             if self._unheard_ticks > PATIENCE_ELECTIONS * self._components.config.election_ticks:
                 self._become("", "")

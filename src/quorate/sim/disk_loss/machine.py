@@ -158,6 +158,7 @@ class Machine(Node):
         self.on_end = self._close
         urls = self._listed[self._config.name]
         self.options = BootstrapOptions(dict(self._listed), "sim", urls, self.new_cluster, self.force_flag)
+        self.options.replay_old_database = site.plan.auto
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns
         if site.plan.auto:
             self._archive = Archive(site, self) if site.plan.archive else None
@@ -297,7 +298,7 @@ class Machine(Node):
         volume = self.volume
         if not volume.lost:
             raise Violation(f"the healthy member {volume.name} takes itself for damaged")
-        self._damaged_data = self._damaged_data or files.data_of(files.image_of(self.disk, "d/member"))
+        self._damaged_data = self._damaged_data or files.data_of(files.image_of(self.disk))
         if not self.disk.exists(files.DATABASE) and volume.member_id not in self.site.ledger.removed:
             raise Violation(f"{volume.name} has moved its files aside before its removal")
 

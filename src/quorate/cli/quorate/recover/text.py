@@ -9,8 +9,9 @@ from quorate.cli.framework.terminal import clean, columns
 from quorate.membership.member import Member, hex_id
 from quorate.ops.offline.recover.install import Options
 from quorate.ops.offline.recover.plan import Plan
-from quorate.ops.offline.recover.survivor import QUARANTINE_FILE, Survivor
+from quorate.ops.offline.recover.survivor import Survivor
 from quorate.server.boot.damage import advice
+from quorate.storage.snapfile import QUARANTINE_FILE
 
 
 def _wrapped(text: str, lead: str = "") -> str:

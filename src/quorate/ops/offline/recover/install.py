@@ -31,7 +31,7 @@ from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, ra
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.replay import replay
 from quorate.ops.offline.recover.salvage import rebuild
-from quorate.ops.offline.recover.survivor import QUARANTINE_FILE, Survivor, in_use_error, inspect, metadata_of
+from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect, metadata_of
 from quorate.ops.offline.restore import bump_revision
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
@@ -51,7 +51,7 @@ from quorate.storage.wal_record import (
 
 _SCRATCH: Final = "recover.tmp"
 _SNAP_SUFFIXES: Final = (".snap", ".snap.db")
-_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, QUARANTINE_FILE)
+_SNAP_NAMES: Final = ("db", snapfile.HISTORY_FILE, snapfile.QUARANTINE_FILE)
 
 
 @dataclass(frozen=True)
@@ -145,7 +145,7 @@ def _scratch_copy(disk: Disk, survivor: Survivor, options: Options) -> Iterator[
                 raise BackupError(f"{paths.data_dir} has changed since it was inspected; run the command again")
             _keep_copy(disk, paths, copy_path(survivor, options), set_owner)
             if survivor.is_quarantined:
-                disk.remove(f"{scratch.snap}/{QUARANTINE_FILE}")
+                disk.remove(f"{scratch.snap}/{snapfile.QUARANTINE_FILE}")
             yield scratch
         finally:
             with suppress(OSError):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_FLOCK_SHARED, LOCK_OFD, Disk, NullLog
@@ -22,13 +21,12 @@ from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import check_commit, newest_recorded, read_metadata
-from quorate.storage.snapfile import snap_db_name
+from quorate.storage.snapfile import QUARANTINE_FILE, snap_db_name
 from quorate.storage.wal import has_segments
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import METADATA, WalSnapshot
 from quorate.storage.wal_scan import WalScan
 
-QUARANTINE_FILE: Final = "quarantine"
 """The file in `snap` in which a member records that it must stay out of its cluster."""
 
 
