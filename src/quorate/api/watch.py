@@ -29,8 +29,8 @@ from google.protobuf.message import DecodeError
 
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
-from quorate.api.local_calls import is_still_served
 from quorate.api.decode_errors import stream_error
+from quorate.api.local_calls import is_still_served
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError

@@ -64,8 +64,9 @@ def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
 
 def members_waiting(state: ClusterState) -> Found:
     """Members that run but do not serve. Each explains why, and what to do."""
-    for member in state.waiting():
-        text = f"{member.endpoint} is running, but does not serve: {member.waiting_reason()}"
+    for member in state.waiting() + [each for each in state.answering() if each.withheld_reason()]:
+        reason = member.waiting_reason() or member.withheld_reason()
+        text = f"{member.endpoint} is running, but does not serve: {reason}"
         yield ERROR, text, "Follow the member's explanation. Do not empty its data directory unless you have a copy."
 
 

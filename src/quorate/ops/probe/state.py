@@ -51,6 +51,10 @@ class MemberState:
         """Return the member's own explanation if it runs but does not serve, or ""."""
         return self.error.partition(WAITING)[2]
 
+    def withheld_reason(self) -> str:
+        """Return the member's own explanation if it reports its status, but refuses clients because of its data."""
+        return next((error.partition(WAITING)[2] for error in self.status.errors if WAITING in error), "")
+
     def has_expired(self) -> bool:
         """Return whether the connection failed because the member's certificate, or one of its CAs, has expired."""
         return " is after " in self.error.partition("x509: certificate has expired")[2]
@@ -157,7 +161,8 @@ class ClusterState:
 
     def stuck(self) -> list[MemberState]:
         """Return the members that follow a leader but failed a linearizable read that succeeded elsewhere."""
-        return [each for each in self.answering() if self.has_quorum and each.agrees is False and each.status.leader]
+        following = [each for each in self.answering() if each.status.leader and not each.withheld_reason()]
+        return [each for each in following if self.has_quorum and each.agrees is False]
 
     def running_voters(self) -> int:
         """Count the voters that can vote. One that responds but has no leader is partitioned or has a stalled disk."""

@@ -42,10 +42,13 @@ RUNBOOKS = {
     "members-waiting": runbook(
         "A member is running, but does not serve",
         meaning="""
-            A member refuses all requests and says why. It waits for its peers before it forms or joins a cluster, it
-            was removed from the cluster, or its peers have another history.
+            A member refuses requests and says why. It waits for its peers before it forms or joins a cluster, it was
+            removed, its volume is damaged, reverted or a copy, or its keys or its history differ from its peers'.
         """,
-        impact="The member does not vote. It passes `/livez` and fails `/readyz`. A restart does not help.",
+        impact="""
+            The member passes `/livez` and fails `/readyz`. It does not vote, unless only its keys differ. A restart
+            does not help.
+        """,
         confirm="""
             - Read the explanation in doctor's output, or in the member's server log.
               $ journalctl -u etcd -n 100
@@ -53,6 +56,8 @@ RUNBOOKS = {
         fix="""
             - If the member waits for peers, start them, and check that it can reach their peer URLs.
             - If the member was removed on purpose, stop it.
+            - If the member reports different keys, do not remove or empty any member.
+              $ quorate doctor --explain corrupt
             - If the member reports another history, keep its data directory, which may be the only copy of the data.
               $ quorate doctor --explain histories-differ
         """,
