@@ -90,13 +90,13 @@ DISK_LOSS: Final = (
         "joiner-not-confirmed",
         "The leader acts on a request without asking the peer URL whether the joiner is still there.",
         _seeds(2, "stale-request"),
-        (Edit(_DECISIONS, "if answers == {(EMPTY, joiner.member_id)}:", "if True:"),),
+        (Edit(_DECISIONS, "if problem := _not_confirmed(joiner, old, reports):", "if False:"),),
     ),
     Fault(
         "learner-never-promoted",
         "A member that has joined stays a learner.",
         _seeds(2, "grow"),
-        (Edit("auto_membership/admission.py", "ready=server.members.published", "ready=False"),),
+        (Edit("auto_membership/admission.py", "admits_members = True", "admits_members = False"),),
     ),
     Fault(
         "founder-waits-for-leader",
@@ -108,7 +108,7 @@ DISK_LOSS: Final = (
         "removal-forgotten",
         "A member that was removed on purpose runs Raft again after a restart.",
         _seeds(2, "remove"),
-        (Edit(_STARTUP, "elif self._state.removed:", "elif False:"),),
+        (Edit(_STARTUP, "elif self.state.removed:", "elif False:"),),
     ),
     Fault(
         "force-despite-quorum",
@@ -120,7 +120,7 @@ DISK_LOSS: Final = (
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
         _seeds(11, "force-flag,empty-others"),
-        (Edit(_STARTUP, "elif self._force_flag and self._state.force_flag_seen:", "elif False:"),),
+        (Edit(_STARTUP, "elif self._force_flag and self.state.force_flag_seen:", "elif False:"),),
     ),
     Fault(
         "other-history-followed",

@@ -14,6 +14,7 @@ from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
 from tests.mutation.leader_changes import LEADER_CHANGES
+from tests.mutation.volumes import VOLUMES
 
 CLUSTER: Final = (
     Fault(
@@ -644,6 +645,7 @@ FAULTS: Final = (
     *CLUSTER,
     *DISK,
     *DISK_LOSS,
+    *VOLUMES,
     *FITNESS,
     *UNTRUSTED_INPUT,
     *HISTORY,

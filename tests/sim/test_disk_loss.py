@@ -14,6 +14,7 @@ from quorate.sim.disk import PowerCut
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.run import LossRun
+from quorate.sim.disk_loss.volume_run import make_run
 
 
 def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
@@ -26,7 +27,7 @@ def finished_run(seed: int, members: int, faults: list[str]) -> LossRun:
 
 @pytest.mark.parametrize("seed", [*range(1, 7), 100636, 102171])
 def test_random_faults_violate_no_invariant(seed: int) -> None:
-    LossRun(LossPlan(seed)).run()
+    make_run(LossPlan(seed)).run()
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from quorate.http.health import Health
 from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import Completion, NullLog
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.server.shared.refusals import Refusals
 from tests.support.oracle import Member, free_port
 from tests.support.waiting import until
 
@@ -36,12 +37,7 @@ class FakeServer:
     learner: bool = False
     local: RpcError | None = None
     quorum: RpcError | None = None
-    refusal: RpcError | None = None
-    detached_ns: int = 0
-
-    @property
-    def history(self) -> FakeServer:
-        return self
+    refusals: Refusals = field(default_factory=Refusals)
 
     @property
     def raft(self) -> FakeServer:

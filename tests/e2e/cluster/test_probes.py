@@ -11,8 +11,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from quorate.client import BlockingClient, EtcdError
+from tests.e2e.cluster.automatic import automatic, wait_until_ready
 from tests.e2e.cluster.harness import cluster
-from tests.e2e.cluster.test_auto_membership import automatic, remove, wait_until_ready
+from tests.e2e.cluster.test_auto_membership import remove
 from tests.support.oracle import QUORATE, Member, free_port, run
 from tests.support.waiting import until
 

@@ -52,7 +52,7 @@ def test_id_from_member_add_is_used_unless_a_peer_has_seen_it_start():
 
 @pytest.mark.parametrize("old_address", [Report(), running(), PEER])
 def test_leader_keeps_a_member_whose_name_is_claimed_from_another_address(old_address):
-    decision = decide_admission(OWN, [Member(5, [C], "a")], 1, {A: OWN, C: old_address})
+    decision = decide_admission(OWN, [Member(5, [C], "a")], 1, {A: OWN, C: old_address}, [], str)
     assert decision.action is Action.WAIT
     assert "etcdctl member remove 5" in decision.reason
 

@@ -24,10 +24,10 @@ class FullDiskStart:
         save_state(self.disk, "/d", stored)
         self.disk.fail("write", errno.ENOSPC, times=1000)
         self.timers: list[Callable[[], None]] = []
-        loop = SimpleNamespace(monotonic_ns=int, later=lambda _, call: self.timers.append(call))
+        loop = SimpleNamespace(monotonic_ns=int, random_bits=int, later=lambda _, call: self.timers.append(call))
         options = BootstrapOptions(force_new_cluster=force)
         self.startup = Startup(loop, self.disk, NullLog(), config, options, None)  # type: ignore[arg-type]
-        cluster = SimpleNamespace(cluster_id=7, members={1: None})
+        cluster = SimpleNamespace(cluster_id=7, members={1: None}, member=lambda _: None)
         self.startup.started(SimpleNamespace(cluster=cluster, member_id=1, first_peers={}))  # type: ignore[arg-type]
 
 
@@ -46,7 +46,7 @@ def test_retry_writes_nothing_after_a_removal_or_a_stop(event: Callable[[Startup
     start.disk.no_faults()
     event(start.startup)
     start.timers.pop()()
-    assert load_state(start.disk, "/d") == State(removed=event is Startup.removed)
+    assert load_state(start.disk, "/d") == (State(cluster_id=7, removed=True) if event is Startup.removed else State())
 
 
 @pytest.mark.parametrize(("stored", "force"), [(State(member_id=1), False), (State(), True)], ids=["id", "force"])

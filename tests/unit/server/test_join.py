@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import closing
 
 import pytest
@@ -165,8 +166,23 @@ def test_existing_accepts_a_longer_list_only_if_this_member_was_added() -> None:
             join(INITIAL, C.id, ScriptedPeers({"a": foreign(*members)}), NullLog())
 
 
+def cluster_of(own: Member, *others: Member) -> Cluster:
+    cluster = Cluster(Warnings())
+    cluster.set_id(own.id, 1)
+    cluster.members = {member.id: member for member in (own, *others)}
+    return cluster
+
+
+@pytest.mark.parametrize(("listed", "target"), [({}, "c"), ({"b": ["http://new:2380"]}, "new")])
+def test_advice_parks_the_member_that_holds_the_new_url(listed: dict[str, list[str]], target: str) -> None:
+    log = Warnings()
+    warn_of_stale_peer_urls(cluster_of(ADDED, Member(5, ["http://b:2380"], "b")), ["http://b:2380"], listed, log)
+    updates = re.findall(r"member update (\d) --peer-urls=http://(\S+):2380`", log.text)
+    assert updates == [("5", "5.invalid"), ("4", "b"), ("5", target)]
+
+
 @pytest.mark.parametrize(("host", "is_stale"), [("moved", True), ("c", False), ("localhost", False)])
 def test_stale_peer_url_is_reported_unless_the_flag_has_its_default(host: str, is_stale: bool) -> None:
     log = Warnings()
-    warn_of_stale_peer_urls(ADDED, [f"http://{host}:2380"], log)
+    warn_of_stale_peer_urls(cluster_of(ADDED), [f"http://{host}:2380"], {}, log)
     assert (f"etcdctl member update 4 --peer-urls=http://{host}:2380" in log.text) == is_stale

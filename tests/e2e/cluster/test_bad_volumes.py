@@ -1,0 +1,115 @@
+"""Damaged, reverted, copied and moved volumes on real processes. These tests cover the wiring, not the rules."""
+
+import json
+import shutil
+from pathlib import Path
+
+import grpc
+import pytest
+
+from quorate.proto.rpc_pb2 import MemberListRequest, PutRequest, RangeRequest
+from tests.compat.members import copy_sparse
+from tests.e2e.cluster.automatic import automatic, read_everywhere, voter_ids, wait_for_reason, wait_until_ready
+from tests.e2e.cluster.harness import cluster
+from tests.e2e.crash.writers import Client
+from tests.support.oracle import QUORATE, free_port, run
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+
+def wait_for_exit(member):
+    until(lambda: member.process.poll() is not None, 40, member.log_tail)
+
+
+def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
+    with automatic() as members:
+        victim = members.members[0]
+        wal_dir = Path(victim.owned, "wal")
+        victim.flags.append(f"--wal-dir={wal_dir}")
+        members.start().puts(victim, ["data"])
+        before = voter_ids(members)
+        victim.kill()
+        Path(victim.data_dir, "member/snap/db").write_bytes(b"x" * 20_000)
+        victim.start(wait=False)
+        assert len(voter_ids(members) - before) == 1
+        (kept,) = Path(victim.data_dir).glob("member/snap.damaged-*/db")
+        assert kept.read_bytes() == b"x" * 20_000
+        assert list(wal_dir.glob("*.wal.damaged-*"))
+        victim.stop()
+        victim.kind = "3.7"
+        victim.start()
+        read_everywhere(members)
+
+
+def test_reverted_member_records_that_and_is_replaced(tmp_path):
+    with automatic("--election-timeout=3000") as members:  # another leader could not notice the revert
+        members.start()
+        before, victim = voter_ids(members), members.followers()[0]
+        victim.stop()
+        copy_sparse(victim.data_dir, tmp_path / "old")
+        members.puts(victim.start(), ["data", "more"])
+        victim.stop()
+        shutil.rmtree(victim.data_dir)
+        copy_sparse(str(tmp_path / "old"), Path(victim.data_dir))
+        wait_for_exit(victim.start(wait=False))
+        victim.start(wait=False)
+        assert len(voter_ids(members) - before) == 1
+        read_everywhere(members)
+
+
+def test_copy_stays_out_without_any_setting():
+    with cluster(["quorate"] * 3) as members:
+        original, copy, _ = members.members
+        for member in (original, copy):
+            member.stop()
+        shutil.rmtree(copy.data_dir)
+        copy_sparse(original.data_dir, Path(copy.data_dir))
+        original.start()
+        wait_for_exit(copy.start(wait=False))
+        members.puts(original, ["data"])
+        original.stop()
+        wait_for_exit(copy.start(wait=False))
+        assert Path(copy.log_path).read_text().count("its data directory is a copy: another process answers") == 2
+
+
+def test_whole_cluster_moves_to_new_addresses():
+    with automatic() as members:
+        members.start().puts(members.members[0], ["data"])
+        for member in members.members:
+            member.kill()
+            member.peer_port = free_port()
+        for member in members.members:
+            member.initial_cluster = members.initial_cluster()
+
+        def listed():
+            found = members.call(members.members[0], "Cluster/MemberList", MemberListRequest()).members
+            return {url for each in found for url in each.peerURLs}
+
+        members.start()
+        until(lambda: listed() == {member.peer_url for member in members.members}, 40)
+        read_everywhere(members)
+
+
+def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
+    with automatic("--autopilot", f"--backup-url={tmp_path}") as members:
+        healthy, victim, _ = members.start().members
+        members.puts(victim, ["data"], "balance=1000")
+        victim.stop()
+        database = Path(victim.data_dir, "member/snap/db")
+        database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
+        wait_for_reason(victim.start(wait=False), "its keys differ from those of a quorum")
+        until(lambda: "stopped the backup agent" in victim.log_tail(20_000), 40, victim.log_tail)
+        for method, request in ("KV/Range", RangeRequest(key=b"data")), ("KV/Put", PutRequest(key=b"data")):
+            with Client(victim.endpoint) as client, pytest.raises(grpc.RpcError, match="Resolve diverged data"):
+                client.call(method, request)
+        assert "balance=9000" in members.ctl(victim, "get", "data", "--consistency=s")
+        members.ctl(victim, "snapshot", "save", f"{victim.owned}/saved.db")
+        members.ctl(victim, "user", "list")
+        report = run(*QUORATE, "doctor", f"--endpoints={healthy.endpoint}", "-w", "json").stdout
+        assert {"corrupt", "members-waiting"} <= {each["check"] for each in json.loads(report)["findings"]}
+        victim.kill()  # a person has decided
+        shutil.rmtree(victim.data_dir)
+        victim.start(wait=False)
+        wait_until_ready(members)
+        assert "balance=1000" in members.ctl(victim, "get", "data")

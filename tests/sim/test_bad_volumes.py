@@ -1,0 +1,213 @@
+"""Chosen situations with bad volumes, on the simulator's machines. `make sim SCENARIO=disk-loss` runs random ones."""
+
+import pytest
+
+from quorate.base.units import HOUR, SECOND
+from quorate.server.autopilot import standing
+from quorate.server.history.quarantine import DIVERGED, NEW
+from quorate.sim.disk_loss import files
+from quorate.sim.disk_loss.ledger import has_flipped_value
+from quorate.sim.disk_loss.machine import Machine
+from quorate.sim.disk_loss.plan import LossPlan
+from quorate.sim.disk_loss.repair import is_whole
+from quorate.sim.disk_loss.volume_run import VolumeRun, make_run
+from quorate.sim.network import LinkFaults
+
+
+def whole_cluster(members=3):
+    """Return a cluster under a light load, and its machines with the leader first. Laggards need snapshots."""
+    plan = LossPlan(1, members)
+    plan.faults, plan.calm, plan.one_volume, plan.links = [], True, True, LinkFaults()
+    plan.snapshot_count, plan.catchup_entries, plan.batch_interval_ns = 5, 2, SECOND // 10
+    run = VolumeRun(plan)
+    run.run()
+    return run, *sorted(run.machines, key=lambda machine: not machine.server.raft.leading)
+
+
+def sleep(run, seconds):
+    run.clock.run_until(run.clock.now_ns + seconds * SECOND)
+
+
+def eventually(run, condition):
+    run.wait(60 * SECOND, condition)
+    assert condition(), "\n".join(run.lines)
+
+
+def damage(machine):
+    machine.kill()
+    machine.volume.lost = True
+    machine.disk.write(files.DATABASE, b"x" * 20_000)
+
+
+def flip(run, machine):
+    machine.kill()
+    assert files.flip_value(machine.disk, machine.volume.keys[0])
+    run.ledger.flipped.append(machine.volume)
+
+
+def standing_of(machine):
+    return None if machine.server is None else machine.server.autopilot.agent.standing.kind
+
+
+def waits_because(run, machine, text):
+    eventually(run, lambda: machine.activity() == "damaged" and text in machine.startup.reason)
+    machine.check_files_kept()
+
+
+def is_replaced(run, machine, old_id):
+    return is_whole(run.machines) and machine.volume.member_id != old_id
+
+
+@pytest.mark.parametrize(
+    ("fault", "situation"),
+    [
+        ("damage-wal", "damaged members that joined again"),
+        ("revert", "reverts detected"),
+        ("clone", "copies that stayed out"),
+        ("move", "moves of a majority"),
+    ],
+)
+def test_fault_reaches_its_situation(fault, situation):
+    def reached(seed):
+        plan = LossPlan(seed, 3)
+        plan.faults, plan.one_volume = [fault], True
+        run = make_run(plan)
+        run.run()
+        return run.reached[situation]
+
+    assert any(map(reached, range(1, 20)))
+
+
+@pytest.mark.parametrize("operations", [3, 7, 8, 9, 11])
+def test_repair_survives_a_power_cut(operations):
+    run, _, victim, _ = whole_cluster()
+    old_id = victim.volume.member_id
+    damage(victim)
+    eventually(run, lambda: victim.activity() == "damaged")
+    victim.disk.stop_at(operations)
+    starts = victim.starts
+    eventually(run, lambda: is_replaced(run, victim, old_id))
+    assert victim.starts > starts
+
+
+def test_damaged_members_never_found_a_cluster():
+    run, *machines = whole_cluster()
+    damage(machines[0])
+    machines[1].empty()
+    machines[2].empty()
+    sleep(run, 20)
+    waits_because(run, machines[0], "quorate recover")
+    assert [machine.server for machine in machines] == [None] * 3
+
+
+def test_member_waits_for_room_and_is_replaced_only_once_a_day():
+    run, _, victim, _ = whole_cluster()
+    old_id = victim.volume.member_id
+    damage(victim)
+    victim.disk.capacity = 50 << 20
+    waits_because(run, victim, "free space")
+    victim.disk.capacity = None
+    eventually(run, lambda: is_replaced(run, victim, old_id))
+    damage(victim)
+    waits_because(run, victim, "within the last day")
+
+
+def test_volume_that_is_reverted_to_a_replaced_id_is_replaced_again():
+    run, _, victim, _ = whole_cluster()
+    snapshot, first_id = (victim.volume, files.image_of(victim.disk)), victim.volume.member_id
+    victim.empty()
+    eventually(run, lambda: is_replaced(run, victim, first_id))
+    victim.revert(*snapshot)
+    eventually(run, lambda: is_replaced(run, victim, first_id))
+
+
+def test_diverged_member_keeps_its_data_and_its_standing_and_does_not_lead():
+    run, leader, victim, _ = whole_cluster()
+    flip(run, victim)
+    eventually(run, lambda: standing_of(victim) == DIVERGED)
+    leader.loop.call(lambda: leader.server.transfers.move(victim.volume.member_id, lambda _: None))
+    eventually(run, lambda: victim.server.raft.leading)
+    eventually(run, lambda: not victim.server.raft.leading)
+    victim.kill()
+    victim.down_until_ns = run.clock.now_ns + 30 * SECOND  # it now needs a snapshot
+    eventually(run, lambda: victim.server is not None)
+    assert standing_of(victim) == DIVERGED
+    sleep(run, 10)
+    assert has_flipped_value(victim.server)
+    damage(victim)
+    waits_because(run, victim, "Resolve diverged data")
+
+
+def test_running_members_are_compared_again_after_the_interval(monkeypatch):
+    assert standing.INTERVAL_NS == 24 * HOUR
+    monkeypatch.setattr(standing, "INTERVAL_NS", 30 * SECOND)
+    run, *_ = whole_cluster()
+    run.lines.clear()
+    sleep(run, 70)
+    assert sum("compared the members' data" in line for line in run.lines) in (2, 3)
+
+
+def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
+    run, leader, flipped, emptied = whole_cluster()
+    flip(run, flipped)
+    emptied.empty()
+    eventually(run, lambda: emptied.server is not None and "differ" in str(emptied.server.refusals.error))
+    refusals = []
+    leader.loop.call(lambda: leader.server.members.promote(emptied.volume.member_id, refusals.append))
+    sleep(run, 15)
+    assert (emptied.activity(), standing_of(emptied), standing_of(leader)) == ("joining", NEW, "")
+    assert refusals != [None]
+    run.ledger.dismissed.add(flipped.volume.member_id)  # a person has decided
+    leader.loop.call(lambda: leader.server.members.remove(flipped.volume.member_id, lambda _: None))
+    eventually(run, lambda: emptied.activity() == "voting" and standing_of(emptied) == "")
+
+
+def test_damaged_member_is_not_replaced_while_the_other_voters_differ():
+    run, _, flipped, victim = whole_cluster()
+    flip(run, flipped)
+    damage(victim)
+    waits_because(run, victim, "Resolve diverged data")
+    assert victim.volume.member_id not in run.ledger.removed
+
+
+def test_copy_stays_out_after_its_original_has_stopped():
+    run, _, original, _ = whole_cluster()
+    copy = Machine(run, "copy", original.name, {})
+    copy.become_copy_of(original)
+    copy.start()
+    eventually(run, lambda: not copy.alive)
+    original.kill()
+    original.down_until_ns = run.clock.now_ns + HOUR
+    copy.start()
+    sleep(run, 5)
+    assert copy.activity() == "copy"
+
+
+def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
+    run, leader, mover, _ = whole_cluster()
+    member_id, urls = mover.volume.member_id, ["http://later:2380"]
+    leader.loop.call(lambda: leader.server.members.update(member_id, urls, lambda _: None))
+    sleep(run, 3)
+    mover.kill()
+    sleep(run, 15)
+    assert leader.server.cluster.members[member_id].peer_urls == urls
+
+
+def test_moved_majority_does_not_dial_the_remaining_original_even_after_a_restart():
+    run, *movers, remaining = whole_cluster()
+    remaining.pause()
+    for machine in run.machines:
+        run.initial[machine.name] = [f"http://new-{machine.name}:2380"]
+    for machine in movers:
+        machine.kill()
+        machine.url = run.initial[machine.name][0]
+    member_id = movers[0].volume.member_id
+    eventually(
+        run, lambda: movers[1].server and movers[1].server.cluster.members[member_id].peer_urls == [movers[0].url]
+    )
+    for machine in movers:
+        machine.kill()
+    remaining.resume()
+    sleep(run, 15)
+    assert movers[0].server.raft.leader != 0
+    assert remaining.server.raft.leader == 0
