@@ -182,7 +182,7 @@ bench-backup: build .venv/.dev ## Measure the backup agent and a restore: KIND=q
 bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites and after NOSPACE: RUNS="name ..."
 	$(MODULE) bench.autopilot $(RUNS)
 
-bench-volume-loss: build .venv/.dev ## Measure how fast --auto-membership replaces emptied members under load
+bench-volume-loss: build .venv/.dev ## Measure how fast --auto-membership replaces emptied or damaged members under load
 	$(MODULE) bench.volume_loss $(ARGS)
 
 bench-agreement: build .venv/.dev $(ETCD) ## Check that `quorate benchmark` and h2load measure the same throughput
