@@ -8,6 +8,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 import grpc
@@ -111,6 +112,12 @@ class Fleet(CuttableCluster):
 
     def leader(self, timeout: float = RECOVERY_S) -> Member:
         """Wait until all running members report the same leader, and return that member."""
+        if self.comparing:
+            # etcd does not set its applied index when it installs a snapshot. If that is more than 5,000 entries
+            # ahead, a new member refuses its own first proposal as "too many requests" until another entry arrives.
+            with suppress(AssertionError):
+                return super().leader(timeout / 3)
+            self.write([member for member in self.running() if member.kind == self.kind], 5)
         return super().leader(timeout)
 
     def writer(self, members: list[Member], limit: int = sys.maxsize) -> Writer:
