@@ -22,6 +22,8 @@ SOURCE = ROOT / "src"
 PAGE = ROOT / "docs/develop/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
 FOLDER_MODULES, SERVER_MODULES = 30, 8  # maximum modules directly in one folder, including __init__.py
+BRANCHES = 20  # per function, in the packages of BRANCHES_LIMITED
+BRANCHES_LIMITED = ("quorate.ops.backup",)
 WAIVER = "# Long:"
 
 Imports = Mapping[str, set[str]]
@@ -46,6 +48,21 @@ def imported_modules(tree: ast.Module, modules: Mapping[str, object]) -> Iterato
                 yield known
 
 
+def branches(function: ast.AST) -> int:
+    """Count the conditions, loops and exception handlers, including comprehensions and boolean operators."""
+    count = 0
+    for node in ast.walk(function):
+        if isinstance(node, ast.BoolOp):
+            count += len(node.values) - 1
+        elif isinstance(node, ast.comprehension):
+            count += 1 + len(node.ifs)
+        else:
+            count += isinstance(
+                node, ast.If | ast.IfExp | ast.For | ast.AsyncFor | ast.While | ast.ExceptHandler | ast.match_case
+            )
+    return count
+
+
 def limit_violations(name: str, text: str, tree: ast.Module) -> Iterator[str]:
     """Yield a message for each limit that a module exceeds."""
     lines = text.splitlines()
@@ -60,6 +77,8 @@ def limit_violations(name: str, text: str, tree: ast.Module) -> Iterator[str]:
                 continue
             if length > FUNCTION_LINES:
                 yield f"{name}:{node.lineno}: {node.name} has {length} lines"
+            if name.startswith(BRANCHES_LIMITED) and (count := branches(node)) > BRANCHES:
+                yield f"{name}:{node.lineno}: {node.name} has {count} branches"
             if node.name == "__init__" and parameters > PARAMETERS:
                 yield f"{name}:{node.lineno}: a constructor with {parameters} parameters"
 

@@ -189,7 +189,10 @@ def test_agent_verification_does_not_report_a_concurrent_auth_snapshot_as_missin
         hashed = client.hash_kv(revision=revision)
     (history,) = load_histories(open_archive(path).store)
     first = history.snapshots[0].name
-    job = Job(str(path), str(tmp_path), "all:1d", history.name, first, 0, revision, hashed.hash, -1, 0, [], False)
+    job = Job(
+        url=str(path), work_dir=str(tmp_path), keep="all:1d", history=history.name, snapshot=first, size=0,
+        revision=revision, hash=hashed.hash, compact_revision=-1, steady_us=0, identities=[], survey=False,
+    )  # fmt: skip
     assert run_job(job).error == ""
 
 

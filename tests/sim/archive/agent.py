@@ -68,7 +68,7 @@ class Process:
         if events := [cluster.events[each] for each in range(writer.revision + 1, cluster.revision + 1)]:
             data = b"".join(events)
             run(writer.add_revisions(Revisions(cluster.revision, data, len(data) - len(events[-1]), {})))
-        writer.mark(writer.now(), [2, cluster.index, cluster.revision])
+        writer.mark(writer.now(), records.RaftMark(2, cluster.index, cluster.revision))
         if writer.revision != writer.head.revision:
             self._attempt("upload", writer.upload())
 

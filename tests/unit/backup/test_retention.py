@@ -194,3 +194,18 @@ def test_history_with_a_gap_lists_its_last_segment_even_if_that_has_no_revisions
     first, last = listed(store).segments()
     store.delete([first.name])
     assert list(listed(store).segments()) == [last]
+
+
+@pytest.mark.parametrize(
+    ("name", "faulty"),
+    [
+        ("quorate.ops.backup.retention._with_ends", lambda *_: Horizon(snapshot_name(HISTORY, 9, 0, "age", TAIL))),
+        ("quorate.ops.backup.objects.Segment.follows", lambda *_: False),
+    ],
+)
+def test_faulty_decision_cannot_delete_the_newest_state(name, faulty, monkeypatch):
+    store, time_us, _ = build([("changes", 60, 1), ("snapshot", 60, 0), ("changes", 60, 1)])
+    monkeypatch.setattr(name, faulty)
+    with pytest.raises(AssertionError, match="retention would delete"):
+        prune_at(store, parse_policy("all:1h"), time_us + 2 * HOUR_US)
+    assert restorable(listed(store), set()) == {1, 2, 3}

@@ -128,7 +128,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     """Restore the member if it has no data. Return whether it may start; if not, the reason has been logged."""
     from quorate.runtime.backup import CALLER, relay
     from quorate.runtime.disk import OsDisk
-    from quorate.runtime.startup.archive import spawn_restore
+    from quorate.runtime.startup.archive import read_result, spawn_restore
     from quorate.storage.wal import has_segments
 
     server, has_data = settings.server, member_has_data(settings)
@@ -143,8 +143,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
         log.error(CALLER, "failed to restore from the archive", error=str(error))  # noqa: TRY400
         return has_data
     with process, stdin:
-        for line in process.stdout or ():
-            relay(log, line)
-        if (status := process.wait()) and not has_data:
-            log.error(CALLER, "the member has no data and was not restored; refusing to start", status=status)
-    return status == 0 or has_data
+        error_text = read_result(process, lambda line: relay(log, line)).error
+    if error_text and not has_data:
+        log.error(CALLER, "the member has no data and was not restored; refusing to start", error=error_text)
+    return not error_text or has_data

@@ -1,8 +1,8 @@
 """The child process that restores a member without data (--backup-restore-if-empty), or looks for its backups.
 
-It reads its settings from stdin, logs through the member, and exits with 0 if the member may start. It builds the data
-in a staging directory, and moves it into place last. If that directory exists at the next start, the restore was
-interrupted, and the files in it and in a dedicated WAL directory are its own.
+It reads its settings from stdin, logs through the member, and ends with a `Result`. It builds the data in a staging
+directory, and moves it into place last. If that directory exists at the next start, the restore was interrupted, and
+the files in it and in a dedicated WAL directory are its own.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from quorate.cli.etcd.backup import STAGING
 from quorate.cli.etcdutl.snapshot import resolve_host
 from quorate.errors import CorruptError
 from quorate.ops.backup.agent.settings import CALLER
-from quorate.ops.backup.agent.sidecar import MemberLog
+from quorate.ops.backup.agent.sidecar import MemberLog, send
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, history_names, is_written, load_history
 from quorate.ops.backup.codec import read_identities
@@ -39,6 +39,7 @@ from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.runtime.disk import OsDisk
+from quorate.runtime.startup.archive import Result
 from quorate.server.boot.dirs import MEMBERSHIP_STATE, RESTORING, make_path_durable
 from quorate.storage.wal import has_segments
 
@@ -66,12 +67,13 @@ def _histories(store: Store) -> list[History]:
     return [load_history(store, name) for name in history_names(store)]
 
 
-def _log_newest(store: Store) -> None:
-    """Log the position of the newest backup, in a form that sorts by age."""
-    if histories := _histories(store):
-        last = latest(histories)
-        newest = f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
-        _LOG.info(CALLER, "the archive holds a backup", archive=store.url, newest=newest)
+def _newest(store: Store) -> str:
+    """Return the position of the newest backup, in a form that sorts by age, or "" if there is none."""
+    if not (histories := _histories(store)):
+        return ""
+    last = latest(histories)
+    _LOG.info(CALLER, "the archive holds a backup", archive=store.url, history=last.name, revision=last.head.revision)
+    return f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
 
 
 def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions) -> None:
@@ -84,7 +86,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     if not histories:
         _LOG.info(CALLER, "the archive has no backups; starting a new cluster", archive=store.url)
         return
-    if any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(paths.member) for name in files):
+    if _has_files(paths.member):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     last = _certain_history(histories)
     if last.head.snapshot.endswith(ENCRYPTED) and not identity:
@@ -92,8 +94,9 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
     identities = read_identities(identity) if identity else []
     archive = Archive(store, identities, Scratch(work_dir or options.data_dir), _Progress())
+    assert not _has_files(paths.member), "a restore never deletes a member's files"
     with suppress(FileNotFoundError):
-        shutil.rmtree(paths.member)  # it holds no data
+        shutil.rmtree(paths.member)
     os.mkdir(staging, 0o700)
     make_path_durable(OsDisk(), staging)
     try:
@@ -110,6 +113,10 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     finally:
         _clean_up(options)
     _log_result(restored)
+
+
+def _has_files(member_dir: str) -> bool:
+    return any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(member_dir) for name in files)
 
 
 def _certain_history(histories: list[History]) -> History:
@@ -170,6 +177,7 @@ def main() -> None:
     config = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_exit_with_member, daemon=True).start()
     options = RestoreOptions("", **config["options"], resolve=resolve_host)
+    result = Result()
     try:
         os.makedirs(options.data_dir, 0o700, exist_ok=True)
         with suppress(OSError):  # some network file systems cannot lock a directory
@@ -177,14 +185,15 @@ def main() -> None:
         if config["task"] == "clean":
             _clean_up(options)
         elif config["task"] == "find":
-            _log_newest(open_store(config["url"]))
+            result = Result(backup=_newest(open_store(config["url"])))
         else:
             restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
     except (ArchiveError, BackupError, CorruptError, OSError) as error:
         verb = "read" if config["task"] == "find" else "restore from"
         _LOG.error(CALLER, f"failed to {verb} the archive", error=str(error))
-        os._exit(1)
-    os._exit(0)
+        result = Result(error=str(error) or type(error).__name__)
+    send({"result": result._asdict()})
+    os._exit(int(bool(result.error)))
 
 
 if __name__ == "__main__":

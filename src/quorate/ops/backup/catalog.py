@@ -85,7 +85,7 @@ class Gap:
 
 @dataclass(eq=False)
 class History:
-    """The objects of one history. `snapshots` is sorted. The segments are listed when they are first needed."""
+    """The objects of one history. `snapshots` is sorted. Methods about segments call `load_segments`."""
 
     store: Store
     name: str
@@ -121,13 +121,15 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The newest revision that was archived, even if it cannot be restored."""
+        """The newest revision that was archived, even if it cannot be restored. This calls `load_recent`."""
         named = [each.revision for each in (snapshot_named(self.head.snapshot), *self.snapshots[-1:]) if each]
-        return max([self.head.revision, *named, *[each.last for each in self.recent.runs]])
+        return max([self.head.revision, *named, *[each.last for each in self.load_recent().load_segments()]])
 
-    @property
-    def runs(self) -> list[Run]:
-        """The segments that retention has not expired, and maybe some that it has."""
+    def load_segments(self) -> list[Run]:
+        """Return the segments that retention has not expired, and maybe some that it has.
+
+        The first call lists the store. If that shows a gap, it also reads `horizon` again.
+        """
         if self.listed is None:
             horizon, splits = self.horizon, [each.revision for each in self.snapshots]
             base = horizon.base_snapshot.revision if horizon.base_snapshot else 0
@@ -143,9 +145,8 @@ class History:
                 self.horizon = read_horizon(self.store, self.name, [])
         return self.listed
 
-    @property
-    def recent(self) -> History:
-        """At least the part that the newest state depends on."""
+    def load_recent(self) -> History:
+        """Return at least the part that the newest state depends on. The first call lists that part."""
         return self._from_newest if self.listed is None and self.snapshots else self
 
     @cached_property
@@ -160,14 +161,14 @@ class History:
 
     def segments(self, first: int = 0, last: int = FOREVER) -> Iterator[Segment]:
         """Iterate in order over the segments that end at `first` or later, and begin at `last` or earlier."""
-        for run in self.runs:
+        for run in self.load_segments():
             if run.last >= first and run.first <= last:
                 yield from (each for each in run.segments() if each.last >= first and each.first <= last)
 
     def changes_backward(self) -> Iterator[Segment]:
         """Iterate over the segments that have revisions, from the one that ends last."""
         pending: list[Segment] = []
-        for run in sorted(self.runs, key=lambda each: -each.last):
+        for run in sorted(self.load_segments(), key=lambda each: -each.last):
             while pending and pending[-1].last > run.last:
                 yield pending.pop()
             pending += [each for each in run.segments() if each.last >= each.first]
@@ -176,7 +177,9 @@ class History:
 
     def without(self, names: Collection[str]) -> History:
         """Return the history as it would be without some snapshots and segments."""
-        runs = list(runs_of(each for each in self.segments() if each.name not in names)) if names else self.runs
+        runs = self.load_segments()
+        if names:
+            runs = list(runs_of(each for each in self.segments() if each.name not in names))
         return replace(self, snapshots=[each for each in self.snapshots if each.name not in names], listed=runs)
 
     def absent(self, names: Collection[str]) -> list[Snapshot | Segment]:
@@ -193,7 +196,7 @@ class History:
     def windows(self) -> list[Window]:
         """Return the restorable windows, oldest first."""
         found: list[Window] = []
-        runs, at = self.runs, 0
+        runs, at = self.load_segments(), 0
         for snapshot in self.snapshots:
             if not found or snapshot.revision > found[-1].last:
                 revision, time_us = snapshot.revision, snapshot.time_us
@@ -233,7 +236,7 @@ class History:
         began_later = before.last not in skipped and any(before.last < each < after.first for each in skipped)
         if before.last in skipped or (after.reason == "gap" and not began_later):
             return COMPACTED
-        uploaded = max([self.head.revision, *[each.last for each in self.runs]])
+        uploaded = max([self.head.revision, *[each.last for each in self.load_segments()]])
         return MISSING if before.last < uploaded or not self.heads else ""
 
     def damage(self) -> list[str]:

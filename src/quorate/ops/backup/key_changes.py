@@ -51,7 +51,7 @@ class Found:
 def search(archive: Archive, history: History, key: bytes, *, prefix: bool, limit: int, since: int) -> Found:
     """Return the last `limit` changes from the revision `since` on. Raises ArchiveError."""
     segments = takewhile(lambda each: each.last >= since, history.changes_backward())
-    total, done = sum(each.size for each in history.runs if each.last >= since), 0
+    total, done = sum(each.size for each in history.load_segments() if each.last >= since), 0
     found = Found(history.revision + 1, history.revision)
     by_revision: dict[int, Seen] = {}
     try:

@@ -9,7 +9,7 @@ import hashlib
 import json
 from dataclasses import dataclass, field, fields
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from quorate.ops.backup.clock import Jump
 from quorate.ops.backup.errors import ArchiveError, DamagedError
@@ -18,6 +18,21 @@ from quorate.ops.backup.objects import HOUR_US, Segment, Snapshot, show_duration
 FORMAT: Final = 2
 WRITERS: Final = "writers"
 RECORD_BYTES_MAX: Final = 16 << 20
+
+
+class RaftMark(NamedTuple):
+    """Where a cluster's Raft log was. `revision` was read after the other two."""
+
+    term: int = 0
+    applied: int = 0
+    revision: int = 0
+
+
+class Period(NamedTuple):
+    """A period by the wall clock."""
+
+    start_us: int
+    end_us: int
 
 
 @dataclass
@@ -29,7 +44,7 @@ class Head:
     time_us: int = 0  # the archive has all writes that were acknowledged before this time
     revision: int = 0  # the last revision that was uploaded
     witness: str = ""  # identifies the changes of that revision; see `agent.lineage`
-    raft: list[int] = field(default_factory=lambda: [0, 0, 0])  # a term, an applied index, and a later revision
+    raft: RaftMark = field(default_factory=RaftMark)
     segment: str = ""  # the newest segment
     snapshot: str = ""  # the newest snapshot; empty while the first one, or the one after a gap, is being taken
     database_bytes: int = 0  # the size of that snapshot before compression
@@ -37,7 +52,7 @@ class Head:
     auth: str = ""  # identifies the users and roles in that snapshot
     window_start_us: int = 0  # when the newest restorable window begins
     gap_start_us: int = 0  # `time_us` before the latest gap
-    unobserved_us: list[list[int]] = field(default_factory=list)  # the latest periods whose changes have no times
+    unobserved_us: list[Period] = field(default_factory=list)  # the latest periods whose changes have no times
     recipients: list[str] = field(default_factory=list)
     new_recipients: bool = False  # `snapshot` is encrypted to other recipients
     stopped: bool = False  # the agent has stopped, so another need not wait to take over
@@ -59,6 +74,8 @@ class Head:
     damage: list[str] = field(default_factory=list)  # what the agent's last look at the listing has found
 
     def __post_init__(self) -> None:
+        self.raft = RaftMark(*self.raft)  # JSON has only lists
+        self.unobserved_us = [Period(*each) for each in self.unobserved_us]
         self.jumps = [Jump(*each) for each in self.jumps]
         if not self.steady_us:  # format 1 has only the wall clock
             self.steady_us = self.clock_us = self.seen_us = self.time_us

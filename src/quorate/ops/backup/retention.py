@@ -2,11 +2,21 @@
 
 The decision is recorded before anything is deleted, unless the store is full. An interrupted run therefore leaves
 nothing that looks like damage, and the next run finishes it. So does a run that a bucket's retention lock has stopped.
+
+For example, with `all:2d,daily:30d` at noon on Friday, and a snapshot every twelve hours:
+
+    snapshots   Mon 9h   Mon 21h   Tue 9h   Tue 21h   Wed 9h   Wed 21h   Thu 9h   Thu 21h   Fri 9h
+                delete   keep      delete   keep      BASE     keep      keep     keep      keep
+    segments    ------------- delete -----------------|----------------- keep -------------------
+
+The base is the last snapshot that is older than two days, so every point of those days depends on it or on a later one.
+Those of Monday and Tuesday evening were the newest at a midnight. `verified_base` and `snapshots_to_keep` decide this,
+and `_assert_expendable` checks the result by a simpler rule before anything is recorded or deleted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice, pairwise, takewhile
 from typing import Final
@@ -16,7 +26,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import DamagedError, FullError, LockedError
-from quorate.ops.backup.objects import CHANGES, DAY_US, SECOND_US, SNAPSHOTS, Snapshot, now_us, parse_name
+from quorate.ops.backup.objects import CHANGES, DAY_US, SECOND_US, SNAPSHOTS, Segment, Snapshot, now_us, parse_name
 from quorate.ops.backup.policy import Policy, base_for, periodic
 from quorate.ops.backup.records import WRITERS, Horizon, head_name
 from quorate.ops.backup.runs import entries_between, list_runs, start_for
@@ -46,6 +56,7 @@ def archive_time(histories: Sequence[History]) -> Instant:
 def prune(archive: Archive, history: History, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
     """Apply a policy to a history. Raises ArchiveError."""
     store, horizon = archive.store, _decide(archive, history, policy, now)
+    _assert_expendable(filter(horizon.expires, history.snapshots), history, horizon)
     result = Pruned(history.name, horizon.base_snapshot)
     if not dry_run and (horizon != history.horizon or history.damaged):
         try:
@@ -70,41 +81,74 @@ def _with_evidence(history: History, horizon: Horizon) -> Horizon:
 
 
 def _decide(archive: Archive, history: History, policy: Policy, now: Instant) -> Horizon:
-    """Return the new horizon. If it has a new base, that snapshot has just been read back."""
-    previous = history.horizon
-    present = [each for each in history.snapshots if not previous.expires(each)]
-    known, corrupt = sorted([*present, *history.lost_snapshots()]), set(previous.corrupt)
-    while True:
-        intact = [each for each in present if each.name not in corrupt]
-        base = base_for(intact, policy, now)
-        # A longer policy does not bring back what is deleted.
-        if base is None or base.name == previous.base or base <= (previous.base_snapshot or known[0]):
-            base = previous.base_snapshot
-            break
-        try:
-            archive.download(base, len)
-            break
-        except DamagedError:
-            corrupt.add(base.name)
-    # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
-    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:]}
-    replaced = {each.revision for each in wanted.difference(intact)}
-    wanted.update(each for each in intact if each.revision in replaced)
-    kept = [each.name for each in known if base is None or each >= base or each in wanted]
-    horizon = Horizon(
-        base.name if base else "",
-        kept,
-        {name: each for name, each in previous.kept_changes.items() if name in kept},
-        {name: each for name, each in previous.until_us.items() if name in kept},
-    )
+    """Return the new horizon."""
+    previous, present = history.horizon, _unexpired(history)
+    known = sorted([*present, *history.lost_snapshots()])
+    base, corrupt = verified_base(archive, previous, known, present, policy, now)
+    intact = [each for each in present if each.name not in corrupt]
+    horizon = Horizon(base.name if base else "", snapshots_to_keep(known, intact, base, policy, now))
+    horizon.kept_changes = {name: each for name, each in previous.kept_changes.items() if name in horizon.kept}
+    horizon.until_us = {name: each for name, each in previous.until_us.items() if name in horizon.kept}
     if base is not None and base.name != previous.base:
+        assert base in intact, "segments expire only before a snapshot that has just been read back"
         oldest = previous.base_snapshot or intact[0]
         _note_changes(history, [each for each in intact if oldest <= each <= base], horizon)
-    # The snapshot after kept changes shows for how long the last of them was current.
+    return _with_ends(horizon, known, corrupt)
+
+
+def _unexpired(history: History) -> list[Snapshot]:
+    return [each for each in history.snapshots if not history.horizon.expires(each)]
+
+
+def verified_base(
+    archive: Archive, previous: Horizon, known: list[Snapshot], present: list[Snapshot], policy: Policy, now: Instant
+) -> tuple[Snapshot | None, set[str]]:
+    """Return the snapshot from which everything is kept, and the names of the corrupt ones. A new base is read back.
+
+    `known` are the snapshots that should exist, and `present` those of them that do.
+    """
+    corrupt = set(previous.corrupt)
+    while True:
+        base = base_for([each for each in present if each.name not in corrupt], policy, now)
+        # A longer policy does not bring back what is deleted.
+        if base is None or base.name == previous.base or base <= (previous.base_snapshot or known[0]):
+            return previous.base_snapshot, corrupt
+        try:
+            archive.download(base, len)
+        except DamagedError:
+            corrupt.add(base.name)
+        else:
+            return base, corrupt
+
+
+def snapshots_to_keep(
+    known: list[Snapshot], intact: list[Snapshot], base: Snapshot | None, policy: Policy, now: Instant
+) -> list[str]:
+    """Return the names of the snapshots that should exist from now on. Those in `known` may be lost or corrupt."""
+    # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
+    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:]}
+    lost_revisions = {each.revision for each in wanted.difference(intact)}
+    wanted.update(each for each in intact if each.revision in lost_revisions)
+    return [each.name for each in known if base is None or each >= base or each in wanted]
+
+
+def _with_ends(horizon: Horizon, known: list[Snapshot], corrupt: Collection[str]) -> Horizon:
+    """Also keep the snapshot after kept changes, which shows for how long the last of them was current."""
     ends = {last for _, last in horizon.kept_changes.values()}
-    horizon.kept = [each.name for each in known if each.name in kept or each.revision in ends]
-    horizon.corrupt = [name for name in horizon.kept if name in corrupt]
-    return horizon
+    kept = [each.name for each in known if each.name in horizon.kept or each.revision in ends]
+    return replace(horizon, kept=kept, corrupt=[name for name in kept if name in corrupt])
+
+
+def _assert_expendable(items: Iterable[Snapshot | Segment], history: History, horizon: Horizon) -> None:
+    """Whatever the policy, the newest intact snapshot and the changes after it survive."""
+    previous = history.horizon
+    for newest in [each for each in _unexpired(history) if each.name not in horizon.corrupt][-1:]:
+        # If the base has been lost, the changes after an older snapshot have expired long ago.
+        has_changes = previous.base_snapshot is None or newest >= previous.base_snapshot
+        for item in items:
+            is_later = isinstance(item, Segment) and item.last > newest.revision
+            assert item != newest, f"retention would delete the newest snapshot, {item.name}"
+            assert not (is_later and has_changes), f"retention would delete {item.name}, which follows {newest.name}"
 
 
 def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon) -> None:
@@ -149,6 +193,7 @@ def _delete_data(history: History, horizon: Horizon, base: Snapshot, result: Pru
     for items in (segments, history.snapshots):
         expired = (each for each in items if each is not None and horizon.expires(each))
         while batch := list(islice(expired, DELETE_BATCH)):
+            _assert_expendable(batch, history, horizon)
             if not dry_run and not _delete(store, [each.name for each in batch]):
                 result.locked = True
                 break

@@ -29,7 +29,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
         "agent": head.agent,
         "encrypted": any(each.name.endswith(ENCRYPTED) for each in history.snapshots[-1:]),
         "unencrypted_objects": sum(not each.name.endswith(ENCRYPTED) for each in history.snapshots)
-        + sum(each.unencrypted for each in history.runs),
+        + sum(each.unencrypted for each in history.load_segments()),
         "recipients": head.recipients,
         "earlier_recipients": _earlier_recipients(history),
         "keep": head.keep,
@@ -44,9 +44,9 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
             {"revision": s.revision, "time": _time(s.time_us), "reason": s.reason, "size_bytes": s.size, "name": s.name}
             for s in history.snapshots
         ],
-        "segments": sum(each.count for each in history.runs),
+        "segments": sum(each.count for each in history.load_segments()),
         "snapshot_bytes": sum(each.size for each in history.snapshots),
-        "segment_bytes": sum(each.size for each in history.runs),
+        "segment_bytes": sum(each.size for each in history.load_segments()),
         "last_upload": _time(windows[-1].end_us if windows else 0),
         "last_verification": _time(verified.verified_us),
         "verified_revision": verified.verified_revision,

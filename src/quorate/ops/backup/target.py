@@ -56,10 +56,10 @@ def locate(archive: Archive, histories: Sequence[History], target: Target) -> Po
     elif target.before_delete is not None:
         point = Point(history, _deletion_of(archive, history, target.before_delete) - 1, warnings=doubts)
     elif target.revision:
-        history = history.recent if target.revision >= history.snapshots[-1].revision else history
+        history = history.load_recent() if target.revision >= history.snapshots[-1].revision else history
         point = Point(history, target.revision)
     else:
-        history = history.recent
+        history = history.load_recent()
         point = Point(history, history.revision, warnings=doubts)
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
@@ -167,27 +167,10 @@ def _point_at(archive: Archive, history: History, time_us: int) -> Point:
         choices = " or ".join(f"--revision {each}" for each in revisions)
         raise ArchiveError(f"{failure}: the agent's clock went back, so that time is ambiguous; choose {choices}")
     if not revisions:
-        before = [each for each in windows if each.end_us < time_us]
-        after = [each for each in windows if each.start_us > time_us]
-        cause: object = "no agent was running at that time, or its clock was wrong"
-        if len(after) == len(windows):
-            cause = "it is outside the restorable windows, before the oldest snapshot"
-        elif before and before[-1] is windows[-1]:
-            cause, after = "it is outside the restorable windows, after the last upload", []
-        else:
-            raise ArchiveError(f"{failure}: {cause}; use --revision (`quorate backup list` shows the clock's jumps)")
-        raise ArchiveError(f"{failure}: {cause}{_nearest(before, after)}")
+        raise ArchiveError(f"{failure}: {_why_no_match(windows, time_us)}")
     (revision,) = revisions
     if not any(timeline.was_current(history, windows, each.epoch, revision, time_us) for each in matches):
-        before = [each for each in windows if each.first <= revision]
-        after = [each for each in windows if each.first > revision]
-        where = (
-            "after the last upload" if not after else "between two of them" if before else "before the oldest snapshot"
-        )
-        cause = f"it is outside the restorable windows, {where}"
-        if before and any(gap.first == before[-1].last + 1 for gap in history.gaps(windows)):
-            cause = _why_not(archive, history, windows, before[-1].last + 1)
-        raise ArchiveError(f"{failure}: {cause}{_nearest(before, after)}")
+        raise ArchiveError(f"{failure}: {_why_outside(archive, history, windows, revision)}")
     _check_observed(archive, history, revision, time_us)
     epoch = matches[0].epoch
     doubts = [str(each) for each in timeline.steps_near(history, epoch, time_us)]
@@ -196,6 +179,29 @@ def _point_at(archive: Archive, history: History, time_us: int) -> Point:
     return Point(
         history, revision, time_us, [f"{each}, so this may be the state of another time" for each in doubts[:1]]
     )
+
+
+def _why_no_match(windows: list[Window], time_us: int) -> str:
+    """Explain a time that no agent's clock has passed."""
+    if all(each.start_us > time_us for each in windows):
+        return f"it is outside the restorable windows, before the oldest snapshot{_nearest([], windows)}"
+    if windows[-1].end_us < time_us:
+        return f"it is outside the restorable windows, after the last upload{_nearest(windows, [])}"
+    return (
+        "no agent was running at that time, or its clock was wrong; "
+        "use --revision (`quorate backup list` shows the clock's jumps)"
+    )
+
+
+def _why_outside(archive: Archive, history: History, windows: list[Window], revision: int) -> str:
+    """Explain a time at which a later revision than `revision` may have existed."""
+    before = [each for each in windows if each.first <= revision]
+    after = [each for each in windows if each.first > revision]
+    where = "after the last upload" if not after else "between two of them" if before else "before the oldest snapshot"
+    cause: object = f"it is outside the restorable windows, {where}"
+    if before and any(gap.first == before[-1].last + 1 for gap in history.gaps(windows)):
+        cause = _why_not(archive, history, windows, before[-1].last + 1)
+    return f"{cause}{_nearest(before, after)}"
 
 
 def _refine(archive: Archive, history: History, match: timeline.Match, time_us: int) -> int:
@@ -224,7 +230,7 @@ def _check_observed(archive: Archive, history: History, revision: int, time_us: 
 
 def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
     """Return the revision of a key's most recent deletion."""
-    total, done, deleted = sum(each.size for each in history.runs), 0, 0
+    total, done, deleted = sum(each.size for each in history.load_segments()), 0, 0
     for segment, content in archive.segments(history.changes_backward()):
         if isinstance(content, DamagedError):
             raise unrestorable(

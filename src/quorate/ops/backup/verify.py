@@ -48,8 +48,8 @@ def verify(archive: Archive, only: str = "") -> list[Verdict]:
 
 
 def _verify_history(archive: Archive, history: History) -> Verdict:
-    count = len(history.snapshots) + sum(each.count for each in history.runs)
-    size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.runs)
+    count = len(history.snapshots) + sum(each.count for each in history.load_segments())
+    size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.load_segments())
     damaged = _read_all(archive, history, size)
     verdict = Verdict(history.without({each.name for each in damaged}), count, size, list(map(str, damaged)))
     if history.snapshots:
@@ -110,6 +110,6 @@ def _current_horizon(history: History) -> Horizon:
     damaged: list[DamagedError] = []
     horizon = read_horizon(history.store, history.name, damaged)
     if damaged:  # reported itself; assume that it explains whatever is older than the oldest segment
-        first = history.runs[0].first if history.runs else history.revision + 1
+        first = history.load_segments()[0].first if history.load_segments() else history.revision + 1
         return Horizon(next((each.name for each in history.snapshots if each.revision >= first - 1), ""))
     return horizon

@@ -8,7 +8,7 @@ import subprocess
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.interfaces import Log
 from quorate.membership.member import format_initial_cluster
@@ -18,6 +18,13 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 
 RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
+
+
+class Result(NamedTuple):
+    """What the child reports last, in the line `{"result": {"backup": ..., "error": ...}}`."""
+
+    backup: str = ""  # of the task "find": as in `auto_membership.report.Report`, or "" if the archive has none
+    error: str = ""
 
 
 def spawn_restore(
@@ -41,6 +48,19 @@ def spawn_restore(
         },
     }
     return spawn(RESTORE_MODULE, config, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+
+def read_result(process: subprocess.Popen[bytes], log_line: Callable[[bytes], object]) -> Result:
+    """Pass on the child's log until it exits. No result is an error, because "no backup" forms an empty cluster."""
+    result = None
+    for line in process.stdout or ():
+        try:
+            fields = json.loads(line)["result"]
+            result = Result(fields["backup"], fields["error"])
+        except (ValueError, LookupError, TypeError):
+            log_line(line)
+    status = process.wait()
+    return result or Result(error=f"the process that reads the archive exited with status {status} and no result")
 
 
 class ArchiveProcess:
@@ -74,12 +94,6 @@ class ArchiveProcess:
             threading.Thread(target=self._follow, args=(self._process, stdin, then), daemon=True).start()
 
     def _follow(self, process: subprocess.Popen[bytes], stdin: socket.socket, then: Callable[[str, str], None]) -> None:
-        """Relay the child's log. The result is in the fields of its lines."""
-        fields: dict[str, str] = {}
+        on_loop = self._loop.aio.call_soon_threadsafe
         with suppress(RuntimeError), process, stdin:  # RuntimeError: the loop has been closed
-            for line in process.stdout or ():
-                self._loop.aio.call_soon_threadsafe(relay, self._log, line)
-                with suppress(ValueError, LookupError, TypeError):
-                    fields.update(json.loads(line)["fields"])
-            error = (fields.get("error") or f"exit status {process.returncode}") if process.wait() else ""
-            self._loop.aio.call_soon_threadsafe(then, fields.get("newest", ""), error)
+            on_loop(then, *read_result(process, lambda line: on_loop(relay, self._log, line)))

@@ -34,7 +34,7 @@ NICENESS: Final = 15
 DAMAGE_MAX: Final = 3  # every head repeats them
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Job:
     """What to check."""
 
@@ -86,7 +86,7 @@ def run_job(job: Job) -> Outcome:
         if job.survey:
             gaps = [str(each) for each in history.gaps(history.windows()) if each.reason == MISSING]
             outcome.damage = [*history.damage(), *gaps][:DAMAGE_MAX]
-            outcome.segments = sum(each.count for each in history.runs)
+            outcome.segments = sum(each.count for each in history.load_segments())
         # The test restore can take minutes, in which somebody else may have pruned.
         history = replace(history, horizon=read_horizon(archive.store, job.history, []))
         pruned = prune(archive, history, parse_policy(job.keep), Instant(now_us(), job.steady_us))

@@ -17,6 +17,7 @@ from quorate.ops.backup import frames
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster, now_us
+from quorate.ops.backup.records import RaftMark
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.metrics import Metrics
@@ -90,7 +91,7 @@ class Observer:
         if status.header.cluster_id != history_cluster(self._writer.history):
             raise EtcdError(errors.UNAVAILABLE, f"{self._client.channel.endpoint} belongs to another cluster")
         self.revision = await self._poll_compaction()
-        self._writer.mark(before, [status.raftTerm, status.raftAppliedIndex, self.revision])
+        self._writer.mark(before, RaftMark(status.raftTerm, status.raftAppliedIndex, self.revision))
         if time.monotonic() >= self._list_at_s:
             await self._poll_leases()
         if status.raftIndex != self._auth_index:

@@ -183,10 +183,21 @@ class Upkeep:
             if revision != self._compacted:
                 self._compacted, self._verify_at_s = revision, time.monotonic() + 2 * TICK_S
                 return
-        about = (settings.url, writer.scratch.path, head.keep, writer.history, snapshot, size, revision)
-        outcome = await _run_child(
-            Job(*about, *hashed, writer.now().steady_us, identities, begun_s >= self._survey_at_s)
+        job = Job(
+            url=settings.url,
+            work_dir=writer.scratch.path,
+            keep=head.keep,
+            history=writer.history,
+            snapshot=snapshot,
+            size=size,
+            revision=revision,
+            hash=hashed[0],
+            compact_revision=hashed[1],
+            steady_us=writer.now().steady_us,
+            identities=identities,
+            survey=begun_s >= self._survey_at_s,
         )
+        outcome = await _run_child(job)
         if outcome.damage is not None:
             head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
             self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)

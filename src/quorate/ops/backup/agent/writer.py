@@ -32,7 +32,7 @@ from quorate.ops.backup.objects import (
     snapshot_named,
 )
 from quorate.ops.backup.policy import DEFAULT_POLICY
-from quorate.ops.backup.records import FORMAT, Head, Horizon, head_name, horizon_name
+from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 
@@ -52,7 +52,7 @@ class _Batch:
     witness: str = ""
     size: int = 0
     frames: list[Frame] = field(default_factory=list)
-    unobserved_us: list[int] = field(default_factory=list)
+    unobserved: Period | None = None
     times_us: tuple[int, ...] = ()  # the first and the last
     after_gap: bool = False
     packed: tuple[str, bytes] | None = None  # the name, and the bytes to store
@@ -80,7 +80,7 @@ class Writer:
             failures={},
         )
         self.written = Head()  # the head as it is in the store
-        self.auth_revision = tip.raft[2] or tip.revision
+        self.auth_revision = tip.raft.revision or tip.revision
         """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
 
         self.due = asyncio.Event()  # set when `upload` should run
@@ -88,7 +88,7 @@ class Writer:
         self._open = _Batch(tip.revision + 1, tip.revision, tip.witness)
         self._sealed: deque[_Batch] = deque()
         self._last: Revisions | None = None
-        self._marks: deque[tuple[Instant, list[int]]] = deque(maxlen=MARKS_MAX)
+        self._marks: deque[tuple[Instant, RaftMark]] = deque(maxlen=MARKS_MAX)
         # The last steady time at which all changes are known to have been received.
         self._current_us = self.clock.steady_at(tip.time_us)
         self._key = self._next_key = ""
@@ -163,6 +163,7 @@ class Writer:
             self._current_us += self.clock.advance_to(each.number)
         names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
         if names and start_us >= self._delete_at_us:
+            assert max(names) < self._head_names[0], "only superseded heads are deleted"
             try:
                 await in_thread(self.store.delete, names)
             except StoreError:  # retention deletes them, or reports why it cannot
@@ -185,11 +186,11 @@ class Writer:
         """Add changes, and then wait while too much is not uploaded yet."""
         (time_us, steady_us), batch = self.now(), self._open
         for marked, raft in self._marks:
-            if raft[2] <= batch.last:
+            if raft.revision <= batch.last:
                 self._current_us = max(self._current_us, marked.steady_us)
         if steady_us > self._current_us + TOLERANCE_US:  # the agent was stopped, paused, disconnected or behind
             start_us = time_us - (steady_us - self._current_us)
-            batch.unobserved_us = [min([start_us, *batch.unobserved_us]), time_us]
+            batch.unobserved = Period(min([start_us, *(batch.unobserved or ())]), time_us)
         self._last, batch.last = revisions, revisions.last
         self._append(Frame(EVENTS, time_us, revisions.last, revisions.data), time_us)
         while self._open.size >= SEGMENT_BYTES:
@@ -209,8 +210,8 @@ class Writer:
         self._open.frames.append(frame)
         self._open.size += len(frame.payload) + FRAME_OVERHEAD
 
-    def mark(self, instant: Instant, raft: list[int]) -> None:
-        """Record that the cluster was at the revision `raft[2]` at some moment after a time."""
+    def mark(self, instant: Instant, raft: RaftMark) -> None:
+        """Record that the cluster was at the revision `raft.revision` at some moment after a time."""
         self._marks.append((instant, raft))
 
     def _note_witness(self) -> None:
@@ -230,7 +231,7 @@ class Writer:
         await self._upload_sealed()
         self._seal()
         await self._upload_sealed()
-        while self._marks and self._marks[0][1][2] <= self.head.revision:
+        while self._marks and self._marks[0][1].revision <= self.head.revision:
             (self.head.time_us, self.head.seen_us), self.head.raft = self._marks.popleft()
             self._current_us = max(self._current_us, self.head.seen_us)
         await self._write_head()
@@ -251,8 +252,8 @@ class Writer:
                 await in_thread(self.store.put, name, io.BytesIO(stored))
                 head.segment = name
                 head.change_bytes += batch.size
-                if period := batch.unobserved_us:
-                    earlier = [each for each in head.unobserved_us if abs(each[0] - period[0]) > SECOND_US]
+                if period := batch.unobserved:
+                    earlier = [each for each in head.unobserved_us if abs(each.start_us - period.start_us) > SECOND_US]
                     head.unobserved_us = [*earlier, period][-PERIODS_MAX:]
             head.revision, head.witness = batch.last, batch.witness
             self._sealed.popleft()
@@ -284,8 +285,8 @@ class Writer:
 
     def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes]:
         """Compress and encrypt a segment, in memory, so that a full disk does not stop the uploads."""
-        times_us = batch.times_us
-        header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": batch.unobserved_us}
+        times_us, unobserved = batch.times_us, batch.unobserved or ()
+        header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": unobserved}
         plain = io.BytesIO()
         with io.BufferedWriter(codec.zstd().ZstdFile(plain, "w"), CHUNK_BYTES) as file:
             for frame in [Frame(HEADER, min(times_us), batch.first, json.dumps(header).encode()), *batch.frames]:
