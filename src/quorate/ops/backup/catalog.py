@@ -17,7 +17,16 @@ from itertools import pairwise
 from typing import Final
 
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError
-from quorate.ops.backup.journal import newest_head, read_heads, read_horizon, read_refusals
+from quorate.ops.backup.journal import (
+    disagreement_name,
+    newest_head,
+    read_acknowledged,
+    read_disagreements,
+    read_heads,
+    read_horizon,
+    read_refusals,
+    write_acknowledgement,
+)
 from quorate.ops.backup.objects import (
     FOREVER,
     HISTORY,
@@ -30,7 +39,7 @@ from quorate.ops.backup.objects import (
     snapshot_named,
 )
 from quorate.ops.backup.progress import Progress, no_progress
-from quorate.ops.backup.records import WRITERS, Head, Horizon, Refusal
+from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, Refusal
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store
 
@@ -38,13 +47,16 @@ HEADS_READ: Final = 8  # how many of the latest writers are read to find the tip
 WATCH_S: Final = 4  # a history whose head does not advance for this long is not being written
 SEGMENT_REVISIONS_MAX: Final = 1_000_000
 BUMP_MIN: Final = 900_000_000  # a larger gap is taken to be a revision bump
+DISPUTED_MAX: Final = 10  # members that differ can cause a disagreement at each takeover
 COMPACTED: Final = "compacted"
 EXPIRED: Final = "expired"
 MISSING: Final = "missing"
+ACKNOWLEDGED: Final = "acknowledged"
 GAP_REASONS: Final = {
     COMPACTED: "the cluster compacted them before an agent had read them",
     EXPIRED: "the retention policy keeps only snapshots from that time",
     MISSING: "objects are missing from the archive",
+    ACKNOWLEDGED: "a snapshot was lost, which somebody has acknowledged",
 }
 
 
@@ -94,6 +106,8 @@ class History:
     horizon: Horizon = field(default_factory=Horizon)
     refusals: list[Refusal] = field(default_factory=list)
     damaged: list[DamagedError] = field(default_factory=list)  # JSON objects that could not be read
+    disagreements: dict[str, Disagreement] = field(default_factory=dict)  # by name; nobody has acknowledged them
+    acknowledged: set[str] = field(default_factory=set)  # the names of disagreements and of lost snapshots
     progress: Progress = no_progress
     listed: list[Run] | None = None
     part_of: History | None = None  # set in a result of `since`
@@ -183,8 +197,8 @@ class History:
         return replace(self, snapshots=[each for each in self.snapshots if each.name not in names], listed=runs)
 
     def absent(self, names: Collection[str]) -> list[Snapshot | Segment]:
-        """Return the snapshots and segments of these names that do not exist, although they have not expired."""
-        unlisted = set(names) - {each.name for each in self.snapshots}
+        """Return the snapshots and segments of these names that do not exist, unless that is explained."""
+        unlisted = set(names) - {each.name for each in self.snapshots} - self.acknowledged
         items = [item for item in map(parse_name, sorted(unlisted)) if item and not self.horizon.expires(item)]
         return [item for item in items if not self.store.exists(item.name)]
 
@@ -192,6 +206,12 @@ class History:
         """Return the snapshots that a record names, and that are missing."""
         named = [self.horizon.base, *self.horizon.kept, *[head.snapshot for head in self.heads]]
         return [each for each in self.absent(named) if isinstance(each, Snapshot)]
+
+    def disputed(self) -> dict[Snapshot, int]:
+        """Return the snapshots that the cluster came to disagree with, each with the revision at which it did."""
+        names = {disagreement_name(each): each for each in self.snapshots} if self.disagreements else {}
+        found = [(names[name], each.revision) for name, each in self.disagreements.items() if name in names]
+        return dict(found[:DISPUTED_MAX])
 
     def windows(self) -> list[Window]:
         """Return the restorable windows, oldest first."""
@@ -236,13 +256,15 @@ class History:
         began_later = before.last not in skipped and any(before.last < each < after.first for each in skipped)
         if before.last in skipped or (after.reason == "gap" and not began_later):
             return COMPACTED
+        if any(each and before.last < each.revision < after.first for each in map(snapshot_named, self.acknowledged)):
+            return ACKNOWLEDGED
         uploaded = max([self.head.revision, *[each.last for each in self.load_segments()]])
         return MISSING if before.last < uploaded or not self.heads else ""
 
     def damage(self) -> list[str]:
         """Describe the objects that the listing shows to be missing or corrupt, except those that leave a gap."""
         found = [*self.damaged, *[MissingError(each.name) for each in self.lost_snapshots()]]
-        found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt]
+        found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt if name not in self.acknowledged]
         return [str(each) for each in found] + [
             f"the segment with revision {after.first} is missing"
             for before, after in pairwise(self.windows())
@@ -286,8 +308,25 @@ def _read_snapshots(store: Store, name: str) -> History:
     """The retention record comes last, so that it explains whatever a concurrent prune has deleted."""
     items = [parse_name(entry.name, entry.size) for entry in store.entries(f"{name}/{SNAPSHOTS}")]
     history = History(store, name, sorted(each for each in items if isinstance(each, Snapshot)))
-    history.horizon = read_horizon(store, name, history.damaged)
-    return history
+    return with_records(history, history.damaged)
+
+
+def with_records(history: History, damaged: list[DamagedError]) -> History:
+    """Return a history with the current records of what must exist and be kept."""
+    store, name = history.store, history.name
+    acknowledged = read_acknowledged(store, name)
+    disagreements = read_disagreements(store, name, acknowledged)
+    horizon = read_horizon(store, name, damaged)
+    return replace(history, acknowledged=acknowledged, disagreements=disagreements, horizon=horizon)
+
+
+def acknowledge(history: History, dry_run: bool = False) -> list[str]:
+    """End the findings that only a person can end, and describe them. This deletes nothing."""
+    found = {name: str(each) for name, each in history.disagreements.items()}
+    found |= {each.name: str(MissingError(each.name)) for each in history.lost_snapshots()}
+    if found and not dry_run:
+        write_acknowledgement(history.store, history.name, list(found))
+    return list(found.values())
 
 
 def read_tip(store: Store, history: str) -> Head:

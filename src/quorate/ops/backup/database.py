@@ -157,12 +157,12 @@ def live_records(batches: Iterable[Batch], revision: int, scratch: Scratch) -> b
         spool.close()
 
 
-def selected(batches: Iterable[Batch], flags: bytearray) -> Iterator[Batch]:
-    """Iterate over the records whose flag is set. Records after the last flag are all included."""
+def selected(batches: Iterable[Batch], flags: bytearray, rest: bytes = b"\1") -> Iterator[Batch]:
+    """Iterate over the records whose flag is set. Records after the last flag have the flag `rest`."""
     position = 0
     for keys, values in batches:
-        if position < len(flags):
-            mask = flags[position : position + len(keys)].ljust(len(keys), b"\1")
+        if position < len(flags) or rest == b"\0":
+            mask = flags[position : position + len(keys)].ljust(len(keys), rest)
             position += len(keys)
             keys, values = list(compress(keys, mask)), list(compress(values, mask))
         if keys:
@@ -179,8 +179,18 @@ def hash_kv(database: Database, compact_revision: int, scratch: Scratch) -> int:
         compacted = live_records(database.batches(schema.KEY), compact_revision, scratch)
         live = live_records(database.batches(schema.KEY), database.revision, scratch)
         flags = live[: len(compacted)] if _keeps_any(database, live) else compacted
+    return _checksum(selected(database.batches(schema.KEY), flags))
+
+
+def state_hash(database: Database, revision: int, scratch: Scratch) -> int:
+    """Return a hash of the keys at a revision that is not compacted. Unlike HashKV, no compaction changes it."""
+    live = live_records(database.batches(schema.KEY), revision, scratch)
+    return _checksum(selected(database.batches(schema.KEY), live, rest=b"\0"))
+
+
+def _checksum(batches: Iterable[Batch]) -> int:
     crc: int = value(schema.KEY)
-    for keys, values in selected(database.batches(schema.KEY), flags):
+    for keys, values in batches:
         crc = extend(crc, b"".join([part for pair in zip(keys, values, strict=True) for part in pair]))
     return crc
 

@@ -6,6 +6,8 @@
     HISTORY/retention.json                      the first `Horizon`
     HISTORY/retention/NUMBER-RANDOM.json        the later ones
     HISTORY/refusals/STEADY-CLUSTER.json        a `Refusal`; STEADY is `seen_us` of the head at that time
+    HISTORY/disagreements/STEADY-WRITER.json    a `Disagreement`; the name is that of its snapshot
+    HISTORY/acknowledgements/NUMBER-RANDOM.json an `Acknowledgement`
 
 Superseded records are deleted, but a locked bucket can keep millions. So `heads` is listed from the last checkpoint.
 """
@@ -16,16 +18,18 @@ import hashlib
 import io
 import re
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import takewhile
 from typing import Final, NamedTuple
 
 from quorate.ops.backup.errors import DamagedError, MissingError
-from quorate.ops.backup.objects import SECOND_US, WRITER
+from quorate.ops.backup.objects import SECOND_US, WRITER, Snapshot, now_us
 from quorate.ops.backup.records import (
     RECORD_BYTES_MAX,
     WRITERS,
+    Acknowledgement,
+    Disagreement,
     Head,
     Horizon,
     Record,
@@ -40,6 +44,8 @@ HEADS: Final = "heads"
 CHECKPOINTS: Final = "checkpoints"
 RETENTION: Final = "retention"
 REFUSALS: Final = "refusals"
+DISAGREEMENTS: Final = "disagreements"
+ACKNOWLEDGEMENTS: Final = "acknowledgements"
 READERS: Final = 32
 ATTEMPTS: Final = 3  # how many records of a series are tried, from the newest
 OVERLAP_US: Final = 60 * SECOND_US  # how far the steady times of concurrent writers can be apart
@@ -67,7 +73,7 @@ def list_records(store: Store, history: str, folder: str, start: int = 0) -> Ite
             yield Numbered(int(found[1]), found[2], entry.name)
 
 
-def write_record(store: Store, name: str, record: Head | Horizon | Refusal) -> None:
+def write_record(store: Store, name: str, record: Record) -> None:
     """Upload a record."""
     store.put(name, io.BytesIO(encode_record(record)))
 
@@ -143,8 +149,34 @@ def read_horizon(store: Store, history: str, damaged: list[DamagedError]) -> Hor
 
 def write_horizon(store: Store, history: str, horizon: Horizon) -> None:
     """Add a retention record."""
-    number = max((each.number for each in list_records(store, history, RETENTION)), default=0) + 1
-    write_record(store, record_name(history, RETENTION, number, secrets.token_hex(6)), horizon)
+    write_record(store, _next_name(store, history, RETENTION), horizon)
+
+
+def _next_name(store: Store, history: str, folder: str) -> str:
+    number = max((each.number for each in list_records(store, history, folder)), default=0) + 1
+    return record_name(history, folder, number, secrets.token_hex(6))
+
+
+def disagreement_name(snapshot: Snapshot) -> str:
+    """Return the name of the record for a snapshot and the changes after it. They can have only one."""
+    return record_name(snapshot.name.partition("/")[0], DISAGREEMENTS, snapshot.steady_us, snapshot.writer)
+
+
+def read_disagreements(store: Store, history: str, acknowledged: Collection[str]) -> dict[str, Disagreement]:
+    """Return those that are not acknowledged, by name and oldest first. A corrupt record still counts."""
+    names = [each.name for each in list_records(store, history, DISAGREEMENTS) if each.name not in acknowledged]
+    return {name: next(iter(_read_newest(store, Disagreement, [[name]], [])), Disagreement()) for name in names}
+
+
+def read_acknowledged(store: Store, history: str) -> set[str]:
+    """Return the names in all acknowledgements. If one is corrupt, its findings are reported again."""
+    series = [[each.name] for each in list_records(store, history, ACKNOWLEDGEMENTS)]
+    return {name for each in _read_newest(store, Acknowledgement, series, []) for name in each.names}
+
+
+def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:
+    """Record that a person has dealt with some disagreements and lost snapshots."""
+    write_record(store, _next_name(store, history, ACKNOWLEDGEMENTS), Acknowledgement(names, now_us()))
 
 
 def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[Refusal]:

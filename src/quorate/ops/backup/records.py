@@ -35,6 +35,13 @@ class Period(NamedTuple):
     end_us: int
 
 
+class StateHash(NamedTuple):
+    """The result of `database.state_hash` at a revision."""
+
+    revision: int = 0
+    hash: int = 0
+
+
 @dataclass
 class Head:
     """How far one writer has got. Another agent resumes from it, and `verify` learns the newest objects from it."""
@@ -72,9 +79,12 @@ class Head:
     snapshot_due_us: int = 0  # the steady time since which a snapshot is due, or 0
     failures: dict[str, str] = field(default_factory=dict)  # the error of each activity that is failing
     damage: list[str] = field(default_factory=list)  # what the agent's last look at the listing has found
+    compared: str = ""  # the newest snapshot that needs no comparison with an earlier one; see `agent.maintenance`
+    state: StateHash = field(default_factory=StateHash)  # of the last successful test restore
+    disagreements: int = 0  # how many the archive has that nobody has acknowledged
 
     def __post_init__(self) -> None:
-        self.raft = RaftMark(*self.raft)  # JSON has only lists
+        self.raft, self.state = RaftMark(*self.raft), StateHash(*self.state)  # JSON has only lists
         self.unobserved_us = [Period(*each) for each in self.unobserved_us]
         self.jumps = [Jump(*each) for each in self.jumps]
         if not self.steady_us:  # format 1 has only the wall clock
@@ -134,7 +144,33 @@ class Refusal:
         )
 
 
-Record = TypeVar("Record", Head, Horizon, Refusal)
+@dataclass(frozen=True)
+class Disagreement:
+    """A snapshot and the changes after it give other data than the cluster has. Either may be the damaged one."""
+
+    snapshot: str = ""
+    revision: int = 0  # at which they differ; 0 if the record is corrupt
+    time_us: int = 0
+    agent: str = ""
+
+    def __str__(self) -> str:
+        if not self.revision:
+            return "the archive and the cluster have disagreed about the data, and the record of that is corrupt"
+        return (
+            f"the archive and the cluster had different data at revision {self.revision} (found at "
+            f"{show_time(self.time_us)} by agent {self.agent}), so one of them is corrupt"
+        )
+
+
+@dataclass(frozen=True)
+class Acknowledgement:
+    """A person has dealt with some findings."""
+
+    names: list[str] = field(default_factory=list)  # of records of disagreements, and of lost snapshots
+    time_us: int = 0
+
+
+Record = TypeVar("Record", Head, Horizon, Refusal, Disagreement, Acknowledgement)
 
 
 def head_name(history: str, writer: str) -> str:
@@ -147,7 +183,7 @@ def horizon_name(history: str) -> str:
     return f"{history}/retention.json"
 
 
-def encode_record(record: Head | Horizon | Refusal) -> bytes:
+def encode_record(record: Record) -> bytes:
     """Return the content of a record's object."""
     return _wrap(FORMAT, {each.name: getattr(record, each.name) for each in fields(record)})
 

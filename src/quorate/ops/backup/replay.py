@@ -223,7 +223,11 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
                 cause = "; ".join(map(str, damaged.values())) or "the snapshot or a segment before it is missing"
                 raise unrestorable(intact, point.revision, cause)
             usable = [each for each in intact.snapshots if each.revision >= window.first]
-            base = max(filter(point.includes, usable), default=usable[0])
+            # Up to a disagreement, restore the archive's version. The cluster's version is in the later revisions.
+            disputed = [s for s, last in intact.disputed().items() if s in usable and point.revision <= last]
+            base = next(filter(point.includes, disputed), None) or max(
+                filter(point.includes, usable), default=usable[0]
+            )
             try:
                 file = files.enter_context(archive.snapshot(base))
                 database = files.enter_context(closing(open_snapshot(file, base)))

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice, pairwise, takewhile
+from itertools import filterfalse, islice, pairwise, takewhile
 from typing import Final
 
 from quorate.ops.backup import journal
@@ -26,7 +26,17 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import DamagedError, FullError, LockedError
-from quorate.ops.backup.objects import CHANGES, DAY_US, SECOND_US, SNAPSHOTS, Segment, Snapshot, now_us, parse_name
+from quorate.ops.backup.objects import (
+    CHANGES,
+    DAY_US,
+    FOREVER,
+    SECOND_US,
+    SNAPSHOTS,
+    Segment,
+    Snapshot,
+    now_us,
+    parse_name,
+)
 from quorate.ops.backup.policy import Policy, base_for, periodic
 from quorate.ops.backup.records import WRITERS, Horizon, head_name
 from quorate.ops.backup.runs import entries_between, list_runs, start_for
@@ -86,13 +96,15 @@ def _decide(archive: Archive, history: History, policy: Policy, now: Instant) ->
     known = sorted([*present, *history.lost_snapshots()])
     base, corrupt = verified_base(archive, previous, known, present, policy, now)
     intact = [each for each in present if each.name not in corrupt]
-    horizon = Horizon(base.name if base else "", snapshots_to_keep(known, intact, base, policy, now))
+    kept = snapshots_to_keep(known, intact, base, history.disputed(), policy, now)
+    horizon = Horizon(base.name if base else "", kept)
     horizon.kept_changes = {name: each for name, each in previous.kept_changes.items() if name in horizon.kept}
     horizon.until_us = {name: each for name, each in previous.until_us.items() if name in horizon.kept}
     if base is not None and base.name != previous.base:
         assert base in intact, "segments expire only before a snapshot that has just been read back"
         oldest = previous.base_snapshot or intact[0]
         _note_changes(history, [each for each in intact if oldest <= each <= base], horizon)
+        _keep_disputed_changes(history, oldest, base, horizon)
     return _with_ends(horizon, known, corrupt)
 
 
@@ -122,14 +134,27 @@ def verified_base(
 
 
 def snapshots_to_keep(
-    known: list[Snapshot], intact: list[Snapshot], base: Snapshot | None, policy: Policy, now: Instant
+    known: list[Snapshot],
+    intact: list[Snapshot],
+    base: Snapshot | None,
+    disputed: Collection[Snapshot],
+    policy: Policy,
+    now: Instant,
 ) -> list[str]:
     """Return the names of the snapshots that should exist from now on. Those in `known` may be lost or corrupt."""
     # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
-    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:]}
+    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:], *disputed}
     lost_revisions = {each.revision for each in wanted.difference(intact)}
     wanted.update(each for each in intact if each.revision in lost_revisions)
     return [each.name for each in known if base is None or each >= base or each in wanted]
+
+
+def _keep_disputed_changes(history: History, oldest: Snapshot, base: Snapshot, horizon: Horizon) -> None:
+    """Before the changes from `oldest` to `base` expire, keep those up to each disagreement."""
+    for snapshot, revision in history.disputed().items():
+        if oldest <= snapshot < base and revision > snapshot.revision:
+            last = max([revision, *horizon.kept_changes.get(snapshot.name, [])])
+            horizon.kept_changes[snapshot.name] = [snapshot.revision + 1, last]
 
 
 def _with_ends(horizon: Horizon, known: list[Snapshot], corrupt: Collection[str]) -> Horizon:
@@ -140,15 +165,16 @@ def _with_ends(horizon: Horizon, known: list[Snapshot], corrupt: Collection[str]
 
 
 def _assert_expendable(items: Iterable[Snapshot | Segment], history: History, horizon: Horizon) -> None:
-    """Whatever the policy, the newest intact snapshot and the changes after it survive."""
-    previous = history.horizon
-    for newest in [each for each in _unexpired(history) if each.name not in horizon.corrupt][-1:]:
-        # If the base has been lost, the changes after an older snapshot have expired long ago.
-        has_changes = previous.base_snapshot is None or newest >= previous.base_snapshot
-        for item in items:
-            is_later = isinstance(item, Segment) and item.last > newest.revision
-            assert item != newest, f"retention would delete the newest snapshot, {item.name}"
-            assert not (is_later and has_changes), f"retention would delete {item.name}, which follows {newest.name}"
+    """Whatever the policy, the newest intact snapshot and the disputed ones survive, with the changes after them."""
+    previous, intact = history.horizon, [each for each in _unexpired(history) if each.name not in horizon.corrupt]
+    needed = history.disputed() | dict.fromkeys(intact[-1:], FOREVER)
+    for item in filterfalse(previous.expires, items):  # the others are left from an interrupted run
+        for snapshot, last in needed.items():
+            # The changes after a snapshot that is older than the base have expired, unless they were kept with it.
+            has_changes = previous.base_snapshot is None or snapshot >= previous.base_snapshot
+            is_change = isinstance(item, Segment) and max(item.first, snapshot.revision + 1) <= min(item.last, last)
+            assert item != snapshot, f"retention would delete the snapshot {item.name}"
+            assert not (is_change and has_changes), f"retention would delete {item.name}, which {snapshot.name} needs"
 
 
 def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon) -> None:

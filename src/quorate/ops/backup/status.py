@@ -20,6 +20,7 @@ class AgentStatus:
     gaps: int = 0
     errors: int = 0
     problems: int = 0
+    disagreements: int = 0
     error: str = ""  # what is failing now, if anything
 
 
@@ -57,7 +58,14 @@ METRICS: Final = (
         "problems",
         "quorate_backup_problems",
         "gauge",
-        "Problems that this agent knows of, such as failing snapshots, failing retention or missing objects.",
+        "Problems that this agent knows of, such as failing snapshots, failing retention or missing objects. "
+        "Disagreements count too.",
+    ),
+    (
+        "disagreements",
+        "quorate_backup_disagreements",
+        "gauge",
+        "Times that the archive and the cluster had different data, and that nobody has acknowledged.",
     ),
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""

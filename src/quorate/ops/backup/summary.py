@@ -52,6 +52,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
         "verified_revision": verified.verified_revision,
         "verification_error": head.verify_error,
         "problems": history.damage(),
+        "disagreements": list(map(str, history.disagreements.values())),
         "written_last": is_latest,
         "failures": head.failing() if is_latest else [],
         "conflicts": succession.conflicts(histories) if is_latest else [],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
@@ -56,15 +56,29 @@ def locate(archive: Archive, histories: Sequence[History], target: Target) -> Po
     elif target.before_delete is not None:
         point = Point(history, _deletion_of(archive, history, target.before_delete) - 1, warnings=doubts)
     elif target.revision:
-        history = history.load_recent() if target.revision >= history.snapshots[-1].revision else history
+        history = _newest_part(history) if target.revision >= history.snapshots[-1].revision else history
         point = Point(history, target.revision)
     else:
-        history = history.load_recent()
+        history = _newest_part(history)
         point = Point(history, history.revision, warnings=doubts)
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
-    return point
+    return replace(point, warnings=[*point.warnings, *_disagreements(histories, history)])
+
+
+def _newest_part(history: History) -> History:
+    return history if history.disagreements else history.load_recent()
+
+
+def _disagreements(histories: Sequence[History], chosen: History) -> Iterator[str]:
+    """Yield a warning for each history with a disagreement. A later history may have inherited the damage."""
+    for history in histories:
+        if history.disagreements and history_number(history.name) <= history_number(chosen.name):
+            first = next(iter(history.disagreements.values()))
+            flags = f"--history={history_number(history.name)} --revision={first.revision}"
+            advice = f"{flags} restores the archive's version, and later revisions may have the cluster's; "
+            yield f"{first}; {advice * bool(first.revision)}see `quorate doctor --explain continuous-backup`"
 
 
 def choose_history(histories: Sequence[History], target: Target) -> History:

@@ -52,6 +52,7 @@ def _verify_history(archive: Archive, history: History) -> Verdict:
     size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.load_segments())
     damaged = _read_all(archive, history, size)
     verdict = Verdict(history.without({each.name for each in damaged}), count, size, list(map(str, damaged)))
+    verdict.problems += map(str, history.disagreements.values())
     if history.snapshots:
         try:
             with archive.scratch.file() as file:

@@ -30,6 +30,11 @@ TAKEOVER_S = 15
 READ_LOG = "Read the backup agent's log: that of `quorate backup run`, or the leader's if members have --backup-url."
 CHECK_CLOCKS = "Check the clocks of the machines that run a backup agent."
 VERIFY = "Run `quorate backup verify URL`, which names the objects that are missing or corrupt."
+LOST = f"{VERIFY} If a snapshot is lost for good, run `quorate backup acknowledge URL`."
+DISAGREEMENT = (
+    "Find out which side is damaged, as `quorate doctor --explain continuous-backup` describes. Then run "
+    "`quorate backup acknowledge URL`."
+)
 
 
 @dataclass(frozen=True)
@@ -46,6 +51,7 @@ class Progress:
     revision: int = 0
     errors: int = 0
     problems: int = 0
+    disagreements: int = 0
 
 
 def list_archive(store: Store, progress: ShowProgress = no_progress) -> ArchiveListing:
@@ -95,6 +101,7 @@ def reported_progress(state: ClusterState) -> Progress | None:
         running_s=max(state.now.timestamp() + clock_s - metrics.value(STARTED) for metrics, clock_s in reports),
         revision=int(value(newest, "revision")),
         problems=int(sum(value(metrics, "problems") for metrics, _ in reports if value(metrics, "active"))),
+        disagreements=int(value(newest, "disagreements")),
         errors=int(sum(value(metrics, "errors") for metrics, _ in reports)),
     )
 
@@ -125,9 +132,16 @@ def continuous_backup(state: ClusterState) -> Found:
     if progress:
         yield from _uploads(progress)
         yield from _verification(progress)
-        if progress.problems:
-            text = "the backup agent reports failing snapshots, failing retention or missing objects"
-            yield WARNING, text, "Run `quorate doctor --backup-url=URL`, which names the problems."
+        yield from _reported_problems(progress)
+
+
+def _reported_problems(progress: Progress) -> Found:
+    """Report what only the metrics show."""
+    if progress.disagreements:
+        yield WARNING, "the backup archive and the cluster have had different data, so one is corrupt", DISAGREEMENT
+    if progress.problems > progress.disagreements:
+        text = "the backup agent reports failing snapshots, failing retention or missing objects"
+        yield WARNING, text, "Run `quorate doctor --backup-url=URL`, which names the problems."
 
 
 def _inactive_members(state: ClusterState, active_has_problems: bool) -> Found:
@@ -155,7 +169,9 @@ def _content(history: dict[str, Any]) -> Found:
     yield from _gaps(history)
     if problems := history["problems"]:
         more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
-        yield WARNING, f"in the backup archive, {problems[0]}{more}", VERIFY
+        yield WARNING, f"in the backup archive, {problems[0]}{more}", LOST
+    for disagreement in history["disagreements"][:1]:
+        yield WARNING, f"in the backup history {history['name']}, {disagreement}", DISAGREEMENT
     for conflict in history["conflicts"]:
         advice = (
             "Restore a cluster that has lost its data, and give a test cluster its own URL. If the cluster replaces "

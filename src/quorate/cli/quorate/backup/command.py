@@ -18,7 +18,7 @@ from quorate.cli.quorate.shared.archive import explained, opened, url_of
 from quorate.cli.quorate.shared.hints import plural
 from quorate.ops.backup import retention
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, history_names, load_histories
+from quorate.ops.backup.catalog import History, acknowledge, history_names, load_histories
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.policy import is_shorter, parse_policy
@@ -81,6 +81,20 @@ def run_prune(context: Context) -> None:
         context.print(json.dumps({"keep": keep, "dry_run": dry_run, "histories": listed}) + "\n")
     else:
         context.print(f"Retention policy: {clean(keep)}\n" + "".join(pruned_text(each, dry_run) for each in results))
+
+
+def run_acknowledge(context: Context) -> None:
+    """End the findings that last until a person has dealt with them."""
+    url, wants_json, dry_run = url_of(context), simple_or_json(context), context.on("dry-run")
+    with opened(context, url) as archive:
+        found = {each.name: acknowledge(each, dry_run) for each in load_histories(archive.store)}
+    if wants_json:
+        listed = [{"name": name, "findings": texts} for name, texts in found.items()]
+        context.print(json.dumps({"dry_run": dry_run, "histories": listed}) + "\n")
+    else:
+        verb = "would acknowledge" if dry_run else "acknowledged"
+        lines = [f"History {name}: {verb} that {clean(text)}.\n" for name, texts in found.items() for text in texts]
+        context.print("".join(lines) or "Nothing to acknowledge.\n")
 
 
 def _can_ask(context: Context) -> bool:

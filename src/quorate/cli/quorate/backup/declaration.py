@@ -69,6 +69,16 @@ _PRUNE = Command(
     "replaces the whole policy. On a terminal, a shorter one shows what it would delete, and asks.",
     example="quorate backup prune /var/backups/etcd --keep=all:12h,daily:14d --dry-run",
 )
+_ACKNOWLEDGE = Command(
+    "acknowledge [options] <URL>",
+    "Stop reporting disagreements and lost snapshots",
+    "backup.command:run_acknowledge",
+    [switch("dry-run", "only show what would be acknowledged")],
+    long="Record that you have dealt with the disagreements between the archive and the cluster, and with the "
+    "snapshots that are missing. Later ones are reported again. The command deletes nothing, but the retention policy "
+    "then applies to the archive's version of the disputed data too.",
+    example="quorate backup acknowledge /var/backups/etcd --dry-run",
+)
 _KEYGEN = Command(
     "keygen [options] <file>",
     "Create a key pair for encrypting backups",
@@ -80,7 +90,7 @@ _KEYGEN = Command(
 BACKUP = Command(
     "backup <subcommand>",
     "Back up a cluster continuously, and manage the backups",
-    commands=[_RUN, _LIST, _VERIFY, _PRUNE, _KEYGEN],
+    commands=[_RUN, _LIST, _VERIFY, _PRUNE, _ACKNOWLEDGE, _KEYGEN],
     long='Keep an archive of snapshots and changes, from which "quorate restore" restores any revision or second.',
     example="quorate backup run /var/backups/etcd\nquorate backup list /var/backups/etcd",
 )

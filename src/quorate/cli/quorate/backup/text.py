@@ -39,7 +39,10 @@ def history_text(history: dict[str, Any], one_of_several: bool) -> str:
         ("Last upload:", f"{_with_age(history['last_upload'])}, by {history['agent']}" if history["windows"] else "-"),
         ("Last verified:", verified),
         *[("Verification failed:", error) for error in [history["verification_error"]] if error],
-        *[("Problem:", problem) for problem in [*history["problems"], *history["conflicts"]]],
+        *[
+            ("Problem:", problem)
+            for problem in [*history["problems"], *history["disagreements"], *history["conflicts"]]
+        ],
         *[("Problem:", f"the agent {failure}") for failure in history["failures"]],
     ]
     text = columns([(name, clean(value)) for name, value in facts], "<<")

@@ -2,6 +2,6 @@
 
 Reading order: `settings`, `feed` (the watch on all keys), `lineage` (whether a cluster continues a history),
 `admission` (which history it may write to), `writer` (uploading), `observer` (polling leases, users and compaction),
-`snapshots`, `maintenance` (the test restore and retention, in a child process), `upkeep` (when to run those two),
-`standby` (which member's agent uploads), `agent` (the main loop).
+`snapshots`, `maintenance` (the test restore and retention, in a child process), `survey` (findings in the archive),
+`upkeep` (when to run those three), `standby` (which member's agent uploads), `agent` (the main loop).
 """

@@ -1,7 +1,14 @@
 """The agent's test restore, and retention after it. They run in a child process, which has a low priority and cannot
 delay the uploads. It reads a `Job` as JSON from stdin, prints an `Outcome`, and exits early if stdin closes.
 
-The child restores the newest revision from the newest snapshot, and compares the result with the cluster's HashKV.
+A new snapshot would hide damage on the cluster, because it agrees with the cluster. So the child checks two things:
+
+1. A new snapshot has the same data as the snapshot before it with the changes in between. If those cannot be read, as
+   after a takeover of an encrypted archive, it must have the state of the last test restore, unless that is compacted.
+2. The newest revision, restored from the newest snapshot, has the cluster's HashKV.
+
+A difference does not show which side is right. It is recorded as a `Disagreement`, which lasts until a person
+acknowledges it, and which keeps the older side from expiring.
 """
 
 from __future__ import annotations
@@ -10,18 +17,22 @@ import json
 import os
 import sys
 import threading
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
+from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import MISSING, History, load_history
+from quorate.ops.backup.catalog import MISSING, History, load_history, with_records
 from quorate.ops.backup.clock import Instant
-from quorate.ops.backup.database import Database, hash_kv
-from quorate.ops.backup.errors import ArchiveError, MissingError, StoreError
-from quorate.ops.backup.journal import read_horizon
-from quorate.ops.backup.objects import now_us
+from quorate.ops.backup.database import Database, hash_kv, state_hash
+from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, StoreError
+from quorate.ops.backup.journal import disagreement_name, read_horizon, write_record
+from quorate.ops.backup.objects import ENCRYPTED, Snapshot, now_us, snapshot_named
 from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.records import Disagreement, StateHash
+from quorate.ops.backup.replay import open_snapshot
 from quorate.ops.backup.restore import restore_file
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.runs import runs_of
@@ -34,7 +45,7 @@ NICENESS: Final = 15
 DAMAGE_MAX: Final = 3  # every head repeats them
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(kw_only=True)
 class Job:
     """What to check."""
 
@@ -42,7 +53,10 @@ class Job:
     work_dir: str
     keep: str
     history: str
+    agent: str = ""
     snapshot: str
+    previous: str = ""  # `Head.compared`
+    state: StateHash = field(default_factory=StateHash)  # `Head.state`
     size: int  # of the snapshot and the changes since, before compression
     revision: int
     hash: int | None  # None if the cluster has compacted that revision
@@ -51,13 +65,19 @@ class Job:
     identities: list[str]
     survey: bool  # also list all segments, to find the missing ones
 
+    def __post_init__(self) -> None:
+        self.state = StateHash(*self.state)  # JSON has only lists
+
 
 @dataclass
 class Outcome:
     """The result of a job."""
 
     error: str = ""
-    damaged: bool = False  # the error is in the archive, so a new snapshot is needed
+    damaged: bool = False  # the archive does not give the cluster's state, so a new snapshot is needed
+    compared: bool = False  # the snapshot needs no further comparison with the previous one
+    not_compared: str = ""  # why nothing was left to compare it with
+    state_hash: int = 0  # at the job's revision
     prune_error: str = ""
     deleted: int = 0
     kept_since_us: int = 0
@@ -75,20 +95,25 @@ def run_job(job: Job) -> Outcome:
         history = load_history(archive.store, job.history)
     except ArchiveError as error:
         return Outcome(str(error))
-    try:
-        _verify(archive, history, job)
-    except OSError as error:
-        return Outcome(str(scratch.failure(error)))
-    except ArchiveError as error:
-        return Outcome(str(error), damaged=not isinstance(error, StoreError))
     outcome = Outcome()
+    try:
+        snapshot = next((each for each in history.snapshots if each.name == job.snapshot), None)
+        if snapshot is None:
+            raise MissingError(job.snapshot)
+        outcome.not_compared = _compare_with_previous(archive, history, snapshot, job)
+        outcome.compared = True
+        outcome.state_hash = _compare_with_cluster(archive, history, snapshot, job)
+    except OSError as error:
+        return replace(outcome, error=str(scratch.failure(error)))
+    except (ArchiveError, CorruptError) as error:
+        return replace(outcome, error=str(error), damaged=not isinstance(error, StoreError))
     try:
         if job.survey:
             gaps = [str(each) for each in history.gaps(history.windows()) if each.reason == MISSING]
             outcome.damage = [*history.damage(), *gaps][:DAMAGE_MAX]
             outcome.segments = sum(each.count for each in history.load_segments())
         # The test restore can take minutes, in which somebody else may have pruned.
-        history = replace(history, horizon=read_horizon(archive.store, job.history, []))
+        history = with_records(history, [])
         pruned = prune(archive, history, parse_policy(job.keep), Instant(now_us(), job.steady_us))
         outcome.kept = read_horizon(archive.store, job.history, []).kept
         outcome.deleted = pruned.snapshots + pruned.segments
@@ -98,26 +123,65 @@ def run_job(job: Job) -> Outcome:
     return outcome
 
 
-def _verify(archive: Archive, history: History, job: Job) -> None:
-    base = next((each for each in history.snapshots if each.name == job.snapshot), None)
-    if base is None:
-        raise MissingError(job.snapshot)
+def _compare_with_previous(archive: Archive, history: History, snapshot: Snapshot, job: Job) -> str:
+    """Record a disagreement if a new snapshot contradicts the earlier objects. Return why it cannot be compared."""
+    previous = snapshot_named(job.previous)
+    if previous is None or previous.name == snapshot.name or previous > snapshot:
+        return ""
+    if archive.store.exists(disagreement_name(previous)):  # that is why the new snapshot was taken
+        return ""
+    scratch = archive.scratch
+    with archive.snapshot(snapshot) as file, closing(open_snapshot(file, snapshot)) as new:
+        try:
+            if previous.name.endswith(ENCRYPTED) and previous.writer != snapshot.writer:
+                raise IdentityError("another agent has encrypted the previous snapshot")
+            with _restored(archive, history, previous, snapshot.revision) as old:
+                compacted = max(old.compact_revision, new.compact_revision)
+                agrees = hash_kv(old, compacted, scratch) == hash_kv(new, compacted, scratch)
+        except StoreError:
+            raise
+        except (ArchiveError, OSError) as error:
+            if not max(new.compact_revision, previous.revision) <= job.state.revision <= new.revision:
+                return str(error)
+            agrees = state_hash(new, job.state.revision, scratch) == job.state.hash
+    if not agrees:
+        _record(archive, previous, snapshot.revision, job)
+    return ""
+
+
+def _compare_with_cluster(archive: Archive, history: History, snapshot: Snapshot, job: Job) -> int:
+    """Restore the job's revision, and return its `state_hash`. Raises ArchiveError unless the cluster agrees."""
+    with _restored(archive, history, snapshot, job.revision) as database:
+        # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
+        is_comparable = job.hash is not None and max(job.compact_revision, 0) >= database.compact_revision
+        if is_comparable and (found := hash_kv(database, job.compact_revision, archive.scratch)) != job.hash:
+            _record(archive, snapshot, job.revision, job)
+            raise ArchiveError(
+                f"revision {job.revision} restores with the hash {found}, and the cluster has {job.hash}"
+            )
+        return state_hash(database, job.revision, archive.scratch)
+
+
+def _record(archive: Archive, snapshot: Snapshot, revision: int, job: Job) -> None:
+    if not archive.store.exists(name := disagreement_name(snapshot)):
+        write_record(archive.store, name, Disagreement(snapshot.name, revision, now_us(), job.agent))
+
+
+@contextmanager
+def _restored(archive: Archive, history: History, base: Snapshot, revision: int) -> Iterator[Database]:
+    """Restore a revision from one snapshot and the changes after it. Raises ArchiveError if anything is damaged."""
+    base = next((each for each in history.snapshots if each.name == base.name), base)  # with its size
     history = history.since(base)
     segments = history.segments(base.revision)
-    if job.identities:  # they fit only what this writer has uploaded since it began the snapshot
+    if base.name.endswith(ENCRYPTED):  # the keys fit only what this writer has uploaded since it began the snapshot
         segments = (each for each in segments if each.writer == base.writer and each.last > base.revision)
     history = replace(history, snapshots=[base], listed=list(runs_of(segments)), part_of=None)
     with archive.scratch.file() as file:
-        restored = restore_file(archive, Point(history, job.revision), file)
+        restored = restore_file(archive, Point(history, revision), file)
         if restored.damaged:
             raise restored.damaged[0]
-        with closing(Database(file, job.snapshot)) as database:
-            # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
-            if job.hash is None or max(job.compact_revision, 0) < database.compact_revision:
-                return
-            found = hash_kv(database, job.compact_revision, archive.scratch)
-    if found != job.hash:
-        raise ArchiveError(f"revision {job.revision} restores with the hash {found}, and the cluster has {job.hash}")
+        with closing(Database(file, base.name)) as database:
+            yield database
 
 
 def main() -> None:

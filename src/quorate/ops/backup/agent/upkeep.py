@@ -19,11 +19,13 @@ from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
 from quorate.ops.backup.agent.snapshots import take_snapshot
+from quorate.ops.backup.agent.survey import survey
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, MissingError
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
+from quorate.ops.backup.records import StateHash
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
@@ -55,6 +57,7 @@ class Upkeep:
         self._kept: list[str] = []  # the snapshots that the last test restore has left
         self._compacted = 0  # a revision that the cluster could not hash
         self._failures = 0
+        self._acknowledged: set[str] = set()
 
     async def take_snapshots(self, observer: Observer) -> None:
         """Take a snapshot whenever one is needed."""
@@ -122,6 +125,21 @@ class Upkeep:
             await self._check_snapshot()
             with suppress(ArchiveError):  # the uploads report a failing store
                 await self._writer.tidy()
+            await self.check_findings()
+
+    async def check_findings(self) -> None:
+        """Copy what other processes record in the archive into the head, and so into the metrics."""
+        writer, head = self._writer, self._writer.head
+        try:
+            found = await in_thread(survey, writer.store, writer.history)
+        except ArchiveError:
+            return
+        if len(found.disagreements) > head.disagreements:
+            advice = "follow `quorate doctor --explain continuous-backup`"
+            self._log.error(CALLER, f"the archive and the cluster disagree; {advice}", finding=found.disagreements[-1])
+        if head.damage and found.acknowledged != self._acknowledged:
+            self._verified, self._survey_at_s = "", 0.0
+        head.disagreements, self._acknowledged = len(found.disagreements), found.acknowledged
 
     async def _check_snapshot(self) -> None:
         """Ask for a new snapshot if the newest is gone. That is an error unless another agent's retention did it."""
@@ -188,7 +206,10 @@ class Upkeep:
             work_dir=writer.scratch.path,
             keep=head.keep,
             history=writer.history,
+            agent=settings.name,
             snapshot=snapshot,
+            previous=head.compared,
+            state=head.state,
             size=size,
             revision=revision,
             hash=hashed[0],
@@ -198,6 +219,16 @@ class Upkeep:
             survey=begun_s >= self._survey_at_s,
         )
         outcome = await _run_child(job)
+        await self.check_findings()
+        self._note_outcome(job, outcome, begun_s)
+
+    def _note_outcome(self, job: Job, outcome: Outcome, begun_s: float) -> None:
+        writer, head, settings = self._writer, self._writer.head, self._writer.settings
+        snapshot, revision = job.snapshot, job.revision
+        if outcome.compared:
+            writer.note_compared(snapshot)
+        if outcome.not_compared:
+            self._log.info(CALLER, "cannot compare the snapshot with the previous one", reason=outcome.not_compared)
         if outcome.damage is not None:
             head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
             self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)
@@ -213,6 +244,7 @@ class Upkeep:
         else:
             self._verified, self._verified_at = snapshot, writer.now()
             head.verified_us, head.verified_revision = self._verified_at.wall_us, revision
+            head.state = StateHash(revision, outcome.state_hash)
             head.window_start_us = max(head.window_start_us, outcome.kept_since_us)
             self._log.info(CALLER, "verified the archive", revision=revision, took=f"{took_s:.1f}s")
             self._report("delete expired objects", ArchiveError(outcome.prune_error) if outcome.prune_error else None)

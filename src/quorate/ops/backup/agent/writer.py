@@ -12,6 +12,7 @@ import json
 import secrets
 from collections import deque
 from dataclasses import dataclass, field, replace
+from itertools import dropwhile
 from typing import IO, Final
 
 from quorate.client.process import in_thread
@@ -32,7 +33,7 @@ from quorate.ops.backup.objects import (
     snapshot_named,
 )
 from quorate.ops.backup.policy import DEFAULT_POLICY
-from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
+from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, Record, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 
@@ -78,6 +79,7 @@ class Writer:
             begun_us=tip.begun_us or self.clock.read(tip.revision).steady_us,
             snapshot_interval_us=int(settings.snapshot_interval_s * SECOND_US),
             failures={},
+            compared=tip.compared or tip.snapshot,
         )
         self.written = Head()  # the head as it is in the store
         self.auth_revision = tip.raft.revision or tip.revision
@@ -91,7 +93,8 @@ class Writer:
         self._marks: deque[tuple[Instant, RaftMark]] = deque(maxlen=MARKS_MAX)
         # The last steady time at which all changes are known to have been received.
         self._current_us = self.clock.steady_at(tip.time_us)
-        self._key = self._next_key = ""
+        self._keys: dict[str, str] = {}  # by snapshot, from `head.compared` on
+        self._next_key = ""
         self._recipients = settings.recipients
         self._head_names: deque[str] = deque()
         self._checkpoint_at_us = self._delete_at_us = 0
@@ -130,14 +133,14 @@ class Writer:
         await in_thread(journal.write_horizon, self.store, self.history, horizon)
         await self._create(head_name(self.history, self.head.writer), self.written)
 
-    async def _create(self, name: str, record: Head | Horizon) -> None:
+    async def _create(self, name: str, record: Record) -> None:
         if not await in_thread(self.store.exists, name):
             await in_thread(journal.write_record, self.store, name, record)
 
     def renew_key(self) -> None:
         """Call before a snapshot. From then on, objects are also encrypted to a key that only this process has.
 
-        The test restore reads with that key. The agent can therefore decrypt nothing older than its newest snapshot.
+        The test restore reads with that key. The agent can therefore decrypt nothing older than `head.compared`.
         """
         if self.settings.recipients and not self._next_key:
             self._next_key, public = codec.generate_key()
@@ -145,16 +148,22 @@ class Writer:
 
     @property
     def identities(self) -> list[str]:
-        """The secret keys for `head.snapshot` and the later segments, if this writer has taken that snapshot."""
-        return [each for each in (self._key, self._next_key) if self._key and each]
+        """The secret keys for this writer's snapshots and the later segments, if it has taken `head.snapshot`."""
+        return list(filter(None, [*self._keys.values(), self._next_key])) if self.head.snapshot in self._keys else []
 
     def add_snapshot(self, snapshot: Snapshot, size: int) -> None:
         """Record an uploaded snapshot, with its size before compression."""
         head = self.head
         head.window_start_us = head.window_start_us if head.snapshot else snapshot.time_us
         head.snapshot, head.database_bytes, head.new_recipients, head.snapshot_due_us = snapshot.name, size, False, 0
-        self._key, self._next_key = self._next_key, ""
+        head.compared = head.compared or snapshot.name
+        self._keys[snapshot.name], self._next_key = self._next_key, ""
         self.due.set()
+
+    def note_compared(self, snapshot: str) -> None:
+        """Record that a snapshot was compared with its predecessor, and forget the keys of the earlier ones."""
+        self.head.compared = snapshot
+        self._keys = dict(dropwhile(lambda each: each[0] != snapshot, self._keys.items())) or self._keys
 
     async def tidy(self) -> None:
         """Catch up with the steady time of other writers, and delete own heads that are superseded."""
