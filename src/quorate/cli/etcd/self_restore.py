@@ -31,10 +31,11 @@ from quorate.ops.backup.catalog import History, history_names, is_written, load_
 from quorate.ops.backup.codec import read_identities
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, show_time
+from quorate.ops.backup.records import address_of
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store
-from quorate.ops.backup.succession import contenders, latest, rollback
+from quorate.ops.backup.succession import certain_history, latest
 from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -76,7 +77,7 @@ def _newest(store: Store) -> str:
     return f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
 
 
-def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions) -> None:
+def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions, address: str) -> None:
     """Create the member's directory, unless it has data or the archive is new. The caller holds the lock."""
     paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
     _clean_up(options)
@@ -88,7 +89,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
         return
     if _has_files(paths.member):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
-    last = _certain_history(histories)
+    last = certain_history(histories, address)
     if last.head.snapshot.endswith(ENCRYPTED) and not identity:
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
@@ -100,13 +101,15 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     os.mkdir(staging, 0o700)
     make_path_durable(OsDisk(), staging)
     try:
-        restored = restore_member(archive, Target(), OsDisk(), replace(options, data_dir=f"{staging}/data"))
+        staged = replace(options, data_dir=f"{staging}/data")
+        restored = restore_member(archive, Target(), OsDisk(), staged, address=address)
         if restored.damaged:
             raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
         if is_written(last):
             raise ArchiveError(
                 f"a running cluster is writing to the archive {store.url}; if this member belongs to that cluster, "
-                "remove --backup-restore-if-empty and replace the member with `etcdctl member add`"
+                "remove --backup-restore-if-empty and replace the member with `etcdctl member add`. For a copy of "
+                "that cluster, use `quorate restore` and another --backup-url"
             )
         os.rename(f"{staging}/data/member", paths.member)
         sync_dir(options.data_dir)
@@ -117,22 +120,6 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
 
 def _has_files(member_dir: str) -> bool:
     return any(not name.startswith(MEMBERSHIP_STATE) for _, _, files in os.walk(member_dir) for name in files)
-
-
-def _certain_history(histories: list[History]) -> History:
-    """Return the history that was written last. Raises ArchiveError if a person must choose what to restore."""
-    last, usable = latest(histories), [each for each in histories if each.snapshots]
-    if refusal := rollback(last):
-        raise ArchiveError(
-            f"the archive's newest state may have been abandoned by a rollback: {refusal}. "
-            "Choose a point, and restore it with `quorate restore --data-dir`"
-        )
-    if usable and len(names := [each.name for each in contenders(usable)]) > 1:
-        raise ArchiveError(
-            f"the histories {', '.join(names)} were written at the same time. "
-            "Choose one, and restore it with `quorate restore --history --data-dir`"
-        )
-    return last
 
 
 def _clean_up(options: RestoreOptions) -> None:
@@ -187,7 +174,8 @@ def main() -> None:
         elif config["task"] == "find":
             result = Result(backup=_newest(open_store(config["url"])))
         else:
-            restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options)
+            address = address_of(options.peer_urls, config["client_urls"])
+            restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options, address)
     except (ArchiveError, BackupError, CorruptError, OSError) as error:
         verb = "read" if config["task"] == "find" else "restore from"
         _LOG.error(CALLER, f"failed to {verb} the archive", error=str(error))

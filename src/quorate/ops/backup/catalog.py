@@ -334,13 +334,20 @@ def read_tip(store: Store, history: str) -> Head:
     return newest_head(read_heads(store, history, [], HEADS_READ))
 
 
-def is_written(history: History) -> bool:
-    """Return whether an agent has seen the history's cluster since it was loaded, or does within a few seconds.
+def later_tips(history: History, trust_stop: bool = True) -> Iterator[Head]:
+    """Yield the tip whenever an agent has seen the history's cluster again, until that has paused for a few seconds.
 
-    The head's time says nothing about that, because the writer's clock may be wrong.
+    The head's time says nothing about a running agent, because its clock may be wrong.
     """
-    for _ in range(1 if history.head.stopped else WATCH_S):
+    tip, quiet_s = history.head, 0
+    while quiet_s < (1 if tip.stopped and trust_stop else WATCH_S):
         time.sleep(1)
-        if read_tip(history.store, history.name).seen_us > history.head.seen_us:
-            return True
-    return False
+        quiet_s += 1
+        if (later := read_tip(history.store, history.name)).seen_us > tip.seen_us:
+            tip, quiet_s = later, 0
+            yield tip
+
+
+def is_written(history: History) -> bool:
+    """Return whether an agent has seen the history's cluster since it was loaded, or does within a few seconds."""
+    return any(later_tips(history))

@@ -49,6 +49,7 @@ ACKNOWLEDGEMENTS: Final = "acknowledgements"
 READERS: Final = 32
 ATTEMPTS: Final = 3  # how many records of a series are tried, from the newest
 OVERLAP_US: Final = 60 * SECOND_US  # how far the steady times of concurrent writers can be apart
+REFUSAL_AGE_US: Final = 900 * SECOND_US
 _FIRST_HEAD: Final = re.compile(rf".*/{WRITER}\.json")
 _NUMBERED: Final = re.compile(rf".*/(\d{{19}})-({WRITER})\.json", re.ASCII)
 
@@ -180,14 +181,19 @@ def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:
 
 
 def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[Refusal]:
-    """Return the clusters that were refused since the history was last written."""
-    return _read_newest(store, Refusal, _by_author(list_records(store, history, REFUSALS, tip.seen_us)), damaged)
+    """Return the clusters that were refused since the history was last written, or recently ran beside its cluster."""
+    found = []
+    for each in {r.author: r for r in list_records(store, history, REFUSALS, tip.seen_us - REFUSAL_AGE_US)}.values():
+        for refusal in _read_newest(store, Refusal, [[each.name]], damaged):
+            if refusal.is_beside or each.number >= tip.seen_us:
+                found.append(refusal)
+    return found
 
 
-def write_refusal(store: Store, history: str, tip: Head, refusal: Refusal) -> None:
-    """Record a refusal, unless that cluster has one at this tip."""
-    cluster = hashlib.sha256(f"{refusal.cluster_id} {refusal.history_id}".encode()).hexdigest()[:12]
-    name = record_name(history, REFUSALS, tip.seen_us, cluster)
+def write_refusal(store: Store, history: str, refusal: Refusal) -> None:
+    """Record a refusal, unless that cluster has the same one at this tip."""
+    cluster = hashlib.sha256(f"{refusal.cluster_id} {refusal.history_id} {refusal.address}".encode()).hexdigest()[:12]
+    name = record_name(history, REFUSALS, refusal.seen_us, cluster)
     if not store.exists(name):
         write_record(store, name, refusal)
 
@@ -199,7 +205,7 @@ def superseded(store: Store, history: str, tip: Head) -> Iterator[Iterable[str]]
         return (each.name for each in takewhile(lambda r: r.number < number, list_records(store, history, folder)))
 
     yield before(HEADS, tip.steady_us - OVERLAP_US)
-    yield before(REFUSALS, tip.seen_us)
+    yield before(REFUSALS, tip.seen_us - REFUSAL_AGE_US)
     yield [each.name for each in list_records(store, history, CHECKPOINTS)][:-1]
     # The last but one stays, for a reader that has listed the folder just before the last one was written.
     horizons = [each.name for each in list_records(store, history, RETENTION)]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
 from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
@@ -82,6 +83,9 @@ class Head:
     compared: str = ""  # the newest snapshot that needs no comparison with an earlier one; see `agent.maintenance`
     state: StateHash = field(default_factory=StateHash)  # of the last successful test restore
     disagreements: int = 0  # how many the archive has that nobody has acknowledged
+    addresses: list[str] = field(default_factory=list)  # of the members, from `address_of`; empty if unknown
+    replaces: str = ""  # the history that this one took the place of
+    shared: bool = False  # another cluster uses the archive
 
     def __post_init__(self) -> None:
         self.raft, self.state = RaftMark(*self.raft), StateHash(*self.state)  # JSON has only lists
@@ -89,6 +93,10 @@ class Head:
         self.jumps = [Jump(*each) for each in self.jumps]
         if not self.steady_us:  # format 1 has only the wall clock
             self.steady_us = self.clock_us = self.seen_us = self.time_us
+
+    def is_at(self, address: str) -> bool:
+        """Return whether a member of the writer's cluster may have an address. Either side may be unknown."""
+        return not address or not self.addresses or address in self.addresses
 
     def failing(self) -> list[str]:
         """Describe what the agent fails to do. A snapshot that hangs, or kills the agent, leaves no error."""
@@ -129,19 +137,22 @@ class Horizon:
 
 @dataclass(frozen=True)
 class Refusal:
-    """A cluster that was not allowed to continue a history. It counts until another cluster continues that history."""
+    """A cluster that was not allowed to write. See `journal.read_refusals` for how long that counts."""
 
     cluster_id: str = ""
     history_id: str = ""
     revision: int = 0
     time_us: int = 0
     agent: str = ""
+    address: str = ""  # of the member that the agent asked
+    seen_us: int = 0  # that of the history's head
+    is_beside: bool = False  # the history's own cluster went on meanwhile, so this one has not taken its place
 
     def __str__(self) -> str:
-        return (
-            f"cluster {self.cluster_id} was refused at {show_time(self.time_us)} (agent {self.agent}, revision "
-            f"{self.revision}), after the last upload; its writes are not in the archive"
-        )
+        refused = f"was refused at {show_time(self.time_us)} (agent {self.agent}, revision {self.revision})"
+        if self.is_beside:
+            return f"a second cluster, {self.cluster_id} at {self.address}, {refused}; it needs its own archive"
+        return f"cluster {self.cluster_id} {refused}, after the last upload; its writes are not in the archive"
 
 
 @dataclass(frozen=True)
@@ -171,6 +182,11 @@ class Acknowledgement:
 
 
 Record = TypeVar("Record", Head, Horizon, Refusal, Disagreement, Acknowledgement)
+
+
+def address_of(peer_urls: Iterable[str], client_urls: Iterable[str]) -> str:
+    """Return where a member runs. A copy keeps the peer URLs in its data, but publishes its own client URLs."""
+    return f"{','.join(sorted(peer_urls))} {','.join(sorted(client_urls))}"
 
 
 def head_name(history: str, writer: str) -> str:

@@ -21,6 +21,7 @@ class AgentStatus:
     errors: int = 0
     problems: int = 0
     disagreements: int = 0
+    shared: bool = False
     error: str = ""  # what is failing now, if anything
 
 
@@ -59,7 +60,7 @@ METRICS: Final = (
         "quorate_backup_problems",
         "gauge",
         "Problems that this agent knows of, such as failing snapshots, failing retention or missing objects. "
-        "Disagreements count too.",
+        "Disagreements and a shared archive count too.",
     ),
     (
         "disagreements",
@@ -67,6 +68,7 @@ METRICS: Final = (
         "gauge",
         "Times that the archive and the cluster had different data, and that nobody has acknowledged.",
     ),
+    ("shared", "quorate_backup_shared", "gauge", "1 if another cluster writes to the archive, or tries to."),
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""
 

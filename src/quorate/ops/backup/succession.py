@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.ops.backup.catalog import History
 from quorate.ops.backup.clock import TOLERANCE_US
+from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, show_time
 from quorate.ops.backup.records import Refusal
 
@@ -20,6 +21,12 @@ SETTLED_US: Final = DAY_US  # of two histories that overlapped, one that went on
 def latest(histories: Sequence[History]) -> History:
     """Return the history that was written last."""
     return max(histories, key=lambda each: (each.seen_us, history_number(each.name)))
+
+
+def at_address(histories: Sequence[History], address: str) -> list[History]:
+    """Return the histories that concern a member: those written from its address, or all if there is none."""
+    is_known = any(address in each.head.addresses for each in histories)
+    return [each for each in histories if each.head.is_at(address) or not is_known]
 
 
 def contenders(histories: Sequence[History]) -> list[History]:
@@ -37,7 +44,7 @@ def _overlaps(other: History, history: History) -> bool:
 
 def doubts(histories: Sequence[History], chosen: History) -> list[str]:
     """Return why the newest state of a history may not be the state that was lost."""
-    found = [str(each) for each in chosen.refusals]
+    found = [str(each) for each in chosen.refusals if not each.is_beside]
     others = [each for each in histories if each is not chosen and each.snapshots]
     # A young history may be a restore of the wrong point, or an empty cluster.
     replaced = latest(others) if others and chosen.seen_us - chosen.begun_us < SETTLED_US else None
@@ -54,18 +61,42 @@ def doubts(histories: Sequence[History], chosen: History) -> list[str]:
 
 def conflicts(histories: Sequence[History]) -> list[str]:
     """Return the signs that more than one cluster uses an archive."""
-    found = [str(each) for each in latest(histories).refusals]
+    refusals = {(r.cluster_id, r.history_id, r.is_beside): r for h in contenders(histories) for r in h.refusals}
+    found = list(map(str, refusals.values()))  # each member of a refused cluster has a record
     if len(names := [each.name for each in contenders(histories) if each.snapshots]) > 1:
         found.append(f"the histories {', '.join(names)} were written at the same time, so a restore needs --history")
     return found
 
 
-def rollback(history: History) -> Refusal | None:
+def certain_history(histories: Sequence[History], address: str) -> History:
+    """Return what an empty member may restore without asking. Raises ArchiveError if a person must choose."""
+    own = at_address(histories, address)
+    last, usable = latest(own), [each for each in own if each.snapshots]
+    advice = "Choose one, and restore it with `quorate restore --history --data-dir`"
+    if refusal := _rollback(last, address):
+        raise ArchiveError(
+            f"the archive's newest state may have been abandoned by a rollback: {refusal}. "
+            "Choose a point, and restore it with `quorate restore --data-dir`"
+        )
+    if usable and len(names := [each.name for each in contenders(usable)]) > 1:
+        raise ArchiveError(f"the histories {', '.join(names)} were written at the same time. {advice}")
+    for other in histories:
+        # Only a cluster that went on after the other had begun has shown that it was not replaced.
+        if other not in own and other.snapshots and other.head.replaces == last.name and last.seen_us < other.begun_us:
+            raise ArchiveError(
+                f"the history {last.name} was written from this member's address, and after it {other.name} from "
+                f"another address, by its successor or by a copy. {advice}"
+            )
+    return last
+
+
+def _rollback(history: History, address: str) -> Refusal | None:
     """Return the sign that the history's cluster went on from an earlier state, so that its newest is abandoned."""
     cluster_id = f"{history_cluster(history.name):x}"
     for each in history.refusals:
         is_new_cluster = each.revision <= 1 or len({each.history_id, history.head.history_id} - {""}) > 1
-        if each.cluster_id == cluster_id and not is_new_cluster:
+        is_drill = each.is_beside or not (history.head.is_at(each.address) or each.address == address)
+        if each.cluster_id == cluster_id and not is_new_cluster and not is_drill:
             return each
     return None
 
@@ -73,13 +104,14 @@ def rollback(history: History) -> Refusal | None:
 def origin_text(histories: Sequence[History], restored: str) -> str:
     """Return what a restored member records: its history's name, and on a second line how far the archive had got."""
     last = latest(histories)
-    return f"{restored}\n{last.revision} {last.seen_us}"
+    return f"{restored}\n{last.revision} {last.seen_us} {last.name}"
 
 
-def went_on_after(histories: Sequence[History], origin: str) -> bool:
-    """Return whether an archived cluster was running after a restore, which was therefore a drill or was abandoned."""
-    numbers = [int(word) for word in origin.split() if word.isdecimal()]
-    if len(numbers) != 2:  # earlier versions recorded only the name
+def went_on_after(history: History, origin: str) -> bool:
+    """Return whether a history's cluster was running after a restore, which was therefore a drill or was abandoned."""
+    words = origin.split()[1:]
+    numbers = [int(word) for word in words if word.isdecimal()]
+    if len(numbers) != 2:  # earlier versions recorded only the first name
         return False
-    last = latest(histories)
-    return last.revision > numbers[0] or last.seen_us > numbers[1] + TOLERANCE_US
+    has_writes = words[2:] in ([], [history.name]) and history.revision > numbers[0]
+    return has_writes or history.seen_us > numbers[1] + TOLERANCE_US

@@ -27,6 +27,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
         "name": history.name,
         "cluster_id": f"{history_cluster(history.name):x}",
         "agent": head.agent,
+        "addresses": head.addresses,
         "encrypted": any(each.name.endswith(ENCRYPTED) for each in history.snapshots[-1:]),
         "unencrypted_objects": sum(not each.name.endswith(ENCRYPTED) for each in history.snapshots)
         + sum(each.unencrypted for each in history.load_segments()),
@@ -54,7 +55,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
         "problems": history.damage(),
         "disagreements": list(map(str, history.disagreements.values())),
         "written_last": is_latest,
-        "failures": head.failing() if is_latest else [],
+        "failures": head.failing() if history in succession.contenders(histories) else [],
         "conflicts": succession.conflicts(histories) if is_latest else [],
         "clock_steps": [
             {"revision": each.revision, "age_s": (head.steady_us - each.steady_us) // SECOND_US, "text": str(each)}

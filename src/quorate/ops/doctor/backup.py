@@ -15,6 +15,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_duration
 from quorate.ops.backup.progress import Progress as ShowProgress
 from quorate.ops.backup.progress import no_progress
+from quorate.ops.backup.records import address_of
 from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
@@ -52,6 +53,7 @@ class Progress:
     errors: int = 0
     problems: int = 0
     disagreements: int = 0
+    shared: bool = False
 
 
 def list_archive(store: Store, progress: ShowProgress = no_progress) -> ArchiveListing:
@@ -69,7 +71,8 @@ def own_history(state: ClusterState) -> dict[str, Any] | None:
     """Return the archive's newest history of this cluster, if there is one."""
     histories = state.archive.histories if state.archive else []
     own = [each for each in reversed(histories) if each["cluster_id"] == _cluster_id(state)]
-    return max(own, key=lambda each: each["written_last"], default=None)
+    addresses = {address_of(each.peerURLs, each.clientURLs) for each in state.listed()}  # a copy has the same ID
+    return max(own, key=lambda each: (not addresses.isdisjoint(each["addresses"]), each["written_last"]), default=None)
 
 
 def reported_progress(state: ClusterState) -> Progress | None:
@@ -102,6 +105,7 @@ def reported_progress(state: ClusterState) -> Progress | None:
         revision=int(value(newest, "revision")),
         problems=int(sum(value(metrics, "problems") for metrics, _ in reports if value(metrics, "active"))),
         disagreements=int(value(newest, "disagreements")),
+        shared=bool(value(newest, "shared")),
         errors=int(sum(value(metrics, "errors") for metrics, _ in reports)),
     )
 
@@ -139,7 +143,10 @@ def _reported_problems(progress: Progress) -> Found:
     """Report what only the metrics show."""
     if progress.disagreements:
         yield WARNING, "the backup archive and the cluster have had different data, so one is corrupt", DISAGREEMENT
-    if progress.problems > progress.disagreements:
+    if progress.shared:
+        advice = "Give each cluster its own --backup-url. `quorate backup list URL` shows the other one."
+        yield WARNING, "the backup archive is shared: another cluster writes to it, or tries to", advice
+    if progress.problems > progress.disagreements + progress.shared:
         text = "the backup agent reports failing snapshots, failing retention or missing objects"
         yield WARNING, text, "Run `quorate doctor --backup-url=URL`, which names the problems."
 

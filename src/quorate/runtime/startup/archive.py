@@ -38,6 +38,7 @@ def spawn_restore(
         "url": settings.backup_url,
         "identity": settings.backup_identity,
         "work_dir": settings.backup_work_dir,
+        "client_urls": server.client_urls,
         "options": {
             "name": server.name,
             "data_dir": server.data_dir,

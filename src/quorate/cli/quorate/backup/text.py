@@ -29,6 +29,7 @@ def history_text(history: dict[str, Any], one_of_several: bool) -> str:
         keys += f" (not encrypted: {plural(history['unencrypted_objects'], 'object')})"
     facts = [
         ("History:", f"{history['name']} (cluster {history['cluster_id']}){last}"),
+        *[("Member at:", address) for address in history["addresses"] if one_of_several],
         ("Stored:", stored),
         ("Encrypted to:", keys),
         *[

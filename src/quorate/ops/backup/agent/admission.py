@@ -1,28 +1,120 @@
 """Decides which history a cluster may write to, and remembers a refusal.
 
+A history belongs to one cluster: the one that has its data (see `lineage`) and one of its addresses. A copy has the
+data too, and nothing tells it from a cluster that has moved. So neither continues the history:
+
+    the cluster                                     no other cluster is writing     another one is, or was meanwhile
+    has the history's data, at one of its addresses CONTINUE                        REFUSE
+    has the history's data, at another address      NEW HISTORY                     REFUSE
+    was restored from the archive, or --new-history NEW HISTORY                     REFUSE
+    is any other                                    REFUSE                          REFUSE
+
+A writer keeps the addresses in its head up to date, so they follow all changes of members while an agent runs. It is
+another cluster's writer if its heads go on without this cluster's address, or without its Raft term: a copy at the same
+address has held an election that the original knows nothing of.
+
 A refused cluster cannot be recognized for ever: once it has passed the archive's revision and compacted, it looks like
-the right cluster after a gap. So after a refusal, a cluster must have the last archived change to continue.
+the right cluster after a gap. So after a refusal, a cluster must have the last archived change.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Final
 
 from quorate.ops.backup.agent.lineage import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.catalog import History, is_written
+from quorate.ops.backup.catalog import History, is_written, later_tips
+from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
-from quorate.ops.backup.journal import write_refusal
+from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, history_cluster, history_name, history_number, now_us
 from quorate.ops.backup.records import Head, Refusal
-from quorate.ops.backup.succession import latest, went_on_after
+from quorate.ops.backup.succession import at_address, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
 
 ORIGIN_LENGTH_MAX: Final = 200
+RENEW_US: Final = REFUSAL_AGE_US // 3  # a cluster that keeps trying stays reported
+
+
+@dataclass(frozen=True)
+class Applicant:
+    """What is known about a cluster that wants to write."""
+
+    position: Position
+    fits: Mapping[str, Fit]  # by history
+    refused: Mapping[str, Refusal]  # by history: the last refusal of this process, which the store may lack
+    origin: str = ""  # see `succession.origin_text`
+    new_history: bool = False
+
+
+@dataclass(frozen=True)
+class Choice:
+    """The history that a cluster continues or replaces, or for which it is refused."""
+
+    history: History
+    has_data: bool = False  # false: it can only replace the history
+    objection: str = ""
+
+
+def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
+    """Decide as far as that is possible without watching the archive."""
+    position = applicant.position
+    last = latest(at_address(histories, position.address))
+    found = _history_with_same_data(histories, last, applicant)
+    if found is not None and not _ran_beside(found, applicant):
+        return Choice(found, has_data=True)
+    if applicant.new_history:
+        return Choice(found or last)
+    if found is not None:
+        return Choice(found, objection=f"another cluster went on writing its history {found.name} beside this one")
+    if applicant.origin.partition("\n")[0].strip() not in [each.name for each in histories]:
+        lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
+        return Choice(last, objection=applicant.fits[last.name].objection or lacks_proof)
+    if went_on_after(last, applicant.origin) or applicant.refused.get(last.name, Refusal()).is_beside:
+        return Choice(last, objection=f"its history {last.name} went on after this member was restored")
+    return Choice(last)
+
+
+def _history_with_same_data(histories: Sequence[History], last: History, applicant: Applicant) -> History | None:
+    """Try the histories at the cluster's address first, and then the newer ones at other addresses."""
+    position = applicant.position
+    same_id = [each for each in histories if history_cluster(each.name) == position.cluster_id]
+    same_id.sort(key=lambda each: (-each.seen_us, -history_number(each.name)))
+    here = [each for each in same_id if each.head.is_at(position.address)]
+    for history in [*here, *takewhile(lambda each: each not in here, same_id)]:
+        was_refused = any(each.name in applicant.refused or _refusals(each, position) for each in (history, last))
+        fit, needs_proof = applicant.fits[history.name], was_refused or history in here[1:]
+        if not fit.objection and (fit.is_proven or not needs_proof):
+            return history
+    return None
+
+
+def _ran_beside(history: History, applicant: Applicant) -> bool:
+    """Return whether the cluster is known to be a copy. At the same address, a record could mean the original too."""
+    position = applicant.position
+    recorded = [] if history.head.is_at(position.address) else _refusals(history, position)
+    return any(each.is_beside for each in [*recorded, applicant.refused.get(history.name, Refusal())])
+
+
+def _refusals(history: History, position: Position) -> list[Refusal]:
+    """Return the recorded refusals that may be of this cluster."""
+    return [
+        each
+        for each in history.refusals
+        if each.cluster_id == f"{position.cluster_id:x}"
+        and not position.has_other_id(each.history_id)
+        and each.revision <= position.revision
+        and (not each.address or each.address in position.addresses)
+    ]
+
+
+def is_own(tip: Head, position: Position) -> bool:
+    """Return whether the writer of a head has seen the cluster where it is now, and since its last election."""
+    return tip.is_at(position.address) and tip.raft.term >= position.term
 
 
 def tip_of(history: History) -> Head:
@@ -38,63 +130,76 @@ class Admission:
 
     def __init__(self, settings: AgentSettings) -> None:
         self._settings = settings
-        self._refused: dict[str, int] = {}  # for each history, its `seen_us` at the last refusal
+        self._refused: dict[str, Refusal] = {}
 
     def admit(self, histories: Sequence[History], position: Position, fits: Mapping[str, Fit]) -> tuple[str, Head]:
         """Return the history to write to, and its tip. A new one has revision 0."""
         if not histories:
-            return history_name(1, position.cluster_id), Head()
-        last, steady_us = latest(histories), max(each.steady_us for each in histories)
-        self._refuse_plaintext(last)
-        own = [each for each in histories if history_cluster(each.name) == position.cluster_id]
-        own.sort(key=lambda each: (-each.seen_us, -history_number(each.name)))
-        for history in own:
-            fit = fits[history.name]
-            needs_proof = history is not own[0] or history.name in self._refused or _was_refused(last, position)
-            if not fit.objection and (fit.is_proven or not needs_proof):
-                self._refuse_plaintext(history)
-                self._refused.clear()
-                tip = replace(tip_of(history), steady_us=steady_us, begun_us=history.begun_us)
-                return history.name, tip if history is last else replace(tip, resumed_us=steady_us + 1)
-        self._check_new_history(histories, position, fits[last.name].objection)
+            return history_name(1, position.cluster_id), Head(addresses=position.addresses)
+        self._refuse_plaintext(latest(at_address(histories, position.address)))
+        applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history)
+        choice = choose(histories, applicant)
+        history = choice.history
+        self._refuse_plaintext(history)
+        seen = self._confirm(choice, position)
+        self._refused.clear()
+        steady_us = max(seen.steady_us, *[each.steady_us for each in histories])
+        if choice.has_data and seen.is_at(position.address):
+            assert history_cluster(history.name) == position.cluster_id, "a history has one cluster ID"
+            assert not fits[history.name].objection, "a cluster continues only a history whose data it has"
+            tip = replace(tip_of(history), steady_us=steady_us, begun_us=history.begun_us, addresses=position.addresses)
+            return history.name, tip if history is latest(histories) else replace(tip, resumed_us=steady_us + 1)
         name = history_name(history_number(histories[-1].name) + 1, position.cluster_id)
-        return name, Head(keep=last.head.keep, steady_us=steady_us, clock_us=last.head.clock_us)
+        assert all(each.name != name for each in histories), "a new history has no objects"
+        tip = Head(keep=seen.keep, steady_us=steady_us, clock_us=seen.clock_us)
+        return name, replace(tip, addresses=position.addresses, replaces=history.name)
 
-    def _check_new_history(self, histories: Sequence[History], position: Position, objection: str) -> None:
-        """A cluster starts a new history only if somebody restored it, and the archived cluster has stopped."""
-        last, origin = latest(histories), ""
+    def _origin(self) -> str:
         if folder := self._settings.member_dir:
             with suppress(FileNotFoundError), open(f"{folder}/{ORIGIN}", errors="replace") as file:
-                origin = file.read(ORIGIN_LENGTH_MAX)
-        is_restored = origin.partition("\n")[0].strip() in [each.name for each in histories]
-        if is_restored and went_on_after(histories, origin):
-            is_restored, objection = False, f"its history {last.name} went on after this member was restored"
-        if not (self._settings.new_history or is_restored):
-            self._remember(histories, position)
-            why = objection or "a cluster with this ID was refused before, and this one lacks the last archived change"
-            raise RefusedError(
-                f"the archive {last.store.url} is not this cluster's: {why}. If this cluster has lost its data, "
-                "restore it with `quorate restore`. If it replaces the archived one, start `quorate backup run` with "
-                "--new-history once; the old backups are kept. Otherwise use another URL"
-            )
-        if is_written(last):
-            if is_restored:  # it must not get in while that cluster restarts
-                os.unlink(f"{folder}/{ORIGIN}")
-            raise RefusedError(
-                f"the archive {last.store.url} is in use: another cluster is writing to its history {last.name}. "
-                "Stop that cluster's agent, or use another URL"
-            )
+                return file.read(ORIGIN_LENGTH_MAX)
+        return ""
 
-    def _remember(self, histories: Sequence[History], position: Position) -> None:
-        last = latest(histories)
-        is_idle = self._refused.get(last.name, last.seen_us) == last.seen_us
-        self._refused = {each.name: each.seen_us for each in histories}
+    def _confirm(self, choice: Choice, position: Position) -> Head:
+        """Return the newest tip of the chosen history, unless the cluster is refused."""
+        history = choice.history
+        if choice.objection:
+            self._remember(history, position, is_beside=False)
+            raise RefusedError(
+                f"the archive {history.store.url} is not this cluster's: {choice.objection}. If this cluster has lost "
+                "its data, restore it with `quorate restore`. If it replaces the archived one, start `quorate backup "
+                "run` with --new-history once; the old backups are kept. Otherwise use another URL"
+            )
+        if choice.has_data and (tip := _watch(history, position)):
+            return tip
+        if not choice.has_data and not is_written(history):
+            return history.head
+        self._remember(history, position, is_beside=True)
+        raise RefusedError(
+            f"the archive {history.store.url} is in use: another cluster is writing to its history {history.name}. "
+            "Give this cluster its own URL. If it replaces the other one, stop that cluster, and start `quorate backup "
+            "run` with --new-history once"
+        )
+
+    def _remember(self, history: History, position: Position, is_beside: bool) -> None:
+        recorded, seen_us = _refusals(history, position), history.head.seen_us
+        before = self._refused.get(history.name, Refusal(seen_us=seen_us))
+        is_beside |= seen_us > before.seen_us + TOLERANCE_US or any(each.is_beside for each in [before, *recorded])
+        refusal = self._refused[history.name] = Refusal(
+            cluster_id=f"{position.cluster_id:x}",
+            history_id=position.history_id,
+            revision=position.revision,
+            time_us=now_us(),
+            agent=self._settings.name,
+            address=position.address,
+            seen_us=seen_us,
+            is_beside=is_beside,
+        )
+        is_recorded = any(each.is_beside == is_beside and seen_us < each.seen_us + RENEW_US for each in recorded)
         # A separate agent with a mistyped URL exits, and should leave nothing behind.
-        if is_idle and (self._settings.supervised or history_cluster(last.name) == position.cluster_id):
-            cluster_id, agent = f"{position.cluster_id:x}", self._settings.name
-            refusal = Refusal(cluster_id, position.history_id, position.revision, now_us(), agent)
+        if not is_recorded and (self._settings.supervised or history_cluster(history.name) == position.cluster_id):
             with suppress(StoreError):  # the refusal is the more important error
-                write_refusal(last.store, last.name, last.head, refusal)
+                write_refusal(history.store, history.name, refusal)
 
     def _refuse_plaintext(self, history: History) -> None:
         if not self._settings.recipients and (recipients := tip_of(history).recipients):
@@ -104,8 +209,16 @@ class Admission:
             )
 
 
-def _was_refused(history: History, position: Position) -> bool:
-    return any(
-        each.cluster_id == f"{position.cluster_id:x}" and not position.has_other_id(each.history_id)
-        for each in history.refusals
-    )
+def _watch(history: History, position: Position) -> Head | None:
+    """Return the tip once it is this cluster's or has stopped advancing, or None if another cluster is writing."""
+    tip = history.head
+    if is_own(tip, position) or (tip.stopped and tip.is_at(position.address)):
+        return tip
+    first_us = 0
+    for tip in later_tips(history, trust_stop=False):  # after a move, another member's agent may be about to start
+        if is_own(tip, position):
+            break
+        first_us = first_us or tip.steady_us
+        if tip.seen_us > first_us + TOLERANCE_US:  # that writer has polled its cluster after `position` was read
+            return None
+    return tip

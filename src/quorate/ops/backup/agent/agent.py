@@ -95,7 +95,8 @@ class Agent:
             window_start_s=head.window_start_us / SECOND_US,
             verification_s=head.verified_us / SECOND_US,
             verification_failed=bool(head.verify_error),
-            problems=len(head.failing()) + len(head.damage) + head.disagreements,
+            problems=len(head.failing()) + len(head.damage) + head.disagreements + head.shared,
+            shared=head.shared,
             disagreements=head.disagreements,
             gaps=self._gaps,
             errors=self._errors,
@@ -171,6 +172,8 @@ class Agent:
         self._report("start backing up", None)
         about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
+        if tip.replaces and not tip.writer:
+            self._log.info(CALLER, "started a new history; `quorate backup prune` prunes the old one", old=tip.replaces)
         if tip.snapshot and self._settings.recipients and not tip.recipients:
             self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
         elif tip.recipients not in ([], self._settings.recipients):

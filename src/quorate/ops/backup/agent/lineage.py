@@ -8,6 +8,8 @@ again with an empty disk, often has the old one. Three more things must hold:
 - Unless it is compacted, the last archived revision must have the same changes on the cluster. The head has only 32
   bits of their hash, the witness, because it is not encrypted.
 - If both the head and the member have a history ID (`server.history`), it must be the same.
+
+A copy of the cluster passes all of these. `admission` keeps it out by its address.
 """
 
 from __future__ import annotations
@@ -21,10 +23,12 @@ from typing import Final
 from quorate import errors
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError
+from quorate.client.methods import MEMBER_LIST
 from quorate.ops.backup.agent.feed import Feed, first_revision
 from quorate.ops.backup.objects import history_cluster, snapshot_named
-from quorate.ops.backup.records import Head
+from quorate.ops.backup.records import Head, address_of
 from quorate.ops.probe.history import ask_history
+from quorate.proto.rpc_pb2 import MemberListRequest
 from quorate.server.history.evidence import UNRECORDED
 
 WITNESS_TIMEOUT_S: Final = 300.0
@@ -40,6 +44,8 @@ class Position:
     term: int
     index: int
     history_id: str  # "" if unknown
+    address: str  # of the member that has answered; "" if unknown
+    addresses: list[str]  # of all members
 
     def has_other_id(self, history_id: str) -> bool:
         """Return whether the cluster is known to have another history ID."""
@@ -58,10 +64,21 @@ async def position_of(client: Client) -> Position:
     """Return the cluster's position, from a member that has quorum. Raises EtcdError."""
     header = (await client.range(_NO_KEY, count_only=True)).header
     history = await ask_history(client)
+    address, addresses = await addresses_of(client)
     status = await client.status()
     if status.header.member_id != header.member_id:
         raise EtcdError(errors.UNAVAILABLE, "the connection moved to another member")
-    return Position(header.cluster_id, header.revision, status.raftTerm, status.raftIndex, history.id)
+    return Position(
+        header.cluster_id, header.revision, status.raftTerm, status.raftIndex, history.id, address, addresses
+    )
+
+
+async def addresses_of(client: Client) -> tuple[str, list[str]]:
+    """Return the address of the connected member, and of all that have started. A proxy may not list them."""
+    answer = await client.channel.unary(MEMBER_LIST, MemberListRequest())
+    found = {each.ID: address_of(each.peerURLs, each.clientURLs) for each in answer.members if each.clientURLs}
+    own = found.get(answer.header.member_id, "")
+    return own, sorted(found.values()) if own else []
 
 
 async def is_compacted(client: Client, revision: int) -> bool:

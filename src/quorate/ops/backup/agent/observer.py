@@ -1,4 +1,4 @@
-"""Polls what a watch does not report: leases, users and roles, and the compact revision."""
+"""Polls what a watch does not report: leases, users and roles, the compact revision, and the members' addresses."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.ops.backup import frames
+from quorate.ops.backup.agent.lineage import addresses_of
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster, now_us
@@ -46,6 +47,7 @@ class Observer:
         self._auth_lock = asyncio.Lock()
         self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
         self._compacted = 0
+        self._members_index = -1  # the applied index at which the addresses were read
         self._leases: set[int] = set()
         self._listed_revision = writer.revision
         self._list_at_s = 0.0
@@ -91,6 +93,9 @@ class Observer:
         if status.header.cluster_id != history_cluster(self._writer.history):
             raise EtcdError(errors.UNAVAILABLE, f"{self._client.channel.endpoint} belongs to another cluster")
         self.revision = await self._poll_compaction()
+        if status.raftAppliedIndex != self._members_index:
+            self._writer.head.addresses = (await addresses_of(self._client))[1]
+            self._members_index = status.raftAppliedIndex
         self._writer.mark(before, RaftMark(status.raftTerm, status.raftAppliedIndex, self.revision))
         if time.monotonic() >= self._list_at_s:
             await self._poll_leases()

@@ -17,6 +17,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.client.process import in_thread
 from quorate.interfaces import Log
+from quorate.ops.backup.agent.lineage import addresses_of
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer
@@ -57,7 +58,7 @@ class Standby:
                 if cluster_id and time.monotonic() >= read_at_s:
                     read_at_s, before = time.monotonic() + ARCHIVE_POLL_S, self.tip
                     try:
-                        await in_thread(self._read_tip, cluster_id)
+                        await in_thread(self._read_tip, cluster_id, await _address(client))
                     except ArchiveError as error:
                         report("read the archive", error)
                         changed_s = time.monotonic()  # after an outage, the others need time too
@@ -77,13 +78,14 @@ class Standby:
                         return
                 await asyncio.sleep(LEADER_POLL_S)
 
-    def _read_tip(self, cluster_id: int) -> None:
+    def _read_tip(self, cluster_id: int, address: str) -> None:
         """Update `tip`. While an agent is writing, that takes one short listing and one download."""
         later = read_heads_after(self._store, self._history, self.tip.steady_us) if self.tip.writer else []
-        if running := [each for each in later if not each.stopped]:
+        if running := [each for each in later if not each.stopped and each.is_at(address)]:
             self.tip = newest_head(running)
         elif names := [each for each in history_names(self._store) if history_cluster(each) == cluster_id]:
             tips = [(name, read_tip(self._store, name)) for name in names]
+            tips = [each for each in tips if each[1].is_at(address)] or tips  # a copy has the same cluster ID
             self._history, self.tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
 
     async def wait_for_relief(self, writer: Writer) -> None:
@@ -113,6 +115,14 @@ class Standby:
                         self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
                         return
                 seen = others
+
+
+async def _address(client: Client) -> str:
+    """Return the member's address, or "" if it does not answer."""
+    try:
+        return (await addresses_of(client))[0]
+    except EtcdError:
+        return ""
 
 
 async def _role(client: Client) -> tuple[bool, bool, int]:

@@ -6,8 +6,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.ops.backup import journal
-from quorate.ops.backup.catalog import history_names
+from quorate.ops.backup.catalog import history_names, load_history
+from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
+from quorate.ops.backup.succession import SETTLED_US, conflicts
 
 OTHERS_MAX: Final = 5  # only the histories with the highest numbers are looked at
 
@@ -18,9 +20,10 @@ class Survey:
 
     disagreements: list[str]  # also of other histories, because a restore inherits damage
     acknowledged: set[str]
+    conflicts: list[str]  # the signs that another cluster uses the archive
 
 
-def survey(store: Store, history: str) -> Survey:
+def survey(store: Store, history: str, head: Head) -> Survey:
     """Look at the archive for the writer of a history. Raises ArchiveError."""
     others = [name for name in history_names(store) if name != history][-OTHERS_MAX:]
     disagreements: list[str] = []
@@ -28,4 +31,11 @@ def survey(store: Store, history: str) -> Survey:
     for name in [*others, history]:
         acknowledged |= journal.read_acknowledged(store, name)
         disagreements += map(str, journal.read_disagreements(store, name, acknowledged).values())
-    return Survey(disagreements, acknowledged)
+    return Survey(disagreements, acknowledged, _conflicts(store, history, head, others))
+
+
+def _conflicts(store: Store, history: str, head: Head, others: list[str]) -> list[str]:
+    since_us = max(head.begun_us, head.resumed_us, head.seen_us - SETTLED_US)
+    if written := [name for name in others if any(journal.list_records(store, name, journal.HEADS, since_us))]:
+        return conflicts([load_history(store, name) for name in [*written, history]])
+    return [str(each) for each in journal.read_refusals(store, history, head, []) if each.is_beside]

@@ -131,15 +131,18 @@ class Upkeep:
         """Copy what other processes record in the archive into the head, and so into the metrics."""
         writer, head = self._writer, self._writer.head
         try:
-            found = await in_thread(survey, writer.store, writer.history)
+            found = await in_thread(survey, writer.store, writer.history, head)
         except ArchiveError:
             return
         if len(found.disagreements) > head.disagreements:
             advice = "follow `quorate doctor --explain continuous-backup`"
             self._log.error(CALLER, f"the archive and the cluster disagree; {advice}", finding=found.disagreements[-1])
+        if found.conflicts and not head.shared:
+            self._log.warn(CALLER, "another cluster uses the archive", finding=found.conflicts[0])
         if head.damage and found.acknowledged != self._acknowledged:
             self._verified, self._survey_at_s = "", 0.0
         head.disagreements, self._acknowledged = len(found.disagreements), found.acknowledged
+        head.shared = bool(found.conflicts)
 
     async def _check_snapshot(self) -> None:
         """Ask for a new snapshot if the newest is gone. That is an error unless another agent's retention did it."""
