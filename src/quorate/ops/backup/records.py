@@ -58,6 +58,7 @@ class Head:
     database_bytes: int = 0  # the size of that snapshot before compression
     change_bytes: int = 0  # the size of the changes since, before compression
     auth: str = ""  # identifies the users and roles in that snapshot
+    auth_snapshot_us: int = 0  # the steady time of the last snapshot that a change of users or roles has caused
     window_start_us: int = 0  # when the newest restorable window begins
     gap_start_us: int = 0  # `time_us` before the latest gap
     unobserved_us: list[Period] = field(default_factory=list)  # the latest periods whose changes have no times

@@ -7,9 +7,11 @@ matters only if no other has its content.
 from __future__ import annotations
 
 import marshal
+from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
+from itertools import islice
 from typing import IO, Final
 
 from quorate.errors import CorruptError
@@ -20,12 +22,12 @@ from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
-from quorate.ops.backup.objects import Segment, Snapshot, parse_name, show_time
+from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, parse_name, show_time
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
 BATCH_RECORDS: Final = 4096
-LATE_AUTH_SEGMENTS: Final = 8  # how many segments before a snapshot to search for the change that caused it
+LATE_AUTH_SEGMENTS: Final = 8  # how many segments to search, after the point and before a snapshot for such a change
 
 
 class State:
@@ -108,12 +110,14 @@ class State:
         """Yield the changes of users or roles that the agent noticed after it had uploaded the point's segment."""
         history, wanted = self.point.history, self.point.revision
         following = next((each for each in history.snapshots if each.revision > wanted), None)
-        if following is None or following.reason != "auth":
-            return
-        between = history.segments(wanted + 1, following.revision + 1)
-        later = [each for each in between if each.first > wanted + 1 and each.start_us <= following.time_us]
+        between = history.segments(wanted + 1, following.revision + 1 if following else FOREVER)
+        later = (s for s in between if s.first > wanted + 1 and (not following or s.start_us <= following.time_us))
+        # The snapshot for a change can come minutes later, or never.
+        segments = list(islice(later, LATE_AUTH_SEGMENTS))
+        if following is not None and following.reason == "auth":
+            segments += deque(later, LATE_AUTH_SEGMENTS)
         with suppress(IdentityError):  # the point must stay restorable without the key of later segments
-            for _, content in self.archive.segments(later[-LATE_AUTH_SEGMENTS:]):
+            for _, content in self.archive.segments(segments):
                 if not isinstance(content, DamagedError):
                     yield from (frame for frame in content.frames if frame.kind == frames.AUTH_CHANGED)
 

@@ -29,6 +29,7 @@ from quorate.ops.backup.records import StateHash
 from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
+AUTH_INTERVAL_S: Final = 300  # the shortest time between two snapshots for changes of users or roles
 CHECK_S: Final = 0.1
 STORE_CHECK_S: Final = 10.0
 SURVEYED_PER_S: Final = 8  # all segments are listed again after their number divided by this: 172,800 every 6 hours
@@ -91,7 +92,10 @@ class Upkeep:
             return "gap" if head.window_start_us else "first"
         if head.new_recipients:
             return "recipients"
-        if auth not in ("", head.auth):
+        if (
+            auth not in ("", head.auth)
+            and writer.now().steady_us >= head.auth_snapshot_us + AUTH_INTERVAL_S * SECOND_US
+        ):
             return "auth"
         if head.change_bytes > max(CHANGE_BYTES_MIN, head.database_bytes):
             return "size"
@@ -111,6 +115,7 @@ class Upkeep:
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
             snapshot = await take_snapshot(client, writer, reason)
             head.auth = auth
+            head.auth_snapshot_us = snapshot.steady_us if reason == "auth" else head.auth_snapshot_us
             head.change_bytes -= change_bytes
             head.window_start_us = snapshot.time_us if is_damaged else head.window_start_us
             observer.resync()
