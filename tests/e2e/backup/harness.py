@@ -34,6 +34,10 @@ from quorate.storage import schema
 from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
+DEFAULT_TICK = {
+    "TEST_DEFAULT_TICK": "1"
+}  # of `short_intervals`, this leaves only the snapshot for each change of users
+
 
 def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:
     """Return the environment variables that make a backup agent poll and upload five times as often."""
@@ -89,7 +93,7 @@ class AgentProcess:
 
     def __init__(self, archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> None:
         self.archive = archive
-        self._env = environment({} if default_intervals else short_intervals())
+        self._env = environment(short_intervals() | (DEFAULT_TICK if default_intervals else {}))
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
         self._log = archive.parent / f"agent-{id(self)}.log"
         self.process: subprocess.Popen[bytes] | None = None

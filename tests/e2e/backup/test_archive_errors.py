@@ -160,6 +160,15 @@ def test_verify_reports_damaged_records_and_all_revisions_still_restore(recorded
         assert (found.keys, found.users, found.leases) == (content.keys, content.users, content.leases)
 
 
+def test_acknowledged_loss_of_a_snapshot_is_no_longer_reported(recorded, tmp_path):
+    copy, identity = shutil.copytree(recorded.archive, tmp_path / "archive"), f"--identity={recorded.identity}"
+    (lost,) = copy.glob("*/snapshots/*-age-*")
+    lost.unlink()
+    assert lost.name in fails("backup", "verify", copy, identity)
+    assert f"{lost.name} is missing" in succeeds("backup", "acknowledge", copy)
+    assert lost.name not in succeeds("backup", "verify", copy, identity) + succeeds("backup", "list", copy)
+
+
 def test_corrupt_archive_fails_verify_and_restore_leaves_no_files(recorded, tmp_path):
     copy, identity = tmp_path / "archive", f"--identity={recorded.identity}"
     shutil.copytree(recorded.archive, copy)

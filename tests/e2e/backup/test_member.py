@@ -38,7 +38,7 @@ from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
-from tests.e2e.backup.harness import short_intervals
+from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.deploy.files import certs
 from tests.support.oracle import Member, free_port, quorate_path, run
@@ -239,9 +239,9 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
 
 def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member: Member, tmp_path: Path) -> None:
     """The agent must connect even if the member's certificate is valid neither for client auth nor for 127.0.0.1."""
-    # Clear the environment so that the agent uses its default intervals. Adding a user triggers a snapshot, and with
+    # The agent polls at its default interval. Adding a user triggers a snapshot, and with
     # the short test intervals the agent's archive verification could overlap that snapshot and fail.
-    member.env = {}
+    member.env |= DEFAULT_TICK
     certs(tmp_path, "m1")
     key, cert, archive = tmp_path / "key.pem", tmp_path / "cert.pem", tmp_path / "archive"
     made = run(

@@ -61,6 +61,8 @@ def test_working_backup_also_satisfies_the_snapshot_check() -> None:
         (replace(GOOD, upload_s=T - 600), "the last backup upload was 10 minutes ago"),
         (replace(GOOD, upload_s=T - 3 * DAY, verification_s=T - 3 * DAY), "the last backup upload was 3 days ago"),
         (replace(GOOD, problems=1), "reports failing snapshots"),
+        (replace(GOOD, problems=1, disagreements=1), "have had different data"),
+        (replace(GOOD, problems=1, shared=True), "archive is shared"),
         (AgentStatus(), "no backup agent has started uploading"),
         (AgentStatus(active=True), "no snapshot yet"),
         (replace(GOOD, verification_failed=True), "test restore of the backup failed"),

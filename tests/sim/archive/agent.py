@@ -68,12 +68,13 @@ class Process:
         if events := [cluster.events[each] for each in range(writer.revision + 1, cluster.revision + 1)]:
             data = b"".join(events)
             run(writer.add_revisions(Revisions(cluster.revision, data, len(data) - len(events[-1]), {})))
-        writer.mark(writer.now(), records.RaftMark(2, cluster.index, cluster.revision))
+        writer.head.addresses = [cluster.address]
+        writer.mark(writer.now(), records.RaftMark(cluster.term, cluster.index, cluster.revision))
         if writer.revision != writer.head.revision:
             self._attempt("upload", writer.upload())
 
     def _take_snapshot(self):
-        if reason := self.upkeep.snapshot_reason(""):
+        if reason := self.upkeep.snapshot_reason(self.cluster.auth):
             self._attempt("take a snapshot", self.upkeep._take_snapshot(self.cluster, reason))
         else:
             self.writer.head.snapshot_due_us = 0
@@ -83,6 +84,7 @@ class Process:
         run(self.upkeep._check_snapshot())
         with suppress(ArchiveError):
             run(self.writer.tidy())
+        run(self.upkeep.check_findings())
         if self.agent._is_full.is_set():
             self.agent._is_full.clear()
             run(self.agent._prune(self.writer))

@@ -11,6 +11,7 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import json_time
 from quorate.ops.backup.replay import state_at
+from quorate.ops.backup.succession import certain_history
 from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.doctor.backup import continuous_backup
@@ -27,6 +28,8 @@ def doctor(world):
     now_s = world.now_us / SECOND
     listing = ArchiveListing("memory", now_s, summarize(world.store)["histories"])
     state = SimpleNamespace(archive=listing, answering=lambda: [member], now=datetime.fromtimestamp(now_s, UTC))
+    peer_url, client_url = world.cluster.address.split()
+    state.listed = lambda: [SimpleNamespace(peerURLs=[peer_url], clientURLs=[client_url])]
     return "; ".join(each[1] for each in continuous_backup(state))
 
 
@@ -62,12 +65,42 @@ class Check:
         world = self.world
         assert world.process.writer, f"the cluster is not backed up: {world.process.refusal}"
         assert world.cluster.revision in world.ledger.restorable(world.store), "the newest revision is not archived"
+        assert self.restored_at(world.cluster.address) in (world.ledger.name, None), "a member restores another history"
         since_us = world.now_us - DAY - HOUR
         is_troubled = world.troubled_us > 0 or world.had_wrong_clock(since_us, world.now_us)
         if not is_troubled and not any(each.lost_us for each in world.ledgers.values()):
             assert not self.findings, f"doctor has findings for a healthy archive: {self.findings}"
             assert self._locate(Target()).history.name == world.ledger.name, "a restore takes another history"
+            assert not world.process.agent.status().problems, "the metrics show problems of a healthy archive"
+            self.expect_self_restore()
             world.reached["healthy checks"] += 1
+
+    def restored_at(self, address):
+        """Return the history that an empty member would restore, or None if it would wait for a person."""
+        with suppress(ArchiveError):
+            return certain_history(self.histories, address).name
+
+    def expect_self_restore(self):
+        found = certain_history(self.histories, self.world.cluster.address).name
+        assert found == self.world.ledger.name, f"the cluster would restore itself from {found}"
+
+    def expect_shared(self):
+        self.expect_finding("same time|second cluster", "two clusters use the archive")
+        assert self.world.process.agent.status().shared, "the metrics do not show that the archive is shared"
+
+    def expect_disagreement(self, has_old_version):
+        """Both versions of a flipped value must be kept, and no restore may hide the difference."""
+        world = self.world
+        self.expect_finding("different data", "the archive and the cluster disagree")
+        assert world.process.agent.status().disagreements == 1, "the metrics do not show one disagreement"
+        found = re.search(
+            r"--revision=(\d+) restores the archive's", str(self._locate(Target(history=world.ledger.name)).warnings)
+        )
+        assert found, "a restore does not warn of the disagreement"
+        if has_old_version:
+            revision = int(found[1])
+            with state_at(world.archive, self._locate(Target(revision, history=world.ledger.name))) as state:
+                assert list(state.key_values()) == world.cluster.records(revision), "the archive's version is lost"
 
     def _locate(self, target):
         return locate(self.world.archive, self.histories, target)
@@ -104,11 +137,16 @@ class Check:
     def _broken(self, ledger, choices, rule):
         cause = f"{ledger.name} has none of the revisions {sorted(choices)} for the rule {rule}"
         assert choices & ledger.lost, cause
-        self.expect_finding(LOSS, cause)
+        if not choices & ledger.accepted:
+            self.expect_finding(LOSS, cause)
 
     def _content(self, ledger, revision):
         with state_at(self.world.archive, self._locate(Target(revision, history=ledger.name))) as state:
-            assert list(state.key_values()) == ledger.cluster.records(revision), f"revision {revision} has other keys"
+            excused = self.world.accepted
+            if "different data" in str(state.warnings):
+                excused = excused | {bad: good for good, bad in ledger.cluster.flipped.items()}
+            records = [excused.get(each, each) for each in state.key_values()]
+            assert records == ledger.cluster.records(revision), f"revision {revision} has other keys"
             assert ledger.lost_us or not state.damaged, f"a restore reports damage: {list(state.damaged)}"
         self.world.reached["restored contents"] += 1
 
@@ -120,7 +158,8 @@ class Check:
         try:
             found = self._locate(Target(time_us=time_us, history=ledger.name)).revision
         except ArchiveError as error:
-            if time_us < ledger.record_lost_us or (ledger.lost_us and re.search(LOSS, self.findings)):
+            is_reported = re.search(LOSS, self.findings) or time_us < ledger.accepted_us
+            if time_us < ledger.record_lost_us or (ledger.lost_us and is_reported):
                 return
             found = error
         assert found == revision, f"--to misses revision {revision} of {ledger.name} at {json_time(time_us)}: {found}"

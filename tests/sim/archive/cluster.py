@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 from contextlib import nullcontext
 from types import SimpleNamespace
+
+import google_crc32c
 
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key
@@ -23,15 +26,18 @@ class Cluster:
         self.cluster_id = cluster_id
         self.history_id = history_id
         self.revision = self.compacted = revision
-        self.index = 5
+        self.term, self.index = 2, 5
+        self.address = ""
+        self.auth = "1"
+        self.flipped = {}  # what the disk returns for a record
         self.states = {revision: state or {}}  # for each key, its revision and its record
         self.times_us = {revision: now_us}
         self.events = {}
         self.member_dir = ""
         self.channel = self
 
-    def write(self, rng, now_us):
-        revision, key = self.revision + 1, rng.choice([b"a", b"b", b"c"])
+    def write(self, rng, now_us, key=b""):
+        revision, key = self.revision + 1, key or rng.choice([b"a", b"b", b"c"])
         record = encode_key_value(key, revision, revision, 1, rng.randbytes(6), 0)
         response = pb.WatchResponse()
         response.events.add().kv.ParseFromString(record)
@@ -43,14 +49,38 @@ class Cluster:
     def records(self, revision):
         return [record for _, record in sorted(self.states[revision].values())]
 
+    def copy(self):
+        """Return a cluster that was started on a copy of the disks, and has elected its own leader."""
+        other = copy.copy(self)
+        other.states, other.times_us, other.events = dict(self.states), dict(self.times_us), dict(self.events)
+        other.channel, other.term = other, self.term + 1
+        return other
+
+    def recover(self, now_us):
+        """Do what `quorate recover` does if writes may be lost."""
+        state = self.states[self.revision]
+        self.revision = self.compacted = self.revision + 10**9
+        self.term, self.index = self.term + 100_000, self.index + 2 * 10**9
+        self.states[self.revision], self.times_us[self.revision] = state, now_us
+
+    def flip(self, key):
+        """Change one bit of a key's value on the disk."""
+        record = self.states[self.revision][key][1]
+        self.flipped = {**self.flipped, record: record[:-1] + bytes([record[-1] ^ 1])}
+
+    def _stored(self, revision):
+        pairs = sorted(self.states[revision].values())
+        return [revision_key(each, 0) for each, _ in pairs], [self.flipped.get(each, each) for _, each in pairs]
+
     def save(self, file):
         """Write a snapshot file that is compacted at the current revision."""
-        keys = [revision_key(revision, 0) for revision, _ in sorted(self.states[self.revision].values())]
         meta = [schema.FINISHED_COMPACT_REV], [revision_key(self.revision, 0)]
-        write_snapshot(file, _LAYOUT, [(schema.KEY, [(keys, self.records(self.revision))]), (schema.META, [meta])])
+        write_snapshot(file, _LAYOUT, [(schema.KEY, [self._stored(self.revision)]), (schema.META, [meta])])
 
     async def position_of(self):
-        return Position(self.cluster_id, self.revision, 2, self.index, self.history_id)
+        return Position(
+            self.cluster_id, self.revision, self.term, self.index, self.history_id, self.address, [self.address]
+        )
 
     async def is_compacted(self, revision):
         return self.compacted > revision
@@ -61,13 +91,17 @@ class Cluster:
     def client(self):
         return nullcontext(self)
 
-    async def hash_kv(self, **_):
-        return SimpleNamespace(hash=None, compact_revision=0)
+    async def hash_kv(self, revision, **_):
+        content = b"".join(key + record for key, record in zip(*self._stored(revision), strict=True))
+        return SimpleNamespace(hash=google_crc32c.value(b"key" + content), compact_revision=revision)
+
+    async def check_auth(self):
+        return self.auth
 
     async def _ignore(self, *args, **kwargs):
         return ""
 
-    status = link = range = check_auth = _ignore
+    status = link = range = _ignore
 
     def resync(self):
         pass

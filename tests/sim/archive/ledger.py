@@ -72,6 +72,8 @@ class Ledger:
         self.archived = set()  # the revisions that could ever be restored
         self.covered_us = {}  # since when the archive has had a revision that only a snapshot provided
         self.lost = set()  # those that depended on an object that the model has removed
+        self.accepted = set()  # the lost revisions that a person has acknowledged
+        self.accepted_us = 0  # when a person last acknowledged a lost snapshot
         self.lost_us = 0  # when it last removed one
         self.record_lost_us = 0  # when it last removed a retention record, which has the times of expired changes
         self.watched = []  # the periods in which an agent was running, each up to its last upload

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 from quorate.ops.backup import retention
-from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.catalog import acknowledge, load_histories
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.succession import origin_text
 from quorate.server.boot.dirs import ORIGIN
@@ -107,14 +107,53 @@ def _start(world, skewed=0.1, **flags):
     world.trouble()
 
 
-def _restored(world):
+def _restored(world, address=""):
     """Return a cluster as `quorate restore` creates it."""
     ledger = world.ledger
     revision = world.rng.choice(sorted(ledger.restorable(world.store)))
-    cluster = world.new_cluster(0, revision + world.rng.choice([0, 10**9]), ledger.cluster.states[revision])
+    cluster = world.new_cluster(0, revision + world.rng.choice([0, 10**9]), ledger.cluster.states[revision], address)
     cluster.member_dir = tempfile.mkdtemp(dir=world.folder)
     Path(cluster.member_dir, ORIGIN).write_text(origin_text(load_histories(world.store), ledger.name))
     return cluster
+
+
+def _any_address(world):
+    return world.rng.choice([world.cluster.address, world.new_address()])
+
+
+def _copied(world, address):
+    """Return a cluster on a copy of the disks, as a clone or after a drill of `quorate recover`."""
+    copy = world.cluster.copy()
+    copy.address = address
+    if world.rng.random() < 0.5:
+        copy.recover(world.now_us)
+    return copy
+
+
+def _acknowledge(world):
+    """Run `quorate backup acknowledge`."""
+    world.note("a person acknowledges the findings")
+    for history in load_histories(world.store):
+        if history.lost_snapshots():
+            ledger = world.ledgers[history.name]
+            ledger.accepted, ledger.accepted_us = set(ledger.lost), world.now_us
+        acknowledge(history)
+
+
+def _lose(world, ledger, name):
+    before = ledger.restorable(world.store)
+    world.note(f"lost {name}")
+    world.store.remove(name)
+    ledger.lost |= before - ledger.restorable(world.store)
+    if world.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
+        ledger.lost |= ledger.dependents(world.store, name)
+    ledger.lost_us = world.now_us
+
+
+def _test_restores(world):
+    for _ in range(2):  # one may fail, and a new snapshot follows
+        world.tick(verify=True)
+        world.wait(31 * MINUTE)
 
 
 def _compact(world, cluster):
@@ -141,6 +180,7 @@ def clock_jump(world):
 
 def takeover(world):
     _stop(world)
+    world.cluster.term += 1
     _start(world, skewed=0.6)
     _work(world, HOUR)
 
@@ -196,9 +236,11 @@ def store_outage(world):
 def restore(world):
     _stop(world)
     world.wait(_between(world, MINUTE, DAY))
-    world.cluster = _restored(world)
+    old_address = world.cluster.address
+    world.cluster = _restored(world, _any_address(world))
     _start(world)
     _work(world, HOUR)
+    assert Check(world).restored_at(old_address) in (world.ledger.name, None), "a member restores a replaced history"
 
 
 def abandoned_restore(world):
@@ -213,7 +255,7 @@ def abandoned_restore(world):
 
 def drill(world):
     """A restored copy runs with the production URL. It must stay out, even while the real agent restarts."""
-    copy = _restored(world)
+    copy = _restored(world, _any_address(world))
     process = world.start(copy) if world.rng.random() < 0.5 else None
     _work(world, HOUR, copy, writes=1)
     world.wait(MINUTE)
@@ -226,15 +268,137 @@ def drill(world):
 
 
 def drill_during_downtime(world):
-    """This drill cannot be told from a restore, so it gets a history, and then runs beside the real cluster."""
+    """This drill, clone or second release looks like a restore or a move, so it gets a history of its own."""
     _stop(world)
-    process = world.start(_restored(world))
+    address = _any_address(world)
+    is_elsewhere = address != world.cluster.address
+    make = world.rng.choice([_restored, _copied]) if is_elsewhere else _restored
+    process = world.start(make(world, address))
     _work(world, HOUR, process.cluster, writes=1)
     _start(world)
     _work(world, DAY, writes=2)
-    _check(world).expect_finding("same time", "two clusters write to the archive")
+    check = _check(world)
+    check.expect_shared()
+    if is_elsewhere and world.is_certain():
+        check.expect_self_restore()
+        if world.rng.random() < 0.5:  # the owner loses its disks while the other cluster runs
+            _stop(world)
+            world.cluster = _restored(world)
+            _start(world)
+            world.wait(5 * SECOND)
+    world.stop(process)
+    world.has_rival |= not is_elsewhere
+    world.trouble()
+
+
+def clone(world):
+    """A copy of the disks starts beside the real cluster. It must stay out, and must not get in the owner's way."""
+    owner = world.cluster
+    world.write()
+    copy = _copied(world, _any_address(world))
+    is_elsewhere = copy.address != owner.address
+    if is_outdated := world.rng.random() < 0.5:
+        world.write(count=2)
+    process = world.start(copy)
+    world.wait(10 * SECOND)
+    world.write(copy)
+    world.wait(_between(world, 10 * SECOND, DAY))
+    # An outdated copy may look like the cluster of an earlier history with the same ID, after a move.
+    has_earlier = sum(each.cluster.cluster_id == owner.cluster_id for each in world.ledgers.values()) > 1
+    assert process.writer is None or (is_outdated and has_earlier), "a copy has entered the archive"
+    if process.writer is None:
+        _check(world).expect_shared()
+        _stop(world)
+        if is_elsewhere:
+            world.stop(process)
+            process = world.start(copy)
+        world.wait(20 * SECOND)
+        assert process.writer is None, "a refused copy has entered the archive while the owner was down"
+        if world.is_certain():
+            Check(world).expect_self_restore()
+        if is_elsewhere or copy.revision > owner.revision + 100:
+            _compact(world, owner)  # the refusal of the copy must not count against the owner
+        _start(world)
     world.stop(process)
     world.trouble()
+    world.wait(5 * SECOND)
+
+
+def drill_after_disaster(world):
+    """An outdated copy is refused at another address after the owner has stopped. That is no rollback."""
+    world.write()
+    copy = world.cluster.copy()
+    copy.address = world.new_address()
+    world.write(count=2)
+    _stop(world)
+    world.stop(process := world.start(copy))
+    if process.writer is None and world.is_certain():
+        Check(world).expect_self_restore()
+    _compact(world, world.cluster)
+    _start(world)
+    world.wait(5 * SECOND)
+
+
+def move(world):
+    """The members get new addresses, with or without a running agent, maybe by `quorate recover`."""
+    cluster, name = world.cluster, world.ledger.name
+    is_watched = world.rng.random() < 0.4
+    if not is_watched:
+        _stop(world)
+    world.note("the cluster moves")
+    cluster.address, cluster.term = world.new_address(), cluster.term + 1
+    if is_watched:
+        world.wait(5 * SECOND)
+        _stop(world)
+    elif world.rng.random() < 0.3:
+        cluster.recover(world.now_us)
+    _start(world)
+    assert not is_watched or world.ledger.name == name, "a move that an agent has seen starts a new history"
+    _work(world, HOUR)
+
+
+def flipped_value(world):
+    """A bit flips on the cluster's disk. A test restore or the next snapshot meets it first."""
+    world.write(key=b"a")
+    world.wait(world.terms.slack_us)
+    _test_restores(world)
+    world.cluster.flip(b"a")
+    world.note("a value flips")
+    then = world.rng.choice(["test restore", "snapshot", "takeover", "lost snapshot"])
+    if then == "lost snapshot":  # as for an agent that cannot decrypt it, only its hash is left
+        _lose(world, world.ledger, world.process.writer.head.snapshot)
+    elif then != "test restore":
+        world.write(key=b"b")
+        world.wait(world.terms.slack_us)
+    if then == "takeover":
+        _stop(world)
+        _start(world, skewed=0)
+    _test_restores(world)
+    for _ in range(2):
+        _check(world).expect_disagreement(has_old_version=then != "lost snapshot")
+        world.write(key=b"c")
+        world.wait(_between(world, HOUR, 100 * DAY))
+    _check(world).expect_disagreement(has_old_version=then != "lost snapshot")
+    world.write(key=b"a")
+    world.accepted |= {bad: good for good, bad in world.cluster.flipped.items()}
+    _acknowledge(world)
+    assert "different data" not in _check(world).findings, "an acknowledged disagreement is still reported"
+
+
+def new_users(world):
+    """The first change gets a snapshot at once, and the later ones share one after five minutes."""
+    world.wait(6 * MINUTE)
+    for number in range(4):
+        before = world.process.writer.head.snapshot
+        world.cluster.auth += "1"
+        world.wait(SECOND)
+        is_taken = "-auth-" in world.process.writer.head.snapshot != before
+        assert is_taken == (number == 0), f"change {number} of the users got {'a' if is_taken else 'no'} snapshot"
+        if world.rng.random() < 0.3:
+            _stop(world)
+            _start(world, skewed=0)
+    world.wait(5 * MINUTE)
+    assert world.process.writer.head.auth == world.cluster.auth, "no snapshot has the last change of the users"
 
 
 def rollback(world):
@@ -276,19 +440,14 @@ def lost_object(world):
     ledger = world.rng.choice([world.ledger, *world.ledgers.values()])
     folder = world.rng.choice(["snapshots", "snapshots", "changes", "changes", "retention", "checkpoints", "writers"])
     if entries := list(world.store.entries(f"{ledger.name}/{folder}")):
-        name, before = world.rng.choice(entries).name, ledger.restorable(world.store)
-        world.note(f"lost {name}")
-        world.store.remove(name)
-        ledger.lost |= before - ledger.restorable(world.store)
-        if world.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
-            ledger.lost |= ledger.dependents(world.store, name)
-        ledger.lost_us = world.now_us
+        _lose(world, ledger, name := world.rng.choice(entries).name)
         if folder == "retention":
             ledger.record_lost_us = world.now_us
         Check(world).run()
-        for _ in range(2):  # a test restore fails, and a new snapshot follows
-            world.tick(verify=True)
-            world.wait(31 * MINUTE)
+        _test_restores(world)
+        if folder == "snapshots" and world.rng.random() < 0.5:
+            _acknowledge(world)
+            assert name not in _check(world).findings, "an acknowledged loss is still reported"
 
 
 def policy_change(world):
@@ -310,4 +469,5 @@ def manual_prune(world):
 FAULTS = [
     clock_jump, clock_jump, takeover, crash_halfway, downtime, failing_snapshots, store_outage, restore,
     abandoned_restore, drill, drill_during_downtime, rollback, empty_cluster, lost_object, policy_change, manual_prune,
+    clone, drill_after_disaster, move, flipped_value, new_users,
 ]  # fmt: skip

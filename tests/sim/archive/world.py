@@ -42,11 +42,13 @@ class World:
         self.archive = Archive(self.store, scratch=Scratch(folder))
         self.terms = Terms(rng.choice(POLICIES), rng.choice([10 * MINUTE, HOUR, HOUR, 6 * HOUR]))
         self.has_history_ids = rng.random() < 0.5  # upstream etcd has none
-        self.cluster = self.new_cluster()  # the one that clients use
+        self.cluster = self.new_cluster(address=self.new_address())  # the one that clients use
         self.machine = self.new_machine()  # the one that is running code
         self.processes = []
         self.ledgers = {}
         self.snapshots_fail = False
+        self.has_rival = False  # another cluster has written from the owner's address
+        self.accepted = {}  # for each flipped record that a person has acknowledged, the right one
         self.jump_chance = rng.choice([0, 0, 0.15])  # of a clock jump in the middle of another fault
         self.wrong_clocks = []  # when an agent's clock was wrong: a start, an end, and the error
         self.unnoticeable = []  # of these, the clocks that were behind, but went back by less than a downtime
@@ -88,15 +90,25 @@ class World:
     def trouble(self):
         self.troubled_us = DAY + HOUR
 
+    def is_certain(self):
+        """Return whether the archive must be unambiguous for the owner."""
+        return not self.has_rival or self.troubled_us <= 0
+
     def story(self):
         return "\n".join(f"  {json_time(time_us)} {text}" for time_us, text in self.log)
 
     def new_machine(self):
         return Machine(self.now_us - self.rng.randrange(YEAR))
 
-    def new_cluster(self, cluster_id=0, revision=1, state=None):
+    def new_address(self):
+        return f"http://{self.token_hex(3)}:2380 http://etcd:2379"
+
+    def new_cluster(self, cluster_id=0, revision=1, state=None, address=""):
+        """Return a cluster at an address, by default in the place of the one that clients use."""
         history_id = self.rng.randbytes(8).hex() if self.has_history_ids else ""
-        return Cluster(cluster_id or self.rng.randrange(1, 1 << 32), history_id, self.now_us, revision, state)
+        cluster = Cluster(cluster_id or self.rng.randrange(1, 1 << 32), history_id, self.now_us, revision, state)
+        cluster.address = address or self.cluster.address
+        return cluster
 
     @property
     def process(self):
@@ -110,7 +122,9 @@ class World:
 
     def start(self, cluster=None, machine=None, **flags):
         cluster = cluster or self.cluster
-        self.note(f"an agent starts for cluster {cluster.cluster_id:x} at revision {cluster.revision} {flags or ''}")
+        self.note(
+            f"an agent starts for {cluster.cluster_id:x} at {cluster.address}, revision {cluster.revision} {flags}"
+        )
         flags |= {"work_dir": self.folder, "member_dir": cluster.member_dir, "name": "agent", "supervised": True}
         settings = AgentSettings("memory", snapshot_interval_s=self.terms.interval_us / SECOND, **flags)
         process = Process(self, cluster, machine or self.new_machine(), settings)
@@ -129,7 +143,7 @@ class World:
 
     def admitted(self, process):
         name = process.writer.history
-        ledger = self.ledgers.setdefault(name, Ledger(name, process.cluster))
+        ledger = self.ledgers[name] = self.ledgers.pop(name, None) or Ledger(name, process.cluster)
         assert ledger.cluster is process.cluster, f"another cluster continues the history {name}"
         earlier = [ledger] if ledger.watched else [each for each in self.ledgers.values() if each.watched]
         stopped_us, error_us = max([(each.watched[-1][1], each.clock_error_us) for each in earlier], default=(0, 0))
@@ -156,10 +170,10 @@ class World:
     def had_wrong_clock(self, start_us, end_us):
         return any(start <= end_us and start_us <= end for start, end, _ in self.wrong_clocks)
 
-    def write(self, cluster=None, count=1):
+    def write(self, cluster=None, count=1, key=b""):
         cluster = cluster or self.cluster
         for _ in range(count):
-            cluster.write(self.rng, self.now_us)
+            cluster.write(self.rng, self.now_us, key)
         self.note(f"cluster {cluster.cluster_id:x} reaches revision {cluster.revision}")
         self.tick()
 

@@ -93,7 +93,8 @@ def _with_evidence(history: History, horizon: Horizon) -> Horizon:
 def _decide(archive: Archive, history: History, policy: Policy, now: Instant) -> Horizon:
     """Return the new horizon."""
     previous, present = history.horizon, _unexpired(history)
-    known = sorted([*present, *history.lost_snapshots()])
+    lost = replace(history, acknowledged=set()).lost_snapshots()  # an acknowledged one still needs its substitute
+    known = sorted([*present, *lost])
     base, corrupt = verified_base(archive, previous, known, present, policy, now)
     intact = [each for each in present if each.name not in corrupt]
     kept = snapshots_to_keep(known, intact, base, history.disputed(), policy, now)
@@ -188,7 +189,10 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
     expiring = replace(history, listed=list_runs(store, history.name, start, snapshots[-1].revision + 1, splits))
     for snapshot, following in pairwise(snapshots):
         revisions = [snapshot.revision + 1, following.revision]
-        if snapshot.name not in horizon.kept or snapshot.revision == following.revision:
+        if snapshot.name not in horizon.kept:
+            continue
+        if snapshot.revision == following.revision:  # as after a change of users
+            horizon.until_us[snapshot.name] = following.time_us - 1
             continue
         change = next(expiring.segments(*revisions), None)
         if change is None or change.first > revisions[0]:

@@ -1,16 +1,20 @@
-"""Makes a backup agent poll and upload more often, to speed up tests.
+"""Makes a backup agent poll and upload more often, and take a snapshot for each change of users.
 
 The intervals have no command-line flags, so tests put this directory on the agent's PYTHONPATH to patch them.
 """
 
+import os
 import sys
 
 if "quorate.ops.backup.agent.sidecar" in sys.orig_argv or sys.orig_argv[3:5] == ["backup", "run"]:
     from quorate.ops.backup.agent import settings
 
     # Set TICK_S before the agent's other modules are imported, because they copy its value on import.
-    settings.TICK_S = 0.2
+    if polls_often := not os.environ.get("TEST_DEFAULT_TICK"):
+        settings.TICK_S = 0.2
 
     from quorate.ops.backup.agent import upkeep
 
-    upkeep.CHECK_S = 0.04
+    upkeep.AUTH_INTERVAL_S = 0
+    if polls_often:
+        upkeep.CHECK_S = 0.04

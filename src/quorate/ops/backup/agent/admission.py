@@ -33,7 +33,7 @@ from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, history_cluster, history_name, history_number, now_us
 from quorate.ops.backup.records import Head, Refusal
-from quorate.ops.backup.succession import at_address, latest, went_on_after
+from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
 
 ORIGIN_LENGTH_MAX: Final = 200
@@ -63,7 +63,8 @@ class Choice:
 def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
     """Decide as far as that is possible without watching the archive."""
     position = applicant.position
-    last = latest(at_address(histories, position.address))
+    own, origin = at_address(histories, position.address), applicant.origin.partition("\n")[0].strip()
+    last = next((each for each in contenders(own) if each.name == origin), latest(own))
     found = _history_with_same_data(histories, last, applicant)
     if found is not None and not _ran_beside(found, applicant):
         return Choice(found, has_data=True)
@@ -71,7 +72,7 @@ def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
         return Choice(found or last)
     if found is not None:
         return Choice(found, objection=f"another cluster went on writing its history {found.name} beside this one")
-    if applicant.origin.partition("\n")[0].strip() not in [each.name for each in histories]:
+    if origin not in [each.name for each in histories]:
         lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
         return Choice(last, objection=applicant.fits[last.name].objection or lacks_proof)
     if went_on_after(last, applicant.origin) or applicant.refused.get(last.name, Refusal()).is_beside:
@@ -86,8 +87,9 @@ def _history_with_same_data(histories: Sequence[History], last: History, applica
     same_id.sort(key=lambda each: (-each.seen_us, -history_number(each.name)))
     here = [each for each in same_id if each.head.is_at(position.address)]
     for history in [*here, *takewhile(lambda each: each not in here, same_id)]:
-        was_refused = any(each.name in applicant.refused or _refusals(each, position) for each in (history, last))
-        fit, needs_proof = applicant.fits[history.name], was_refused or history in here[1:]
+        fit = applicant.fits[history.name]
+        was_refused = any(each.name in applicant.refused or _against(each, position) for each in (history, last))
+        needs_proof = history in here[1:] or was_refused
         if not fit.objection and (fit.is_proven or not needs_proof):
             return history
     return None
@@ -96,8 +98,18 @@ def _history_with_same_data(histories: Sequence[History], last: History, applica
 def _ran_beside(history: History, applicant: Applicant) -> bool:
     """Return whether the cluster is known to be a copy. At the same address, a record could mean the original too."""
     position = applicant.position
-    recorded = [] if history.head.is_at(position.address) else _refusals(history, position)
+    recorded = [] if history.head.is_at(position.address) else _against(history, position)
     return any(each.is_beside for each in [*recorded, applicant.refused.get(history.name, Refusal())])
+
+
+def _against(history: History, position: Position) -> list[Refusal]:
+    """Like `_refusals`, without those of a copy at the same address whose revision the original has reached."""
+    head = history.head
+    return [
+        each
+        for each in _refusals(history, position)
+        if not (each.is_beside and head.is_at(each.address) and each.revision <= head.revision)
+    ]
 
 
 def _refusals(history: History, position: Position) -> list[Refusal]:
@@ -184,7 +196,8 @@ class Admission:
     def _remember(self, history: History, position: Position, is_beside: bool) -> None:
         recorded, seen_us = _refusals(history, position), history.head.seen_us
         before = self._refused.get(history.name, Refusal(seen_us=seen_us))
-        is_beside |= seen_us > before.seen_us + TOLERANCE_US or any(each.is_beside for each in [before, *recorded])
+        is_beside |= seen_us > before.seen_us + TOLERANCE_US
+        is_beside |= any(each.is_beside for each in [before, *_against(history, position)])
         refusal = self._refused[history.name] = Refusal(
             cluster_id=f"{position.cluster_id:x}",
             history_id=position.history_id,
