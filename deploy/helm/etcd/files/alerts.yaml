@@ -275,8 +275,8 @@ groups:
           description: "Problems with the backup of {{ $labels.job }}: {{ $value }}."
           runbook: >-
             Run `quorate doctor --backup-url URL` or `quorate backup list URL`, which name them: snapshots that fail or
-            are overdue, missing objects, or failing retention. See
-            `quorate doctor --explain continuous-backup`.
+            are overdue, missing objects, failing retention, data that differs from the cluster's, or another cluster
+            that uses the archive. See `quorate doctor --explain continuous-backup`.
       - alert: etcdBackupNotRunning
         expr: |
           max by (job) (quorate_backup_last_upload_timestamp_seconds) == 0

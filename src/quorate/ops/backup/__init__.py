@@ -5,7 +5,7 @@ Reading order:
   `frames` (the content of a segment), `codec` (compression and encryption).
 - Access: `bucket` (a bucket's URL, settings and errors), `store` (directories and buckets),
   `scratch` (temporary files), `progress`, `archive` (reading objects).
-- Listing: `journal` (the JSON objects), `runs` (segments), `catalog` (windows and gaps), `summary`.
+- Listing: `journal` (the JSON objects), `runs` (segments), `catalog` (windows, gaps and findings), `summary`.
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
   `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.
 - Upkeep: `verify`, `policy`, `retention`.

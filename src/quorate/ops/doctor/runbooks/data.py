@@ -230,10 +230,11 @@ RUNBOOKS = {
             The last upload is more than {limit.UPLOAD_AGE_S // 60} minutes old, there is no snapshot after
             {limit.FIRST_SNAPSHOT_S // 60} minutes, or the agent's test restore failed or has not succeeded for
             {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or
-            the last upload is dated in the future. Doctor reads this from the metrics of members that have
-            `--backup-url`. With `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports
-            gaps and clock jumps of the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable or
-            that another cluster uses. This is a warning. A cluster without continuous backup does not get it.
+            the last upload is dated in the future. Or the archive and the cluster have had different data, or another
+            cluster uses the archive. Doctor reads this from the metrics of members that have `--backup-url`. With
+            `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports gaps and clock jumps of
+            the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable. This is a warning. A cluster
+            without continuous backup does not get it.
         """,
         impact="The cluster keeps serving, but a restore may lose recent writes or fail.",
         confirm="""
@@ -251,11 +252,18 @@ RUNBOOKS = {
             - If a test restore failed or objects are missing, find out which points are affected. Add `--identity FILE`
               for an encrypted archive. Check that no lifecycle rule or cleanup job deletes the archive's objects.
               $ quorate backup verify URL
+            - If the archive and the cluster had different data, either may be corrupt. Restore the archive's version
+              at the REVISION that `list` names, start a member on it, and compare its keys with the cluster's. Correct
+              the keys that are wrong. If the members differ from each other, follow "Resolve diverged data" first.
+              $ quorate restore URL --revision=REVISION --bump-revision=0 --data-dir=archived.etcd
+            - A disagreement and a lost snapshot stay reported until you acknowledge them. After that, the archive's
+              version of the disputed data expires like any other backup.
+              $ quorate backup acknowledge URL
             - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
             - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set
               `--auto-compaction-retention` to more than the longest outage of the agent or the store.
-            - If the archive belongs to another cluster, correct the URL. If this cluster replaces the archived one, as
-              after a restore, follow "Resume the backups".
+            - If the archive is shared or belongs to another cluster, give each cluster its own URL. If this cluster
+              replaces the archived one, as after a restore, follow "Resume the backups".
         """,
         procedures=(RESUME_BACKUPS,),
     ),
