@@ -36,7 +36,7 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.e2e.cluster.harness import Cluster
-from tests.support.oracle import Member, run, running, upstream_binary
+from tests.support.oracle import Member, environment, run, running, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -370,3 +370,22 @@ def test_restore_warns_of_a_user_change_that_the_agent_noticed_only_after_a_reco
         archive = open_archive(tmp_path / "archive")
         results = [restore(archive, tmp_path / "db", revision=revision) for revision in (1, 3, 6)]
         assert [any("users or" in text for text in each.warnings) for each in results] == [False, True, False]
+
+
+def test_second_user_change_waits_for_its_snapshot_and_restores_warn_meanwhile(tmp_path):
+    with running("quorate") as member, BlockingClient(member.endpoint) as client:
+        with backing_up(tmp_path / "archive", member.endpoint) as agent:
+            client.role_add("first")
+            agent.wait(lambda history: "-auth-" in history.head.snapshot)
+            agent.stop()
+            client.role_add("second")
+            for number in range(5):
+                client.put("key", str(number))
+            agent._env = environment({})  # with the real interval between such snapshots
+            agent._command[1:3] = ["-c", LOSE_FIRST_CONNECTION]
+            agent.start().settle()
+        assert [each.reason for each in agent.history().snapshots] == ["first", "auth"]
+        for revision in (3, 6):
+            restored = restore(open_archive(tmp_path / "archive"), tmp_path / "db", revision=revision)
+            assert any("users or" in text for text in restored.warnings), revision
+            assert list(content_of_file(tmp_path / "db").roles) == ["first"]

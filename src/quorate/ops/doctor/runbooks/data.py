@@ -254,7 +254,7 @@ RUNBOOKS = {
               $ quorate backup verify URL
             - If the archive and the cluster had different data, either may be corrupt. Restore the archive's version
               at the REVISION that `list` names, start a member on it, and compare its keys with the cluster's. Correct
-              the keys that are wrong. If the members differ from each other, follow "Resolve diverged data" first.
+              the keys that are wrong. If doctor also reports that the members differ, resolve that first.
               $ quorate restore URL --revision=REVISION --bump-revision=0 --data-dir=archived.etcd
             - A disagreement and a lost snapshot stay reported until you acknowledge them. After that, the archive's
               version of the disputed data expires like any other backup.
