@@ -150,16 +150,23 @@ class Agent:
         if self._writer is not None:
             self._writer.head.failures = {each: self._failing[each][0] for each in RECORDED if each in self._failing}
 
+    async def _admit(self) -> tuple[str, Head]:
+        """Return the history to write to, and its tip."""
+        while True:
+            async with self._access.client() as client:
+                await lineage.position_of(client)  # a cluster that is down should cost no requests to the store
+                names = await in_thread(history_names, self._store)
+                histories = [await in_thread(load_history, self._store, name) for name in names]
+                tips = {each.name: await in_thread(tip_of, each) for each in histories}
+                position = await lineage.position_of(client)  # another agent may be writing, so this must be the newer
+                fits = {name: await lineage.fit_of(client, position, name, tip) for name, tip in tips.items()}
+            history, tip = await in_thread(self._admission.admit, histories, position, fits)
+            # That can take seconds, in which another agent may have started a history, even one of the same name.
+            if await in_thread(history_names, self._store) == names:
+                return history, tip
+
     async def _start_writer(self) -> Writer:
-        async with self._access.client() as client:
-            await lineage.position_of(client)  # a cluster that is down should cost no requests to the store
-            histories = await in_thread(
-                lambda: [load_history(self._store, name) for name in history_names(self._store)]
-            )
-            tips = {each.name: await in_thread(tip_of, each) for each in histories}
-            position = await lineage.position_of(client)  # another agent may be writing, so this must be the newer
-            fits = {name: await lineage.fit_of(client, position, name, tip) for name, tip in tips.items()}
-        history, tip = await in_thread(self._admission.admit, histories, position, fits)
+        history, tip = await self._admit()
         writer = Writer(self._store, Scratch(self._settings.work_dir), self._settings, history, tip)
         if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
             text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
