@@ -75,7 +75,7 @@ ARCHIVE: Final = (
         "refused-copy-waits-for-downtime",
         "A copy that was refused enters the archive when the original stops.",
         ArchiveSeeds(1),
-        (Edit(ADMISSION, "found is not None and not _ran_beside(found, applicant)", "found is not None"),),
+        (Edit(ADMISSION, " and original is None", ""),),
     ),
     Fault(
         "refused-copy-restarts",

@@ -14,5 +14,9 @@ def test_archive_keeps_its_guarantees_for_a_year():
         assert reached[check] >= 100, check
 
 
+def test_refused_copy_does_not_pass_for_the_cluster_of_an_earlier_history():
+    assert play(1197).keys() >= {"move", "clone"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

@@ -66,12 +66,13 @@ def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
     own, origin = at_address(histories, position.address), applicant.origin.partition("\n")[0].strip()
     last = next((each for each in contenders(own) if each.name == origin), latest(own))
     found = _history_with_same_data(histories, last, applicant)
-    if found is not None and not _ran_beside(found, applicant):
+    original = next((each for each in (last, found or last) if _ran_beside(each, applicant)), None)
+    if found is not None and original is None:
         return Choice(found, has_data=True)
     if applicant.new_history:
         return Choice(found or last)
     if found is not None:
-        return Choice(found, objection=f"another cluster went on writing its history {found.name} beside this one")
+        return Choice(original or found, objection="the archived cluster went on running beside this one")
     if origin not in [each.name for each in histories]:
         lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
         return Choice(last, objection=applicant.fits[last.name].objection or lacks_proof)
