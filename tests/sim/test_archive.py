@@ -18,5 +18,9 @@ def test_refused_copy_does_not_pass_for_the_cluster_of_an_earlier_history():
     assert play(1197).keys() >= {"move", "clone"}
 
 
+def test_refusal_of_a_clone_at_the_same_address_does_not_keep_the_original_out_after_a_gap():
+    assert play(1571).keys() >= {"clone", "downtime"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

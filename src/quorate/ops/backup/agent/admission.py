@@ -27,7 +27,7 @@ from typing import Final
 
 from quorate.ops.backup.agent.lineage import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.catalog import History, is_written, later_tips
+from quorate.ops.backup.catalog import BUMP_MIN, History, is_written, later_tips
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
@@ -104,12 +104,12 @@ def _ran_beside(history: History, applicant: Applicant) -> bool:
 
 
 def _against(history: History, position: Position) -> list[Refusal]:
-    """Like `_refusals`, without those of a copy at the same address whose revision the original has reached."""
+    """Like `_refusals`, without those that could mean the original: of a copy at its address, and not bumped."""
     head = history.head
     return [
         each
         for each in _refusals(history, position)
-        if not (each.is_beside and head.is_at(each.address) and each.revision <= head.revision)
+        if not (each.is_beside and head.is_at(each.address) and each.revision < head.revision + BUMP_MIN)
     ]
 
 
