@@ -31,6 +31,7 @@ from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from quorate.server.audit.origin import OnBehalf
 from quorate.server.core import Server
 from quorate.server.shared import entry as kinds
+from quorate.server.shared.refusals import DIVERGED, FILES_GONE
 from quorate.wire.rpc import Router, ServerCall
 
 M = TypeVar("M", bound=Message)
@@ -78,7 +79,7 @@ class AuthService:
 
     def authenticate(self, call: ServerCall, request: pb.AuthenticateRequest) -> None:
         login = _Login(self._server, call, request)
-        if self._server.raft.detached_ns:  # an operator must be able to log in, to save the data
+        if _logs_in_locally(self._server):
             login.check(None)
         else:
             self._server.reads.linearizable(call.guarded(login.check))
@@ -186,6 +187,12 @@ class AuthService:
             raise error
 
 
+def _logs_in_locally(server: Server) -> bool:
+    """Return whether a login must do without Raft, so that an operator can save this member's data."""
+    cause = server.refusals.cause
+    return cause == FILES_GONE or (cause == DIVERGED and not server.members.published)
+
+
 class _Login(OnBehalf):
     """An Authenticate call in progress."""
 
@@ -232,7 +239,7 @@ class _Login(OnBehalf):
             return
         server = self._server
         request = InternalAuthenticateRequest(name=self._name, simple_token=server.tokens.new_prefix())
-        if server.raft.detached_ns:
+        if _logs_in_locally(server):
             self.complete(server.auth_applier.authenticate(request, server.applier.applied_index, True))
         else:
             server.proposer.submit_auth(kinds.AUTHENTICATE, request, request.SerializeToString(), self)

@@ -20,6 +20,7 @@ from quorate.api.check import failover_error
 from quorate.api.local_calls import READS, STATUS, is_serializable_read
 from quorate.errors import NOT_READY
 from quorate.server.core import Server
+from quorate.server.shared.refusals import DIVERGED, OTHER_HISTORY
 from quorate.wire.rpc import Method, Router, ServerCall
 
 _LOCAL: Final = (STATUS, b"/quorate.")  # Quorate's own services only report local state
@@ -40,13 +41,20 @@ class NoQuorumMode:
         self._waiting = True
         server.contact.on_leaderless.append(self._begin)
         server.refusals.on_change.append(self._begin_if_left_out)
+        server.loop.later(server.config.election_ns, self._watch_refusals)
 
     def _lacks_auth(self) -> bool:
         return self._needs_auth and not self._server.auth.enabled
 
     def _begin_if_left_out(self) -> None:
-        if self._server.history.refusal is not None:
+        if self._server.refusals.cause in (OTHER_HISTORY, DIVERGED):
             self._begin()
+
+    def _watch_refusals(self) -> None:
+        """Open the ports of a diverged member that needs a snapshot. It has a leader, but cannot publish itself."""
+        self._begin_if_left_out()
+        if self._waiting and not self._server.raft.stopping:
+            self._server.loop.later(self._server.config.election_ns, self._watch_refusals)
 
     def _begin(self) -> None:
         server = self._server
@@ -62,7 +70,7 @@ class NoQuorumMode:
         self._restricted = [
             _Restricted(server, method, self._lacks_auth) for method in methods if not method.path.startswith(_LOCAL)
         ]
-        if server.history.refusal is None:
+        if server.refusals.cause not in (OTHER_HISTORY, DIVERGED):
             text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
             server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
         self._serve()

@@ -92,7 +92,8 @@ def test_whole_cluster_moves_to_new_addresses():
 
 
 def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
-    with automatic("--autopilot", f"--backup-url={tmp_path}") as members:
+    short_log = "--snapshot-count=10", "--snapshot-catchup-entries=2"
+    with automatic("--autopilot", f"--backup-url={tmp_path}", *short_log) as members:
         healthy, victim, _ = members.start().members
         members.puts(victim, ["data"], "balance=1000")
         victim.stop()
@@ -103,11 +104,15 @@ def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
         for method, request in ("KV/Range", RangeRequest(key=b"data")), ("KV/Put", PutRequest(key=b"data")):
             with Client(victim.endpoint) as client, pytest.raises(grpc.RpcError, match="Resolve diverged data"):
                 client.call(method, request)
-        assert "balance=9000" in members.ctl(victim, "get", "data", "--consistency=s")
-        members.ctl(victim, "snapshot", "save", f"{victim.owned}/saved.db")
         members.ctl(victim, "user", "list")
         report = run(*QUORATE, "doctor", f"--endpoints={healthy.endpoint}", "-w", "json").stdout
         assert {"corrupt", "members-waiting"} <= {each["check"] for each in json.loads(report)["findings"]}
+        victim.stop()
+        for _ in range(5):
+            members.puts(healthy, [f"k{number}" for number in range(30)])
+        wait_for_reason(victim.start(wait=False), "its keys differ")  # although it now needs a snapshot
+        assert "balance=9000" in members.ctl(victim, "get", "data", "--consistency=s")
+        members.ctl(victim, "snapshot", "save", f"{victim.owned}/saved.db")
         victim.kill()  # a person has decided
         shutil.rmtree(victim.data_dir)
         victim.start(wait=False)

@@ -49,12 +49,16 @@ class Agent:
         self._disk_free = self._free_space()  # measured again after each poll, in the storage thread
         self._measuring = False
 
+    def accepts_polls(self, term: int) -> bool:
+        """Return whether this member is in a leader's term, and has applied an entry of it."""
+        return term == self._components.node.raft.term == self._applier.applied_term
+
     def respond(self, poll: Poll) -> MemberReport | None:
         """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
         components = self._components
         if poll.cluster_id != components.cluster.cluster_id or poll.member_id != components.member_id:
             return None
-        if not poll.term == components.node.raft.term == self._applier.applied_term:
+        if not self.accepts_polls(poll.term):
             return None
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         if poll.HasField("verdict"):

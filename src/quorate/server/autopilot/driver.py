@@ -140,7 +140,7 @@ class Autopilot:
         self._measure_growth(now_ns)
         self.agent.pace_compaction()
         self.agent.meter.tick()
-        self.agent.standing.tick(self._raft.leader != 0)
+        self.agent.standing.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
         if self.agent.standing.kind == DIVERGED:
             self._transfers.hand_over()
 

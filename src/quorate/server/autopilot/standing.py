@@ -17,7 +17,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.base.units import HOUR, MINUTE
+from quorate.base.units import HOUR, MINUTE, SECOND
 from quorate.errors import UNAVAILABLE, WAITING, RpcError
 from quorate.proto.autopilot_peer_pb2 import Verdict
 from quorate.server.history.quarantine import DIVERGED, NEW, Quarantine
@@ -26,7 +26,7 @@ from quorate.server.shared.components import ServerComponents
 
 INTERVAL_NS: Final = 24 * HOUR
 RETRY_NS: Final = 10 * MINUTE  # after a verdict without agreement
-PATIENCE_ELECTIONS: Final = 5
+PATIENCE_NS: Final = 3 * SECOND  # a leader that compares data polls at least once a second
 
 _CALLER: Final = "server/autopilot/standing.py"
 _NOT_COMPARED: Final = "it is new, and the members have not compared their data yet"
@@ -46,7 +46,7 @@ class Standing:
         self._file = Quarantine(components.disk, components.config.snap_dir)
         self._reason = ""
         self._due_ns = 0
-        self._unheard_ticks = 0  # with a leader, since the last poll that had a verdict
+        self._unheard_ticks = 0  # while it could accept polls, since the last one that had a verdict
         if components.config.autopilot:
             kind, reason = self._file.read()
             if kind in (NEW, DIVERGED):
@@ -63,10 +63,11 @@ class Standing:
         self.ticket += 1
         self._due_ns = 0
 
-    def tick(self, has_leader: bool) -> None:
-        if self._reason == _NOT_COMPARED and has_leader:
+    def tick(self, accepts_polls: bool) -> None:
+        if self._reason == _NOT_COMPARED and accepts_polls:
             self._unheard_ticks += 1
-            if self._unheard_ticks > PATIENCE_ELECTIONS * self._components.config.election_ticks:
+            config = self._components.config
+            if self._unheard_ticks * config.tick_ns > max(PATIENCE_NS, 2 * config.election_ns):
                 self._become("", "")
 
     def accept(self, verdict: Verdict) -> None:
