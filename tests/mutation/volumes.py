@@ -129,12 +129,22 @@ VOLUMES: Final = (
     _fault(
         "moved-majority-dials-originals", "After a restart, a moved majority dials a member at its old address.",
         _test("moved_majority"),
-        _STARTUP, "outdated=old.outdated", "outdated=[]",
+        _STARTUP, "old.initial_cluster, old.outdated", "old.initial_cluster, []",
     ),
     _fault(
         "swap-never-corrected", "Members that have swapped their addresses keep their old entries.",
         _seeds(1, "move"),
         _DECISIONS, "return parked[0] if parked else None", "return None",
+    ),
+    _fault(
+        "stale-entry-counts", "An entry that `member update` has overtaken cuts its member off after a later move.",
+        _test("overtaken"),
+        _DECISIONS, "if urls != sorted(matched.get(name, []))}", "}",
+    ),
+    _fault(
+        "moved-majority-answers-originals", "A moved majority admits or replaces a member at an old address.",
+        _test("moved_majority"),
+        _PRESENCE, "if not self._shunned().isdisjoint(caller.peer_urls):", "if False:",
     ),
     # -- Comparing data
     _fault(

@@ -2,6 +2,9 @@
 
 import pytest
 
+from quorate.auto_membership.calls import ask_all
+from quorate.auto_membership.report import DAMAGED, SILENT, Report
+from quorate.auto_membership.state import load_state
 from quorate.base.units import HOUR, SECOND
 from quorate.server.autopilot import standing
 from quorate.server.history.quarantine import DIVERGED, NEW
@@ -211,3 +214,48 @@ def test_moved_majority_does_not_dial_the_remaining_original_even_after_a_restar
     sleep(run, 15)
     assert movers[0].server.raft.leader != 0
     assert remaining.server.raft.leader == 0
+    asked = []
+    own = Report(DAMAGED, remaining.name, [remaining.url])
+    remaining.loop.call(lambda: ask_all(remaining.loop, run.ports[remaining.url], [movers[0].url], own, asked.append))
+    eventually(run, lambda: asked)
+    assert asked[0][movers[0].url].phase == SILENT
+
+
+def test_entry_that_an_update_by_hand_has_overtaken_does_not_count_in_a_later_move():
+    run, leader, mover, updated = whole_cluster()
+    member_id, first_url = updated.volume.member_id, updated.url
+    leader.loop.call(lambda: leader.server.members.update(member_id, ["http://by-hand:2380"], lambda _: None))
+    sleep(run, 3)
+    updated.kill()
+    updated.url, run.initial[updated.name] = "http://by-hand:2380", ["http://by-hand:2380"]
+    updated.start()
+    run.initial[updated.name] = [first_url]  # the others never learn the new entry
+    for machine in (leader, mover):
+        machine.kill()
+        machine.url = f"http://new-{machine.name}:2380"
+        run.initial[machine.name] = [machine.url]
+    sleep(run, 20)
+    assert is_whole(run.machines)
+    assert {url for each in updated.server.cluster.member_list() for url in each.peer_urls} == {
+        machine.url for machine in run.machines
+    }
+
+
+def test_waiting_member_starts_when_a_person_has_repaired_its_files():
+    run, machine = whole_cluster(1)
+    machine.kill()
+    intact = machine.disk.content(files.DATABASE)
+    damage(machine)
+    waits_because(run, machine, "no leader")
+    starts = machine.starts
+    machine.disk.write(files.DATABASE, intact)
+    eventually(run, lambda: is_whole(run.machines))
+    assert machine.starts == starts
+
+
+def test_member_with_data_starts_although_its_membership_file_is_zeroed():
+    run, _, machine, _ = whole_cluster()
+    machine.kill()
+    machine.disk.write("d/member/auto-membership", bytes(100))
+    eventually(run, lambda: is_whole(run.machines))
+    assert load_state(machine.disk, "d").cluster_id == machine.volume.cluster_id

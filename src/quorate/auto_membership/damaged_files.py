@@ -8,17 +8,20 @@ happened, an interrupted move continues without asking the peers again.
 from __future__ import annotations
 
 import re
+from contextlib import closing
 from typing import Final
 
 from quorate.base.units import HOUR, SECOND, human_bytes
 from quorate.interfaces import Disk
 from quorate.membership.member import hex_id
+from quorate.server.boot.dirs import MEMBERSHIP_STATE
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.wal_record import SEGMENT_BYTES, parse_wal_name
 
 REPEAT_NS: Final = 24 * HOUR  # damage that comes back sooner suggests a faulty disk
 WAL_BYTES: Final = 3 * SEGMENT_BYTES
 
+_META_BYTES: Final = 8192  # every commit changes one of the database's two meta pages
 _KEPT: Final = re.compile(r"snap(\.damaged-([0-9]{1,12})-([0-9a-f]+))")
 
 
@@ -48,6 +51,17 @@ class DamagedFiles:
             if self._disk.free_space(path) < needed:
                 return f"it keeps its old files, so it needs {human_bytes(needed)} of free space in {path}; make room"
         return ""
+
+    def fingerprint(self) -> list[object]:
+        """Return a value that changes when a person recovers, replaces or removes the files."""
+        config, disk = self._config, self._disk
+        directories = [path for path in (config.member_dir, config.snap_dir, config.wal_dir) if disk.exists(path)]
+        names = [name for path in directories for name in disk.list_dir(path) if not name.startswith(MEMBERSHIP_STATE)]
+        try:
+            with closing(disk.open(f"{config.snap_dir}/db", read_only=True)) as file:
+                return [names, file.size(), file.read_at(min(file.size(), _META_BYTES), 0)]
+        except OSError:
+            return [names]
 
     def _suffix(self, member_id: int) -> str:
         return next((kept[1] for kept in self._kept() if kept[3] == hex_id(member_id)), "")

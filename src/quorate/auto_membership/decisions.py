@@ -48,6 +48,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import Final
 
 from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, Report
 from quorate.base.promotion_mark import wants_promotion
@@ -60,6 +61,8 @@ Reports = Mapping[str, Report]
 
 Listed = Mapping[str, list[str]]
 """--initial-cluster: peer URLs by name."""
+
+_START_EMPTY: Final = "to join as a new member, stop it, and move `member` and any --wal-dir files aside"
 
 
 class Action(Enum):
@@ -210,11 +213,11 @@ def has_quorum(own: Report, listed: Listed, reports: Reports) -> bool:
 # -- A damaged or removed member
 
 
-def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], reports: Reports) -> Decision:
+def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], reports: Reports, advice: str) -> Decision:
     """Return the next step of a damaged member. Its IDs are 0 if they are unreadable.
 
     `asked` says whether it has asked for the removal of `own.member_id`. `obstacle` gets the size of the leader's
-    database, and returns why this machine is not fit for a replacement, or "".
+    database, and returns why this machine is not fit for a replacement, or "". `advice` is for the lack of a leader.
     """
     peers = _same_cluster(own, reports)
     if asked and any(report.caller_removed for report in peers.values()):
@@ -222,13 +225,15 @@ def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], rep
     leader = next((report for report in peers.values() if report.leading and report.token), None)
     if leader is None:
         strangers = not peers and any(report.phase == RUNNING for report in reports.values())
-        found = "its peers run another cluster or history" if strangers else "no leader that can replace it responds"
-        return Decision(Action.WAIT, found)
+        silence = f"no leader that can replace it responds (it has asked {', '.join(reports) or 'no peer'})"
+        return Decision(
+            Action.WAIT, f"{'its peers run another cluster or history' if strangers else silence}; {advice}"
+        )
     listed = _entry_of(own, leader)
     if listed is None:
-        return Decision(Action.WAIT, "the cluster lists no member with its name and peer URL")
+        return Decision(Action.WAIT, f"the cluster lists no member with its name and peer URL; {_START_EMPTY}")
     if own.member_id not in (0, listed.id) and not leader.caller_removed:
-        return Decision(Action.WAIT, f"its files belong to another member, {hex_id(own.member_id)}")
+        return Decision(Action.WAIT, f"its files belong to another member, {hex_id(own.member_id)}; {_START_EMPTY}")
     if problem := obstacle(leader.database_bytes):
         return Decision(Action.WAIT, problem)
     reason = f"the leader has not replaced it yet: {leader.note}" if leader.note else "the leader is replacing it"
@@ -254,7 +259,9 @@ def _same_cluster(own: Report, reports: Reports) -> dict[str, Report]:
 
 
 def _entry_of(own: Report, report: Report) -> Member | None:
-    return next((member for member in report.members if member.name == own.name and _shares_url(member, own)), None)
+    """Return the member at a damaged member's URL that has its name or, if a copy has renamed it, its ID."""
+    there = [member for member in report.members if _shares_url(member, own)]
+    return next((member for member in there if member.name == own.name or member.id == own.member_id), None)
 
 
 # -- A running member's addresses
@@ -308,7 +315,21 @@ def decide_moves(own: Report, members: list[Member], outdated: list[Member], rep
     entries = [Member(member.id, member.peer_urls) for member in members]
     outdated = [entry for entry in entries if entry in outdated or (majority and entry.id in agreed)]
     found = {member_id: urls for member_id, urls in moved.items() if member_id != own.member_id}
-    return Moves(found, outdated, _next_update(members, moved))
+    # The first update would hide the majority from a member that has not seen it yet.
+    too_early = majority and not all(report.shuns for report in peers.values() if report.member_id in found)
+    return Moves(found, outdated, None if too_early else _next_update(members, moved))
+
+
+def sift_settings(members: list[Member], listed: Listed, matched: Listed) -> tuple[Listed, Listed]:
+    """Return the entries of --initial-cluster that may describe a move, and the next `State.initial_cluster`.
+
+    An entry that once matched the member list, and has not changed since, was overtaken by `member update`.
+    """
+    registered = {member.name: sorted(member.peer_urls) for member in members}
+    listed = {name: sorted(urls) for name, urls in listed.items()}
+    current = {name: urls for name, urls in listed.items() if urls == registered.get(name)}
+    changed = {name: urls for name, urls in listed.items() if urls != sorted(matched.get(name, []))}
+    return {**changed, **current}, {**{name: matched[name] for name in listed if name in matched}, **current}
 
 
 def redirects(members: list[Member], outdated: list[Member], listed: Listed) -> dict[int, list[str]]:
@@ -319,7 +340,7 @@ def redirects(members: list[Member], outdated: list[Member], listed: Listed) -> 
 def _agreed_urls(members: list[Member], reports: Mapping[int, Report]) -> dict[int, list[str]]:
     """Return the URLs that a quorum's --initial-cluster gives to members instead of their registered ones, by ID."""
     voters = [member.id for member in members if not member.is_learner]
-    lists = [_listed_by(reports[voter]) for voter in voters if voter in reports]
+    lists = [parse_listed(reports[voter].initial_cluster) for voter in voters if voter in reports]
     agreed = {}
     for member in members:
         votes = Counter(tuple(sorted(listed[member.name])) for listed in lists if member.name in listed)
@@ -329,9 +350,10 @@ def _agreed_urls(members: list[Member], reports: Mapping[int, Report]) -> dict[i
     return agreed
 
 
-def _listed_by(report: Report) -> Listed:
+def parse_listed(text: str) -> Listed:
+    """Parse a reported or stored --initial-cluster. A malformed one has no entries."""
     try:
-        return parse_initial_cluster(report.initial_cluster)
+        return parse_initial_cluster(text)
     except ValueError:
         return {}
 
@@ -405,7 +427,7 @@ def _removal_advice(old: Member) -> str:
 def _lives_elsewhere(joiner: Report, old: Member, heard: Collection[int]) -> str:
     if old.id in heard:
         return f"the leader is checking that no other process acts as member {hex_id(old.id)}"
-    if old.name != joiner.name and old.name in _listed_by(joiner):
+    if joiner.phase == EMPTY and old.name != joiner.name and old.name in parse_listed(joiner.initial_cluster):
         return f"its peer URL is still registered to {old.name}, which may have moved; {_removal_advice(old)}"
     return ""
 

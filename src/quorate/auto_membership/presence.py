@@ -13,7 +13,15 @@ from typing import Final
 
 from quorate.auto_membership.admission import Admission
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
-from quorate.auto_membership.decisions import Reports, decide_moves, is_at_home, is_copy, redirects
+from quorate.auto_membership.decisions import (
+    Reports,
+    decide_moves,
+    is_at_home,
+    is_copy,
+    parse_listed,
+    redirects,
+    sift_settings,
+)
 from quorate.auto_membership.report import RUNNING, Report
 from quorate.auto_membership.startup import Startup
 from quorate.base.units import SECOND
@@ -81,7 +89,6 @@ class Presence(HttpHandler):
         self._admission = None if startup is None else Admission(server, network, gate.dialer)
         self._own = Report(RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id)
         self._own.token = server.loop.random_bits(63) + 1
-        self._own.initial_cluster = format_initial_cluster(self._listed)
         self._movers = Contacts(server.loop)
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
@@ -89,6 +96,7 @@ class Presence(HttpHandler):
         # A sole member has no peer to harm, so it may leave its old URLs to its original, as in a recovery drill.
         self._left_behind = self._registered() if len(server.cluster.members) == 1 and self._is_moving() else []
         if startup is not None:
+            self._sift_settings(startup)
             network.redirect(redirects(server.cluster.member_list(), startup.state.outdated, self._listed))
         if self._registered() == self._own.peer_urls:
             server.loop.later(GATE_NS, gate.open)
@@ -107,6 +115,8 @@ class Presence(HttpHandler):
         server = self._server
         if self._admission is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
+        if not self._shunned().isdisjoint(caller.peer_urls):
+            return Report(note="a majority has moved, and no longer talks to this address")
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
         return replace(
@@ -116,6 +126,7 @@ class Presence(HttpHandler):
             leading=server.raft.leading,
             ready=server.members.published,
             caller_removed=caller.member_id in server.cluster.removed,
+            shuns=bool(self._startup and self._startup.state.outdated),
             database_bytes=server.backend.size(),
         )
 
@@ -131,6 +142,12 @@ class Presence(HttpHandler):
         urls = self._own.peer_urls
         return self._startup is not None and urls != self._startup.state.peer_urls and urls != self._registered()
 
+    def _shunned(self) -> set[str]:
+        """Return the old URLs at which the originals of this member and its peers may run."""
+        outdated = [] if self._startup is None else self._startup.state.outdated
+        old = set(self._left_behind).union(*(member.peer_urls for member in outdated))
+        return old.difference(self._own.peer_urls, *self._listed.values())
+
     # -- One round
 
     def _step(self) -> None:
@@ -144,8 +161,7 @@ class Presence(HttpHandler):
         if searching:
             urls = [url for each in (movers, *self._listed.values(), *(m.peer_urls for m in members)) for url in each]
         then = partial(self._decide, registered, searching)
-        urls = [url for url in urls if url not in self._left_behind or url in self._own.peer_urls]
-        ask_all(server.loop, self._gate.dialer, urls, self._report(), then)
+        ask_all(server.loop, self._gate.dialer, set(urls) - self._shunned(), self._report(), then)
 
     def _decide(self, registered: list[str], searching: bool, reports: Reports) -> None:
         server, own = self._server, self._report()
@@ -179,16 +195,23 @@ class Presence(HttpHandler):
 
     # -- Moves
 
+    def _sift_settings(self, startup: Startup) -> None:
+        members, matched = self._server.cluster.member_list(), parse_listed(startup.state.initial_cluster)
+        reported, matched = sift_settings(members, self._listed, matched)
+        self._own.initial_cluster = format_initial_cluster(dict(reported))
+        startup.remember(initial_cluster=format_initial_cluster(dict(matched)))
+
     def _follow_moves(self, startup: Startup, reports: Reports) -> None:
         server = self._server
+        self._sift_settings(startup)
         members = server.cluster.member_list()
         moves = decide_moves(self._report(), members, startup.state.outdated, reports)
         startup.remember(outdated=moves.outdated)
         wanted = {**redirects(members, moves.outdated, self._listed), **moves.found}
         for member_id, urls in wanted.items():
             if urls != self._network.redirects.get(member_id):
-                text = "dialing a member at its new address"
-                server.log.info(CALLER, text, member_id=hex_id(member_id), peer_urls=urls)
+                text = "dialing a member at the address in --initial-cluster, instead of its registered one"
+                server.log.warn(CALLER, text, member_id=hex_id(member_id), peer_urls=urls)
         self._network.redirect(wanted)
         if moves.update is not None and server.raft.term_begun and not self._updating:
             self._updating = True

@@ -68,6 +68,9 @@ class Report:
     moving: bool = False
     """Whether its own settings have new peer URLs, which the member list lacks."""
 
+    shuns: bool = False
+    """Whether it has stored that a majority has moved."""
+
 
 def encode(record: object) -> bytes:
     """Encode a report or a stored state as JSON."""

@@ -27,8 +27,9 @@ from quorate.auto_membership.decisions import (
 from quorate.auto_membership.report import COPY, DAMAGED, EMPTY, REMOVED, STARTING, Report, check_urls
 from quorate.auto_membership.state import State, load_state, save_state
 from quorate.base.promotion_mark import with_promotion_mark
+from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import LostEntriesError
+from quorate.errors import CorruptError, LostEntriesError
 from quorate.interfaces import DISK_FULL, Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id
@@ -36,6 +37,7 @@ from quorate.peer.exchange import Dialer
 from quorate.peer.versions import PEER_URLS, value_of
 from quorate.server.boot import damage
 from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.boot.dirs import MEMBERSHIP_STATE
 from quorate.server.boot.has_data import has_data
 from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.history import quarantine
@@ -94,23 +96,39 @@ class Startup(HttpHandler):
         self._logged = ("", self._began_ns)
         self._archive_due_ns = 0
         self._force_flag = options.force_new_cluster
-        self._own = Report(STARTING, config.name, sorted(options.peer_urls))
-        self._own.token = loop.random_bits(63) + 1
-        self.state = load_state(disk, config.data_dir)
+        self._token = loop.random_bits(63) + 1
+        self._fingerprint: list[object] = []  # of the files because of which the member waits
+        self.state = State()
         """Other classes only read this."""
 
+        self._begin()
+
+    def _begin(self) -> None:
+        config, options = self._config, self._options
+        self._own = Report(STARTING, config.name, sorted(options.peer_urls), token=self._token)
+        self._load_state()
         if self._files.is_moving(self.state.replacing):
             self._move_aside()
-        elif has_data(loop, disk, config):
+        elif has_data(self._loop, self._disk, config):
             self._begin_with_data()
         else:
             options.force_new_cluster = False
             if not self.state.is_decided:
                 self._begin_empty()
 
+    def _load_state(self) -> None:
+        try:
+            self.state = load_state(self._disk, self._config.data_dir)
+        except StartError as error:
+            if not has_data(self._loop, self._disk, self._config):
+                raise  # the file may be the last trace of a cluster
+            self._log.warn(CALLER, "ignoring a damaged file", error=str(error.__context__), file=MEMBERSHIP_STATE)
+            self.state = State(force_flag_seen=True)
+
     def _begin_with_data(self) -> None:
         config, (finding, reason) = self._config, self._quarantine.read()
         if finding == quarantine.COPY:
+            self._fingerprint = self._files.fingerprint()
             self._own.phase, self.reason = COPY, self._quarantine.copy_advice(reason)
         elif self.state.removed:
             self._begin_without_raft(REMOVED)
@@ -134,6 +152,7 @@ class Startup(HttpHandler):
         self._begin_without_raft(DAMAGED)
         self._options.force_new_cluster = False
         self.reason = self._diagnosis = diagnosis
+        self._fingerprint = self._files.fingerprint()
 
     def _begin_empty(self) -> None:
         own, listed = self._own, self._options.initial_cluster
@@ -208,7 +227,8 @@ class Startup(HttpHandler):
         own, old = cluster.member(components.member_id), self.state
         advertised = sorted(self._options.peer_urls)
         home = advertised if own is None or sorted(own.peer_urls) == advertised else old.peer_urls
-        state = State(0, cluster.cluster_id, peers, False, self._force_flag, peer_urls=home, outdated=old.outdated)
+        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag, peer_urls=home)
+        state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
         if old.member_id or (self._force_flag and not old.force_flag_seen):
             self._save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
         else:
@@ -279,10 +299,12 @@ class Startup(HttpHandler):
             return
         self._contacts.add([url for each in reports.values() for member in each.members for url in member.peer_urls])
         listed, phase = self._options.initial_cluster, self._own.phase
-        if phase == EMPTY:
+        if phase in (DAMAGED, COPY) and self._files.fingerprint() != self._fingerprint:
+            self._begin_again()
+        elif phase == EMPTY:
             self._carry_out(decide_empty(self._report(), listed, reports))
         elif phase == DAMAGED:
-            self._repair(decide_damaged(self._report(), bool(self.state.replacing), self._obstacle, reports))
+            self._repair(reports)
         elif phase == REMOVED and successor(self._report(), reports):
             self._begin_damaged(_REVERTED_TO_OLD_ID)
             self._wait(self.reason)
@@ -347,17 +369,26 @@ class Startup(HttpHandler):
         except OSError as error:
             return str(error)
 
-    def _repair(self, decision: Decision) -> None:
-        config, reason = self._config, f"{self._diagnosis}; {decision.reason}"
+    def _begin_again(self) -> None:
+        self._log.info(CALLER, "the member's files have changed; starting again")
+        try:
+            self._begin()
+        except (StartError, CorruptError, OSError) as error:
+            self._loop.fatal(error)
+        else:
+            (self._ask if self.must_wait() else self._then)()
+
+    def _repair(self, reports: Reports) -> None:
+        advice = damage.advice(self._config.data_dir, self._config.dedicated_wal_dir)
+        decision = decide_damaged(self._report(), bool(self.state.replacing), self._obstacle, reports, advice)
         self._own.joining = decision.action is Action.ASK
         if decision.action is Action.MOVE_ASIDE:
             self._move_aside()
             self._ask()
-        elif decision.action is Action.ASK:
+            return
+        if decision.action is Action.ASK:
             self._save(replace(self.state, cluster_id=decision.cluster_id, replacing=decision.member_id))
-            self._wait(reason)
-        else:
-            self._wait(f"{reason}; {damage.advice(config.data_dir, config.dedicated_wal_dir)}")
+        self._wait(f"{self._diagnosis}; {decision.reason}")
 
     def _move_aside(self) -> None:
         member_id = self.state.replacing

@@ -34,6 +34,9 @@ class State:
     peer_urls: list[str] = field(default_factory=list)
     """The URLs that this member advertised when its entry in the member list was last known to be right."""
 
+    initial_cluster: str = ""
+    """For each member, the latest entry of --initial-cluster that has matched the member list."""
+
     outdated: list[Member] = field(default_factory=list)
     """The entries of the member list whose URLs must not be dialed, because a majority has moved."""
 

@@ -20,9 +20,9 @@ def fit(_):
     return ""
 
 
-@pytest.mark.parametrize("own", [OWN, replace(OWN, member_id=0, cluster_id=0, history="")])
+@pytest.mark.parametrize("own", [OWN, replace(OWN, member_id=0, cluster_id=0, history=""), replace(OWN, name="z")])
 def test_damaged_member_asks_for_the_removal_of_the_id_at_its_name_and_url(own):
-    decision = decide_damaged(own, False, fit, {B: LEADER})
+    decision = decide_damaged(own, False, fit, {B: LEADER}, "")
     assert (decision.action, decision.cluster_id, decision.member_id) == (Action.ASK, 9, 1)
 
 
@@ -39,16 +39,16 @@ def test_damaged_member_asks_for_the_removal_of_the_id_at_its_name_and_url(own):
     ],
 )
 def test_damaged_member_waits(own, peer, reason):
-    decision = decide_damaged(own, False, fit, {B: peer})
+    decision = decide_damaged(own, False, fit, {B: peer}, "")
     assert decision.action is Action.WAIT
     assert reason in decision.reason
 
 
 def test_files_are_moved_only_when_the_members_own_cluster_has_removed_the_id():
     removed = replace(LEADER, members=MEMBERS[1:], caller_removed=True)
-    assert decide_damaged(OWN, True, fit, {B: LEADER}).action is Action.ASK
-    assert decide_damaged(OWN, True, fit, {B: replace(removed, cluster_id=8)}).action is Action.WAIT
-    assert decide_damaged(OWN, True, fit, {B: removed}).action is Action.MOVE_ASIDE
+    assert decide_damaged(OWN, True, fit, {B: LEADER}, "").action is Action.ASK
+    assert decide_damaged(OWN, True, fit, {B: replace(removed, cluster_id=8)}, "").action is Action.WAIT
+    assert decide_damaged(OWN, True, fit, {B: removed}, "").action is Action.MOVE_ASIDE
 
 
 def test_removed_member_has_a_successor_only_if_the_leader_lists_one_that_has_started():

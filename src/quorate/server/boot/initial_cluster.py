@@ -76,7 +76,7 @@ def warn_of_stale_peer_urls(cluster: Cluster, advertised: list[str], listed: dic
         "registered-peer-urls": own.peer_urls,
         "initial-advertise-peer-urls": advertised,
         "advice": f"Other members connect to the registered URLs. If this member has moved, run {commands}. "
-        "Without a quorum, start all members with --auto-membership and their new URLs in --initial-cluster, "
-        "or see `quorate recover --help`",
+        "With --auto-membership, and the new URLs in a quorum's --initial-cluster, members do that by themselves. "
+        "Without a quorum, use that setting, or see `quorate recover --help`",
     }
     log.warn("etcdserver/bootstrap.go", "the registered peer URLs differ from --initial-advertise-peer-urls", **fields)

@@ -28,6 +28,7 @@ class Volume:
     name: str
     lost: bool = False  # or damaged or reverted, so that its member may be removed
     diverged: bool = False  # its member has stopped serving after a comparison
+    evidence: bool = False  # it has a flipped value too, which only a person or a fault may remove
     member_id: int = 0  # 0 until a server has run on it
     cluster_id: int = 0
     restored: bool = False
@@ -78,7 +79,6 @@ class Ledger:
         self._auto = auto
         self._reach = reach
         self._entries: dict[int, dict[int, tuple[int, bytes]]] = {}  # committed terms and data, by cluster and index
-        self._evidence: list[Volume] = []  # the disks that have stopped serving with a flipped value
         self._first_keys: dict[bytes, bytes] = {}  # the history of each key
 
     def started(self, volume: Volume, server: Server) -> None:
@@ -119,8 +119,7 @@ class Ledger:
             self._reach("members that stopped serving" + ("" if flipped else " without a flipped value"))
         if volume.diverged and not self.flipped and not self.diverged:
             raise Violation(f"the healthy member {volume.name} stopped serving")
-        if volume.diverged and flipped:
-            self._evidence.append(volume)
+        volume.evidence = volume.diverged and flipped
 
     def _check_entries(self, volume: Volume, server: Server) -> None:
         log, known = server.node.raft.log, self._entries.setdefault(server.cluster_id, {})
@@ -160,5 +159,5 @@ class Ledger:
                 raise Violation(f"the data of {volume.name} was overwritten by another history")
             self._reach("overwrites by a fork of the same history")
         volume.keys = keys
-        if volume in self._evidence and volume.diverged and not has_flipped_value(server):
+        if volume.evidence and not has_flipped_value(server):
             raise Violation(f"the data of the diverged member {volume.name} was overwritten")

@@ -114,7 +114,7 @@ class Machine(Node):
         self.empty()
         files.install(self.disk, image)
         self.volume = self.site.volumes[self.name] = volume
-        volume.lost, volume.diverged, volume.keys = True, False, []
+        volume.lost, volume.diverged, volume.evidence, volume.keys = True, False, False, []
 
     def become_copy_of(self, other: Machine) -> None:
         """Replace the disk with a copy of another machine's."""

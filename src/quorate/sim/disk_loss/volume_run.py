@@ -86,6 +86,7 @@ class VolumeRun(LossRun):
         for machine in victims:
             self._rng.choice((machine.crash, machine.kill))()
             self._bad.add(machine.name)
+            machine.volume.evidence = False
         return [each for each in victims if each.has_files()]
 
     def _damage_db(self) -> None:
