@@ -280,7 +280,7 @@ class Startup(HttpHandler):
 
     def _report(self) -> Report:
         own, state = self._own, self.state
-        member_id = state.replacing or own.member_id if own.phase == DAMAGED else own.member_id or state.member_id
+        member_id = state.replacing or own.member_id or state.member_id
         return replace(own, member_id=member_id, cluster_id=own.cluster_id or state.cluster_id)
 
     # -- One round
