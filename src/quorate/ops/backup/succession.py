@@ -16,6 +16,7 @@ from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, 
 from quorate.ops.backup.records import Refusal
 
 SETTLED_US: Final = DAY_US  # of two histories that overlapped, one that went on this much longer is the current one
+_STOP_FIRST: Final = ". If the member is waiting, first stop it and move its directory `member` elsewhere"
 
 
 def latest(histories: Sequence[History]) -> History:
@@ -72,11 +73,11 @@ def certain_history(histories: Sequence[History], address: str) -> History:
     """Return what an empty member may restore without asking. Raises ArchiveError if a person must choose."""
     own = at_address(histories, address)
     last, usable = latest(own), [each for each in own if each.snapshots]
-    advice = "Choose one, and restore it with `quorate restore --history --data-dir`"
+    advice = f"Choose one, and restore it with `quorate restore --history --data-dir`{_STOP_FIRST}"
     if refusal := _rollback(last, address):
         raise ArchiveError(
             f"the archive's newest state may have been abandoned by a rollback: {refusal}. "
-            "Choose a point, and restore it with `quorate restore --data-dir`"
+            f"Choose a point, and restore it with `quorate restore --data-dir`{_STOP_FIRST}"
         )
     if usable and len(names := [each.name for each in contenders(usable)]) > 1:
         raise ArchiveError(f"the histories {', '.join(names)} were written at the same time. {advice}")

@@ -75,8 +75,8 @@ _ACKNOWLEDGE = Command(
     "backup.command:run_acknowledge",
     [switch("dry-run", "only show what would be acknowledged")],
     long="Record that you have dealt with the disagreements between the archive and the cluster, and with the "
-    "snapshots that are missing. Later ones are reported again. The command deletes nothing, but the retention policy "
-    "then applies to the archive's version of the disputed data too.",
+    "snapshots that are missing. Later ones are reported again. The command deletes nothing, but the archive's version "
+    "of the disputed data is no longer protected: restore what you need from it first.",
     example="quorate backup acknowledge /var/backups/etcd --dry-run",
 )
 _KEYGEN = Command(

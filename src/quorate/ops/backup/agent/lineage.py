@@ -130,7 +130,7 @@ def compare(position: Position, history: str, head: Head, witness: str) -> Fit:
     elif position.term < term or (index and position.index - index < max(position.revision - revision, 0)):
         sign = "the cluster's Raft log does not continue the archived one"
     elif head.witness and witness not in ("", head.witness):
-        sign = f"it has other changes at revision {head.revision} than the cluster"
+        sign = f"it has other changes at revision {head.revision} than the cluster (unless that revision is corrupt)"
     elif position.has_other_id(head.history_id):
         sign = f"it has the history ID {head.history_id}, and the cluster has {position.history_id}"
     else:

@@ -256,8 +256,8 @@ RUNBOOKS = {
               at the REVISION that `list` names, start a member on it, and compare its keys with the cluster's. Correct
               the keys that are wrong. If doctor also reports that the members differ, resolve that first.
               $ quorate restore URL --revision=REVISION --bump-revision=0 --data-dir=archived.etcd
-            - A disagreement and a lost snapshot stay reported until you acknowledge them. After that, the archive's
-              version of the disputed data expires like any other backup.
+            - A disagreement and a lost snapshot stay reported until you acknowledge them. After that, a restore of
+              REVISION can give the cluster's version, and the archive's version expires like any other backup.
               $ quorate backup acknowledge URL
             - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
             - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set

@@ -156,7 +156,9 @@ RESOLVE_DIVERGENCE = Procedure(
           certificate or `ETCDCTL_USER=root:PASSWORD`. A member may refuse a JWT that another member has issued. If
           one refuses root's password, repeat its commands with the previous password. An empty file means that a
           command has failed. If the loop hangs, a member has exited: start it again. An etcd member that logs
-          `range failed to find revision pair` has lost keys in a compaction, so do not choose it in step 4.
+          `range failed to find revision pair` has lost keys in a compaction, so do not choose it in step 4. A
+          diverged member that lags too far to catch up cannot list users and roles, but its snapshot has them. If it
+          refuses logins too, restart it.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
