@@ -166,12 +166,17 @@ VOLUMES: Final = (
     _fault(
         "not-compared-after-start", "A member that restarts with a flipped value is not compared.",
         _seeds(1, "flip"),
-        _STANDING, "_due_ns = 0\n        self._unheard", "_due_ns = 1 << 62\n        self._unheard",
+        _STANDING, "= 0\n        self._unheard_ticks = 0  #", "= 1 << 62\n        self._unheard_ticks = 0  #",
     ),
     _fault(
         "not-compared-daily", "Running members are never compared again.",
         _test("after_the_interval"),
         _STANDING, "(INTERVAL_NS if settled else RETRY_NS)", "(1 << 62)",
+    ),
+    _fault(
+        "dispute-forgotten", "A new leader does not learn of a difference that has outvoted nobody.",
+        _test("outvoted_nobody"),
+        _STANDING, "if self._disputed and not verdict.ticket:", "if False:",
     ),
     _fault(
         "standing-forgotten", "A diverged member serves again after a restart.",

@@ -165,6 +165,27 @@ def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
     eventually(run, lambda: emptied.activity() == "voting" and standing_of(emptied) == "")
 
 
+def test_new_leader_reports_a_difference_that_has_outvoted_nobody():
+    run, leader, follower = whole_cluster(2)
+    flip(run, follower)
+    eventually(run, lambda: ("data-differs", 0) in leader.server.autopilot.journal.warnings)
+    sleep(run, 2)
+    leader.loop.call(lambda: leader.server.transfers.move(follower.volume.member_id, lambda _: None))
+    eventually(run, lambda: ("data-differs", 0) in follower.server.autopilot.journal.warnings)
+
+
+def test_moved_member_whose_database_lists_no_members_yet_corrects_its_entry():
+    plan = LossPlan(1, 1)
+    plan.faults, plan.snapshot_count = [], 10_000
+    run = VolumeRun(plan)
+    run.run()
+    (machine,) = run.machines
+    machine.kill()
+    machine.disk.write(files.DATABASE, b"")
+    machine.url, run.initial[machine.name] = "http://new:2380", ["http://new:2380"]
+    eventually(run, lambda: machine.server and machine.server.cluster.member_list()[0].peer_urls == [machine.url])
+
+
 def test_damaged_member_is_not_replaced_while_the_other_voters_differ():
     run, _, flipped, victim = whole_cluster()
     flip(run, flipped)

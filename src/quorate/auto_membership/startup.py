@@ -224,10 +224,8 @@ class Startup(HttpHandler):
         # Until its own log lists it, a member may know no peer that could tell it of its removal.
         peers = [] if components.member_id in cluster.members else self.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
-        own, old = cluster.member(components.member_id), self.state
-        advertised = sorted(self._options.peer_urls)
-        home = advertised if own is None or sorted(own.peer_urls) == advertised else old.peer_urls
-        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag, peer_urls=home)
+        old = self.state
+        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag, peer_urls=old.peer_urls)
         state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
         if old.member_id or (self._force_flag and not old.force_flag_seen):
             self._save(state)  # otherwise a later start could reuse the ID, or force a new cluster again

@@ -45,6 +45,7 @@ class Standing:
         self._components = components
         self._file = Quarantine(components.disk, components.config.snap_dir)
         self._reason = ""
+        self._disputed = False  # by the latest verdict
         self._due_ns = 0
         self._unheard_ticks = 0  # while it could accept polls, since the last one that had a verdict
         if components.config.autopilot:
@@ -73,10 +74,13 @@ class Standing:
     def accept(self, verdict: Verdict) -> None:
         """Act on the verdict in a poll, if it is about the current data and has not been seen before."""
         self._unheard_ticks = 0
+        if self._disputed and not verdict.ticket:
+            self._due_ns = 0  # a new leader does not know of the difference
         if verdict.ticket != self.ticket or not self._components.config.autopilot:
             return
         self.ticket += 1
-        settled = verdict.agrees and not verdict.dispute
+        self._disputed = bool(verdict.dispute)
+        settled = verdict.agrees and not self._disputed
         self._due_ns = self._components.loop.monotonic_ns() + (INTERVAL_NS if settled else RETRY_NS)
         if verdict.outvoted:
             self._become(DIVERGED, f"its keys differ from those of a quorum ({verdict.outvoted}). {_RESOLVE}")
