@@ -160,6 +160,10 @@ VOLUMES: Final = (
         _MODEL, _COMPARISON, "if low.revision < high.revision and", "if False and",
     ),
     _fault(
+        "longer-fork-unnoticed", "A member that is ahead of its leader passes, because their common revisions agree.",
+        _MODEL, _COMPARISON, "if one.ahead != other.ahead:", "if False:",
+    ),
+    _fault(
         "outvoted-without-quorum", "A member stops serving because it differs from one other member.",
         _MODEL, _COMPARISON, "if len(evidence) >= quorum:", "if evidence:",
     ),

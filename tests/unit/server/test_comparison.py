@@ -43,7 +43,14 @@ def test_only_members_with_other_data_than_a_quorum_are_outvoted():
     assert found > 100
 
 
-@pytest.mark.parametrize(("odd", "evidence"), [(Sample(9, 6, (6, 0), 2), "hashes"), (Sample(9, 7, (6, 0), 1), "index")])
+@pytest.mark.parametrize(
+    ("odd", "evidence"),
+    [
+        (Sample(9, 6, (6, 0), 2), "hashes"),
+        (Sample(9, 7, (6, 0), 1), "index"),
+        (Sample(12, 8, (6, 0), 1, ahead=True), "not committed"),
+    ],
+)
 def test_difference_is_found_in_the_second_attempt(odd, evidence):
     samples = {1: odd, 2: Sample(9, 6, (6, 0), 1), 3: Sample(9, 6, (6, 0), 1)}
     comparison = Comparison()

@@ -32,13 +32,14 @@ _CALLER: Final = "server/autopilot/comparer.py"
 class _Attempt:
     """One request for a hash to each member."""
 
-    def __init__(self, started_ns: int, reports: dict[int, MemberReport], members: list[int]) -> None:
+    def __init__(self, started_ns: int, reports: dict[int, MemberReport], members: list[int], committed: int) -> None:
         self.started_ns = started_ns
         self.reports = {each: reports[each] for each in members if each in reports}
         self.waiting = set(members)
         self.samples = {each: Sample() for each in members}
         for member_id, report in self.reports.items():
-            self.samples[member_id] = Sample(report.applied_index if report.settled else 0, report.revision)
+            index = report.applied_index if report.settled else 0
+            self.samples[member_id] = Sample(index, report.revision, ahead=report.applied_index > committed)
 
 
 class Comparer:
@@ -88,7 +89,8 @@ class Comparer:
         elif self._components.member_id in healthy and self._is_due(healthy, learners):
             if self._running is None:
                 self._running, self._hashing_ns = Comparison(), 0
-            self._begin(_Attempt(self._components.loop.monotonic_ns(), current.reports, healthy))
+            committed = self._components.node.raft.log.committed
+            self._begin(_Attempt(self._components.loop.monotonic_ns(), current.reports, healthy, committed))
 
     def _is_due(self, healthy: list[int], learners: list[int]) -> bool:
         idle_ns = self._since(self._ended_ns)

@@ -2,6 +2,7 @@
 
     evidence about two members, in one attempt                              result
     ----------------------------------------------------------------------  ---------
+    only one has applied entries that the leader has not committed          different
     one has a lower revision, although its applied index is not lower       different
     their hashes cover the same revision and compact revision, and differ   different
     those hashes are the same                                               equal
@@ -32,10 +33,13 @@ class Sample:
     revision: int = 0
     covered: tuple[int, int] | None = None  # the revision and the compact revision of `hash`, if there is one
     hash: int = 0
+    ahead: bool = False  # of the leader's commit index, as after a revert of a quorum's volumes
 
 
 def _difference(one: Sample, other: Sample) -> str | None:
     """Return the evidence that two members differ, "" if they are equal, or None if that is unknown."""
+    if one.ahead != other.ahead:
+        return "one has applied Raft entries that the leader has not committed"
     for low, high in ((one, other), (other, one)):
         if low.revision < high.revision and low.applied_index >= high.applied_index > 0:
             return (
