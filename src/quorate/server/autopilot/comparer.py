@@ -1,7 +1,7 @@
 """The leader's side of comparing data: it has all members hash their keys, and sends each the verdict with a poll.
 
 Members ask for a comparison in their reports (`standing`), so a new leader repeats none. Hashing reads the whole
-database, so each comparison is followed by a pause that grows with its duration.
+database, so each comparison is followed by a pause that grows with the duration of the leader's hash.
 """
 
 from __future__ import annotations
@@ -48,12 +48,12 @@ class Comparer:
     def __init__(self, components: ServerComponents, journal: Journal) -> None:
         self._components = components
         self._journal = journal
-        self._hashing_ns = 0  # the time that the latest comparison has spent hashing
-        self._ended_ns = -REPEAT_MIN_NS  # when its latest attempt ended
         self.reset()
 
     def reset(self) -> None:
         """Forget all results, because the leader has changed."""
+        self._hashing_ns = 0  # that this member's hashes took in the latest comparison; another member may have hung
+        self._ended_ns = -REPEAT_MIN_NS  # when its latest attempt ended
         self.requested = False  # by `check_voters`
         self._repeating = False  # the previous comparison was requested too
         self._running: Comparison | None = None
@@ -135,9 +135,10 @@ class Comparer:
         if not answer.error and not 0 < rev < answer.compact_rev:
             sample = attempt.samples[answer.member_id]
             sample.covered, sample.hash = (rev or answer.rev, answer.compact_rev), answer.hash
+        if answer.member_id == self._components.member_id:
+            self._hashing_ns += self._since(attempt.started_ns)
         if attempt.waiting:
             return
-        self._hashing_ns += self._since(attempt.started_ns)
         self._attempt, self._ended_ns = None, self._components.loop.monotonic_ns()
         assert self._running is not None, "an attempt belongs to a comparison"
         if self._running.add(attempt.samples):

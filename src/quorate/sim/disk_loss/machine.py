@@ -31,6 +31,8 @@ from quorate.sim.node import ChargedDisk, Node
 from quorate.sim.wires import Port, answer_probe
 from quorate.wire.web import FunctionHandler, HttpHandler
 
+RAN_AS_ORIGINAL: Final = "copies that ran while their original was silent"
+
 _RESTART_NS: Final = 2 * SECOND
 
 
@@ -291,7 +293,7 @@ class Machine(Node):
         if site.calm and site.plan.one_volume:
             raise Violation(f"the copy {self.name} has connected to a peer, although its original answers")
         if not original.lost:
-            site.reach("copies that ran while their original was silent")
+            site.reach(RAN_AS_ORIGINAL)
         original.lost = site.ledger.may_fork = True
 
     def _observe_repair(self) -> None:

@@ -7,7 +7,8 @@ No operator helps, except by emptying a copy that stays out. The end of a run ha
     waiting     several volumes were bad, or the cluster was too small: members wait, and keep their files
 
 A reverted member votes as if it had never acknowledged what it has lost. So does a copy while its original is silent.
-From then on, lost writes and forked logs are counted instead of failing the run.
+From then on, lost writes and forked logs are counted instead of failing the run. Such a copy also makes its original
+count as reverted, so that a second volume is bad.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from quorate.base.units import SECOND
 from quorate.server.history.quarantine import DIVERGED
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import Volume, values_of
-from quorate.sim.disk_loss.machine import Machine
+from quorate.sim.disk_loss.machine import RAN_AS_ORIGINAL, Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.repair import describe_machine, is_whole
 from quorate.sim.disk_loss.run import LossRun
@@ -153,7 +154,7 @@ class VolumeRun(LossRun):
         for machine in movers:
             machine.kill()
         urls = [machine.url for machine in movers]
-        fresh = [f"http://{machine.name}-{self.clock.events}:2380" for machine in movers]
+        fresh = [f"http://{machine.name}-{self.injected['move']}:2380" for machine in movers]
         urls = self._rng.choice((fresh, urls[1:] + urls[:1], urls[1:] + fresh[:1]))
         for machine, url in zip(movers, urls, strict=True):
             machine.url, self.initial[machine.name] = url, [url]
@@ -220,7 +221,7 @@ class VolumeRun(LossRun):
         return listed and all(server.refusals.error is None for server in servers)
 
     def _must_repair(self) -> bool:
-        if self.ledger.diverged:
+        if self.ledger.diverged or self.reached[RAN_AS_ORIGINAL]:
             return False
         if set(self.injected) == {"move"}:
             return True
