@@ -22,6 +22,11 @@ def wait_for_exit(member):
     until(lambda: member.process.poll() is not None, 40, member.log_tail)
 
 
+def runs_backup_agent(member):
+    latest_start = Path(member.log_path).read_text().rpartition("starting an etcd server")[2]
+    return latest_start.rfind("started the backup agent") > latest_start.rfind("stopped the backup agent")
+
+
 def test_damaged_member_keeps_its_files_rejoins_and_runs_as_upstream():
     with automatic() as members:
         victim = members.members[0]
@@ -100,7 +105,8 @@ def test_diverged_member_serves_only_what_resolves_the_difference(tmp_path):
         database = Path(victim.data_dir, "member/snap/db")
         database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
         wait_for_reason(victim.start(wait=False), "its keys differ from those of a quorum")
-        until(lambda: "stopped the backup agent" in victim.log_tail(20_000), 40, victim.log_tail)
+        until(lambda: not runs_backup_agent(victim), 40, victim.log_tail)
+        assert runs_backup_agent(healthy)
         for method, request in ("KV/Range", RangeRequest(key=b"data")), ("KV/Put", PutRequest(key=b"data")):
             with Client(victim.endpoint) as client, pytest.raises(grpc.RpcError, match="Resolve diverged data"):
                 client.call(method, request)
