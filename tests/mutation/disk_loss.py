@@ -89,7 +89,7 @@ DISK_LOSS: Final = (
     Fault(
         "joiner-not-confirmed",
         "The leader acts on a request without asking the peer URL whether the joiner is still there.",
-        _seeds(2, "stale-request"),
+        Suite("tests/unit/auto_membership/test_repair_decisions.py -k keeps_a_damaged_member"),
         (Edit(_DECISIONS, "if problem := _not_confirmed(joiner, old, reports):", "if False:"),),
     ),
     Fault(
