@@ -224,11 +224,9 @@ def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], rep
         return Decision(Action.MOVE_ASIDE, member_id=own.member_id)
     leader = next((report for report in peers.values() if report.leading and report.token), None)
     if leader is None:
-        strangers = not peers and any(report.phase == RUNNING for report in reports.values())
+        mismatch = not peers and any(report.phase == RUNNING for report in reports.values())
         silence = f"no leader that can replace it responds (it has asked {', '.join(reports) or 'no peer'})"
-        return Decision(
-            Action.WAIT, f"{'its peers run another cluster or history' if strangers else silence}; {advice}"
-        )
+        return Decision(Action.WAIT, f"{'its peers run another cluster or history' if mismatch else silence}; {advice}")
     listed = _entry_of(own, leader)
     if listed is None:
         return Decision(Action.WAIT, f"the cluster lists no member with its name and peer URL; {_START_EMPTY}")

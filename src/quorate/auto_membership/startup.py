@@ -205,7 +205,7 @@ class Startup(HttpHandler):
         return damage.is_damage(error)
 
     def failed(self, error: BaseException) -> None:
-        """Record a running member's fatal error, if it proves a revert. A start could not find that by itself."""
+        """Record a running member's fatal error, if it proves a revert. The next start could not detect that."""
         if isinstance(error, LostEntriesError) and self._quarantine.read()[0] != quarantine.DIVERGED:
             self._quarantine.write(quarantine.REVERTED, error.text)
 

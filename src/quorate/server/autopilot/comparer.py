@@ -111,7 +111,7 @@ class Comparer:
             self._hashed(attempt, 0, PeerHash(components.member_id, "nothing to compare"))
             return
         # A member that has compacted at a revision keeps that revision's hash, with the earlier compact revision. Only
-        # the request for the current revision, 0, is always computed anew.
+        # the request for the current revision, 0, bypasses those stored hashes.
         compacted = max(each.compact_revision for each in attempt.reports.values())
         rev = min((each.revision for each in attempt.reports.values() if each.revision >= compacted), default=0)
         rev = rev if rev > compacted else 0
