@@ -221,7 +221,7 @@ def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], rep
     """
     peers = _same_cluster(own, reports)
     if asked and any(report.caller_removed for report in peers.values()):
-        return Decision(Action.MOVE_ASIDE, member_id=own.member_id)
+        return Decision(Action.MOVE_ASIDE)
     leader = next((report for report in peers.values() if report.leading and report.token), None)
     if leader is None:
         mismatch = not peers and any(report.phase == RUNNING for report in reports.values())

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, NullLog
-from quorate.membership.member import compute_cluster_id, parse_hex_id
+from quorate.membership.member import compute_cluster_id
 from quorate.membership.v2store import Membership, encode_v2store
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import BackupError, Paths, reading
@@ -23,7 +23,7 @@ from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState, Snapsh
 from quorate.server.boot.old_db import has_padding, highest_snap_index, mismatch
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import read_metadata
-from quorate.server.history.id_file import IdFile
+from quorate.server.history.id_file import read_owner
 from quorate.storage import snapfile
 from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
@@ -92,11 +92,9 @@ def identify(disk: Disk, paths: Paths, scan: WalScan, found: Salvage, peer_urls:
     """Return the member ID and the cluster ID, which a database does not record. Raises BackupError."""
     with suppress(CorruptError):
         return read_metadata(scan.metadata, paths.wal)
-    with suppress(OSError, ValueError):
-        words = disk.read(f"{paths.snap}/{snapfile.HISTORY_FILE}").decode().split()
-        cluster_id, member_id = map(parse_hex_id, words[:2])
-        if IdFile(disk, paths.snap, cluster_id, member_id).read():
-            return member_id, cluster_id
+    cluster_id, member_id, history = read_owner(disk, paths.snap)
+    if history:
+        return member_id, cluster_id
     membership = found.stored.membership
     members = list(membership.members.values())
     own = members if len(members) == 1 else [each for each in members if set(each.peer_urls) & set(peer_urls)]

@@ -27,8 +27,6 @@ from quorate.storage.wal_reader import RecordReader, WalContents, list_segments,
 from quorate.storage.wal_record import METADATA, WalSnapshot
 from quorate.storage.wal_scan import WalScan
 
-"""The file in `snap` in which a member records that it must stay out of its cluster."""
-
 
 @dataclass(frozen=True)
 class Damage:
