@@ -86,26 +86,33 @@ class Names:
         records: list[Any] = answer.rrset.processing_order() if answer.rrset is not None else []
         return [Service(str(each.target), each.port, each.priority, each.weight) for each in records]
 
-    def address(self, host: str) -> str:
-        """Return one address of a host, preferring IPv4. Raises LookupFailedError."""
+    def addresses(self, host: str) -> list[str]:
+        """Return the addresses of a host, IPv4 first. Raises LookupFailedError if it has none."""
         if (literal := parse_address(host)) is not None:
-            return str(literal)
+            return [str(literal)]
         if self.nameserver and host.rstrip(".") != "localhost":
-            try:
-                return str(self._query(host, "A")[0])
-            except LookupFailedError:
-                return str(self._query(host, "AAAA")[0])
+            return self._query_addresses(host)
         try:
             found = socket.getaddrinfo(host.rstrip("."), None, type=socket.SOCK_STREAM)
         except OSError as error:
             raise lookup_failed(host, error) from None
         found.sort(key=lambda each: each[0] != socket.AF_INET)
-        return str(found[0][4][0])
+        return list(dict.fromkeys(str(each[4][0]) for each in found))
+
+    def _query_addresses(self, host: str) -> list[str]:
+        found: list[str] = []
+        for kind in ("A", "AAAA"):
+            try:
+                found += [str(each) for each in self._query(host, kind)]
+            except LookupFailedError:
+                if kind == "AAAA" and not found:
+                    raise
+        return found
 
     def tcp_address(self, host_port: str) -> str:
-        """Return "address:port" for "host:port". Raises LookupFailedError."""
+        """Return "address:port" for "host:port", with the host's first address. Raises LookupFailedError."""
         host, _, port = host_port.rpartition(":")
-        return join_host_port(self.address(host.strip("[]")), port)
+        return join_host_port(self.addresses(host.strip("[]"))[0], port)
 
     def reverse(self, address: str) -> list[str]:
         """Return every name of an IP address: those in the hosts file, else its PTR records.

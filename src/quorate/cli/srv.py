@@ -8,6 +8,7 @@ Source: etcd's server/etcdmain/util.go, client/pkg/transport/tls.go.
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -70,11 +71,16 @@ def _validate(found: Found, domain: str, ca_file: str) -> str:
         return f'"{found.url}" is insecure'
     try:
         context = TlsOptions(ca_file).context()
-        address = (Names().address(found.service.target), found.service.port)
-        with (
-            socket.create_connection(address, _DIAL_S) as plain,
-            context.wrap_socket(plain, server_hostname=domain),
-        ):
+        addresses = Names().addresses(found.service.target)
+        with _dial(addresses, found.service.port) as plain, context.wrap_socket(plain, server_hostname=domain):
             return ""
     except (OSError, LookupFailedError) as error:
         return str(error)
+
+
+def _dial(addresses: list[str], port: int) -> socket.socket:
+    """Connect to the first address that accepts. Raises OSError."""
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return socket.create_connection((address, port), _DIAL_S / len(addresses))
+    return socket.create_connection((addresses[-1], port), _DIAL_S)

@@ -181,7 +181,8 @@ class Channel:
                     self.picker.advance()
                     each.http.retire()
 
-    async def _connect(self, target: Target) -> Link:
+    async def connect(self, target: Target) -> Link:
+        """Open a separate connection to an endpoint. Raises OSError."""
         try:
             async with asyncio.timeout(self._connect_timeout_s):
                 link = await connect(target, self._tls, self._limits)
@@ -237,7 +238,7 @@ class Channel:
             self.picker.advance()
         attempt = 0
         while self._waiters:
-            link, failures = await race([partial(self._connect, target) for target in self.picker.in_order()])
+            link, failures = await race([partial(self.connect, each) for each in self.picker.in_order()], Link.abort)
             if link is not None:
                 self._dial_error = None
                 if self._link is not None:
@@ -332,7 +333,7 @@ class Channel:
         attempt = 0
         while True:
             try:
-                return await self._connect(target)
+                return await self.connect(target)
             except OSError as error:
                 self._dial_error = error
                 await _pause(attempt)

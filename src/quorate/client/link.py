@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final, TypeVar, cast
 
 from quorate.client.errors import GreetingError, Unprocessed
 from quorate.client.policy import GRACE_S, STAGGER_S, Silence
@@ -23,6 +23,8 @@ from quorate.wire import grpc
 from quorate.wire.client import ClientCall, ClientConnection
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.headers import Field
+
+Connection = TypeVar("Connection")
 
 TICK_S: Final = 1.0
 QUEUE_HIGH: Final = 64  # unread messages of a stream before flow control stops the server
@@ -155,7 +157,7 @@ async def connect(target: Target, tls: TlsOptions | None, limits: Limits) -> Lin
     if target.path or target.proxy() is not None:  # a proxy resolves the name itself
         return await _connect_to(target, tls, limits, "")
     addresses = await _addresses(target)
-    link, failures = await race([partial(_connect_to, target, tls, limits, address) for address in addresses])
+    link, failures = await race([partial(_connect_to, target, tls, limits, each) for each in addresses], Link.abort)
     if link is None:
         raise failures[0]
     return link
@@ -212,15 +214,23 @@ async def _connect_to(target: Target, tls: TlsOptions | None, limits: Limits, ad
     return link
 
 
-async def race(attempts: Sequence[Callable[[], Coroutine[Any, Any, Link]]]) -> tuple[Link | None, list[OSError]]:
+async def race(
+    attempts: Sequence[Callable[[], Coroutine[Any, Any, Connection]]], close: Callable[[Connection], None]
+) -> tuple[Connection | None, list[OSError]]:
     """Return the first connection that succeeds, and the errors of the attempts that failed before it.
 
-    Each attempt starts when the previous one has failed, or has been silent for STAGGER_S.
+    Each attempt starts when the previous one has failed, or has been silent for STAGGER_S. Surplus connections are
+    passed to `close`.
     """
+
+    def close_surplus(attempt: asyncio.Task[Connection]) -> None:
+        if not attempt.cancelled() and attempt.exception() is None:
+            close(attempt.result())
+
     left = list(reversed(attempts))
-    running: set[asyncio.Task[Link]] = set()
+    running: set[asyncio.Task[Connection]] = set()
     failures: list[OSError] = []
-    winner: Link | None = None
+    winner: Connection | None = None
     try:
         while winner is None and (left or running):
             if left:
@@ -241,19 +251,14 @@ async def race(attempts: Sequence[Callable[[], Coroutine[Any, Any, Link]]]) -> t
     finally:
         for task in running:
             task.cancel()
-            task.add_done_callback(_abort_late)
+            task.add_done_callback(close_surplus)
         try:
             await asyncio.gather(*running, return_exceptions=True)
         except asyncio.CancelledError:
             if winner is not None:
-                winner.abort()
+                close(winner)
             raise
     return winner, failures
-
-
-def _abort_late(attempt: asyncio.Task[Link]) -> None:
-    if not attempt.cancelled() and attempt.exception() is None:
-        attempt.result().abort()
 
 
 class Stream:
@@ -270,7 +275,7 @@ class Stream:
         self.ended = False
         self.error: RpcError | None = None
         self.headers = headers
-        self._link = link
+        self.link = link
         self._long_lived = long_lived
         link.lasting += long_lived
         self._messages: deque[bytes] = deque()
@@ -291,7 +296,13 @@ class Stream:
         """Whether `next` would return without waiting."""
         return bool(self._messages)
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether a message is still waiting for the server's flow-control window or for the socket."""
+        return self._call.queued_bytes() > 0
+
     def send(self, message: bytes) -> None:
+        """Queue a message, unless the stream has ended."""
         self._call.send(message)
 
     def send_last(self, message: bytes) -> None:
@@ -326,7 +337,7 @@ class Stream:
         self._waiting -= len(message)
         if self._call.window_withheld and len(self._messages) < QUEUE_HIGH // 2 and self._waiting < QUEUE_BYTES:
             self._call.window_withheld = False
-            self._link.http.grant(self._call)
+            self.link.http.grant(self._call)
         return message
 
     def _message(self, message: bytes) -> None:
@@ -339,7 +350,7 @@ class Stream:
     def _end(self, error: RpcError | None, _: list[Field]) -> None:
         self.ended = True
         self.error = error
-        self._link.lasting -= self._long_lived
+        self.link.lasting -= self._long_lived
         if self._sent is not None:
             self._sent.set()
         self._wake()

@@ -1,9 +1,10 @@
 """The TCP proxy of `etcd gateway`. It relays each connection, byte for byte, to one of the endpoints.
 
 Endpoints are used round-robin. Among SRV records, the proxy picks by weight within the best active priority. An
-unreachable endpoint is deactivated and probed every `retry_s`, but a local resource shortage does not count against it.
-If no endpoint accepts, the client's connection is closed. When either side stops sending, both are closed. Source:
-etcd's server/proxy/tcpproxy/userspace.go.
+endpoint that is unreachable on all its addresses is deactivated and probed every `retry_s`, but a local resource
+shortage does not count against it. While no endpoint is active, each new connection tries the inactive ones. If none
+accepts, the client's connection is closed. When either side stops sending, both are closed. Source: etcd's
+server/proxy/tcpproxy/userspace.go.
 """
 
 from __future__ import annotations
@@ -14,16 +15,19 @@ import os
 import random
 import socket
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, cast
 
 from quorate.base.dns import LookupFailedError, Names, dial_error, join_host_port
 from quorate.base.gotext import format_duration
+from quorate.client.link import race
 from quorate.errors import reason_of
 from quorate.interfaces import Log
 from quorate.runtime.bind import enable_tcp_keepalive, listen_at
 
 _CALLER: Final = "tcpproxy/userspace.go"
 _RARE: Final = 100  # if some records have a weight, those without get one connection in this many
+DIAL_S: Final = 5.0  # for the addresses of one endpoint
 HIGH_BYTES: Final = 256 << 10
 SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
@@ -53,10 +57,6 @@ class _Side(asyncio.Protocol):
         plain = transport.get_extra_info("socket")
         if plain is not None:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-
-    def join(self, other: _Side) -> None:
-        self.other = other
-        other.other = self
 
     def data_received(self, data: bytes) -> None:
         if self.other is not None and self.other.transport is not None:
@@ -89,6 +89,20 @@ class _Accepted(_Side):
         super().connection_made(transport)
         cast(asyncio.Transport, transport).pause_reading()  # until the upstream connection exists
         self.proxy.spawn(self)
+
+
+class _Dialed(_Side):
+    def __init__(self, accepted: _Accepted) -> None:
+        super().__init__()
+        self.other = accepted
+        accepted.other = self
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self.other is not None and self.other.transport is not None:
+            self.other.transport.resume_reading()
+        else:  # the client has left
+            transport.close()
 
 
 class TcpProxy:
@@ -134,31 +148,27 @@ class TcpProxy:
         task.add_done_callback(self._tasks.discard)
 
     async def _connect(self, side: _Accepted) -> None:
-        loop = asyncio.get_running_loop()
+        sock = await self._dial_any()
+        if sock is not None:
+            self._short = False
+            enable_tcp_keepalive(sock)
+            await asyncio.get_running_loop().create_connection(partial(_Dialed, side), sock=sock)
+        elif side.transport is not None:
+            side.transport.close()
+
+    async def _dial_any(self) -> socket.socket | None:
+        """Connect to the next active endpoint, or else to any inactive one. Return None if none accepts."""
+        inactive = [each for each in self.remotes if not each.active]
         while (remote := self.pick()) is not None:
-            out = _Side()
             try:
-                address = await loop.run_in_executor(None, lookup_host, remote.host)
-                transport, _ = await loop.create_connection(lambda out=out: out, address[0], remote.port)  # type: ignore[misc]
-                enable_tcp_keepalive(transport.get_extra_info("socket"))
+                return await dial(remote)
             except OSError as error:
                 if self._is_shortage(error):
-                    break
+                    return None
                 remote.active = False
-                fields = {"address": remote.address, "interval": self._interval()}
-                self.log.warn(_CALLER, "deactivated endpoint", **fields, error=dial_error(remote.address, error))
-                continue
-            self._short = False
-            if side.transport is None:
-                out.connection_lost(None)
-                if out.transport is not None:
-                    out.transport.close()
-                return
-            side.join(out)
-            side.transport.resume_reading()
-            return
-        if side.transport is not None:
-            side.transport.close()
+                self._log_failure("deactivated endpoint", remote, error)
+        sock, _ = await race([partial(self._activate, each) for each in inactive], socket.socket.close)
+        return sock
 
     def pick(self) -> Remote | None:
         """Return the endpoint for the next connection, None when none is active."""
@@ -181,29 +191,53 @@ class TcpProxy:
         while True:
             await asyncio.sleep(self.retry_s)
             for remote in [each for each in self.remotes if not each.active]:
-                await self._reactivate(remote)
+                try:
+                    (await self._activate(remote)).close()
+                except OSError as error:
+                    self._log_failure("failed to activate endpoint (stay inactive for another interval)", remote, error)
 
-    async def _reactivate(self, remote: Remote) -> None:
-        try:
-            address = await asyncio.get_running_loop().run_in_executor(None, lookup_host, remote.host)
-            _, writer = await asyncio.open_connection(address[0], remote.port)
-        except OSError as error:
-            text = "failed to activate endpoint (stay inactive for another interval)"
-            fields = {"address": remote.address, "interval": self._interval()}
-            self.log.warn(_CALLER, text, **fields, error=dial_error(remote.address, error))
-            return
-        writer.close()
-        remote.active = True
-        self.log.info(_CALLER, "activated", address=remote.address)
+    async def _activate(self, remote: Remote) -> socket.socket:
+        """Connect to an inactive endpoint, and activate it. Raises OSError."""
+        sock = await dial(remote)
+        if not remote.active:
+            remote.active = True
+            self.log.info(_CALLER, "activated", address=remote.address)
+        return sock
 
-    def _interval(self) -> str:
-        return format_duration(round(self.retry_s * 1e9))
+    def _log_failure(self, text: str, remote: Remote, error: OSError) -> None:
+        interval = format_duration(round(self.retry_s * 1e9))
+        self.log.warn(_CALLER, text, address=remote.address, interval=interval, error=dial_error(remote.address, error))
+
+
+async def dial(remote: Remote) -> socket.socket:
+    """Connect to any address of an endpoint. Raises OSError."""
+    addresses = await asyncio.get_running_loop().run_in_executor(None, lookup_host, remote.host)
+    try:
+        async with asyncio.timeout(DIAL_S):
+            attempts = [partial(_dial_address, each, remote.port) for each in addresses]
+            sock, failures = await race(attempts, socket.socket.close)
+    except TimeoutError:
+        raise OSError("i/o timeout") from None
+    if sock is None:
+        raise failures[0]
+    return sock
+
+
+async def _dial_address(address: str, port: int) -> socket.socket:
+    sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+    try:
+        sock.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(sock, (address, port))
+    except BaseException:
+        sock.close()
+        raise
+    return sock
 
 
 def lookup_host(host: str) -> list[str]:
-    """Return addresses of a host. Raises OSError."""
+    """Return the addresses of a host. Raises OSError."""
     try:
-        return [Names().address(host or "localhost")]
+        return Names().addresses(host or "localhost")
     except LookupFailedError as error:
         os.close(os.dup(0))  # raises EMFILE if that was the cause, which the resolver does not report
         raise OSError(str(error)) from None

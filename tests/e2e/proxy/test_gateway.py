@@ -11,10 +11,9 @@ import resource
 import signal
 import socket
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -152,6 +151,24 @@ def test_gateway_closes_connection_when_all_endpoints_are_down() -> None:
             proxy.wait_log("connection refused")
 
 
+def test_gateway_tries_inactive_endpoints_when_none_is_active() -> None:
+    dead, port = free_port(), free_port()
+    with Proxy("quorate", "gateway", f"--endpoints=127.0.0.1:{dead},127.0.0.1:{port}", "--retry-delay=1h") as proxy:
+        assert backend_name(proxy) == ""
+        with closing(Backend("back", port)):
+            assert [backend_name(proxy) for _ in range(2)] == ["back", "back"]
+        assert [event["msg"] for event in events(proxy)][-1] == "activated"
+
+
+def test_gateway_tries_every_address_of_a_name() -> None:
+    """The backend listens on 127.0.0.1 alone. The resolver returns the addresses in a random order."""
+    records = {("h.a.test", "A"): ["127.0.0.2", "127.0.0.1", "127.0.0.3"]}
+    with backends("a") as (a,), dns_server(records) as server:
+        endpoints = f"--endpoints=h.a.test:{a.port}"
+        with Proxy("quorate", "gateway", endpoints, QUORATE_NAMESERVER=server.address) as proxy:
+            assert [backend_name(proxy) for _ in range(10)] == ["a"] * 10
+
+
 def test_gateway_forwards_10_mb_in_both_directions() -> None:
     data = bytes(range(256)) * 40_000
     with (
@@ -175,9 +192,6 @@ def test_client_disconnect_closes_socket_to_unresponsive_member() -> None:
             until(lambda: len(os.listdir(opened)) == before)
         finally:
             proxy.close()
-
-
-Dial = Callable[..., Coroutine[Any, Any, tuple[asyncio.BaseTransport, asyncio.BaseProtocol]]]
 
 
 @asynccontextmanager
@@ -204,15 +218,14 @@ def test_gateway_enables_tcp_keepalive_on_both_sides(monkeypatch: pytest.MonkeyP
 
     async def run(port: int) -> None:
         loop = asyncio.get_running_loop()
-        dial: Dial = loop.create_connection
+        dial = loop.sock_connect
         dialled: dict[int, socket.socket] = {}  # outgoing sockets by destination port
 
-        async def dial_noted(*args: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-            pair = await dial(*args)
-            dialled[args[2]] = pair[0].get_extra_info("socket")
-            return pair
+        async def dial_noted(sock: socket.socket, address: tuple[str, int]) -> None:
+            dialled[address[1]] = sock
+            await dial(sock, address)
 
-        monkeypatch.setattr(loop, "create_connection", dial_noted)
+        monkeypatch.setattr(loop, "sock_connect", dial_noted)
         async with in_process_gateway(port) as listener:
             assert await first_line(listener) == b"echo\n"
             assert has_keepalive(listener)  # accepted sockets inherit the option from the listener
@@ -227,15 +240,15 @@ def test_running_out_of_file_descriptors_does_not_mark_endpoint_down(monkeypatch
 
     async def run(port: int) -> None:
         loop = asyncio.get_running_loop()
-        dial: Dial = loop.create_connection
+        dial = loop.sock_connect
         shortages = [OSError(errno.EMFILE, "")]
 
-        async def dial_when_possible(*args: Any) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-            if args[2] == port and shortages:
+        async def dial_when_possible(sock: socket.socket, address: tuple[str, int]) -> None:
+            if address[1] == port and shortages:
                 raise shortages.pop()
-            return await dial(*args)
+            await dial(sock, address)
 
-        monkeypatch.setattr(loop, "create_connection", dial_when_possible)
+        monkeypatch.setattr(loop, "sock_connect", dial_when_possible)
         async with in_process_gateway(port) as listener:
             assert [await first_line(listener) for _ in range(2)] == [b"", b"a\n"]
 

@@ -56,7 +56,7 @@ def test_host_names_resolve_to_ipv4_and_ipv6_addresses() -> None:
         assert names.tcp_address("[::1]:1") == "[::1]:1"
         assert server.asked[0] == A
         with pytest.raises(LookupFailedError):
-            names.address("other.test")
+            names.addresses("other.test")
     assert Names("").tcp_address("localhost:7") == "127.0.0.1:7"
 
 
