@@ -1,34 +1,42 @@
 """Coalesces watches: one upstream watch serves many client watches of the same range.
 
-A client watch joins an upstream watch that will soon reach its start revision, or starts a new one. An upstream watch
-with few clients is merged into another that is not ahead of it. Each client gets only the events that it wants and has
-not seen. A broken upstream stream resumes where it broke.
+Each client watch starts as an upstream watch of its own, with the client's credentials, so a member decides whether to
+accept it. It is then merged into another that is not ahead of it. Watches that require a leader are merged only with
+each other, because a member ends them when it has none.
 
-An upstream watch waits for a slow client only if that is its sole client. Otherwise the slow client moves to an
-upstream watch of its own. A response can be huge, for example after all keys were deleted, so it is processed in chunks
-that yield to the event loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
+    event                          what happens to the client watches
+    -----------------------------  ----------------------------------------------------------------------------------
+    the upstream stream breaks     They resume where they were, each with its own credentials, and are merged again.
+    the member refuses to resume   Their streams end with Unavailable, and the clients resume with new tokens.
+    the revision is compacted      Those that need it are canceled as compacted. The others resume.
+    `Upstream.keep_stream` ends    Their streams end with that error, such as "no leader".
+    a client is slow               It moves to an upstream watch of its own, which waits for it.
+
+A response can be huge, for example after all keys were deleted, so it is processed in chunks that yield to the event
+loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import Final
 
+from quorate import errors
 from quorate.base.protowire import FieldScanner
 from quorate.client import methods
-from quorate.client.channel import REQUIRE_LEADER
 from quorate.client.link import Stream
 from quorate.client.policy import can_resume_watch
-from quorate.proto.kv_pb2 import Event
+from quorate.client.target import Target
+from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
 from quorate.proxy.namespace import Namespace
-from quorate.proxy.upstream import Reader, Upstream
-from quorate.wire.headers import Field
+from quorate.proxy.partitions import Partitions
+from quorate.proxy.receiver import NO_ID, Receiver, Update
+from quorate.proxy.upstream import Reader, Upstream, requires_leader
 
 WATCH: Final = methods.WATCH.path
-MERGED_MAX: Final = 5
-"""An upstream watch with this many clients is not merged into another."""
+PROGRESS_REQUEST: Final = WatchRequest(progress_request=WatchProgressRequest()).SerializeToString()
 
 PART_BYTES: Final = 64 << 10
 """The chunk size for processing a large response."""
@@ -41,196 +49,186 @@ SEND_BYTES: Final = 10 << 10  # the fixed cost of one message, expressed in byte
 STALLED_S: Final = 2.0
 """A client that stays backpressured for this long loses its upstream watch until it reads again."""
 
-Span = tuple[bytes, bytes]
+QUIET_S: Final = 1.0
+"""A watch that may be replaying history is taken to be done after this long without events. It then requests progress,
+so that it can be merged. Until then progress reports are not trusted: etcd before 3.5.8 sends them ahead of events.
+"""
 
+PROGRESS_S: Final = 1.0  # how long a watch waits for a progress report before it leaves a partitioned member
 
-class Update:
-    """One upstream watch response. Its events are encoded once for all clients with the same filters."""
-
-    def __init__(self, response: WatchResponse, parts: Sequence[WatchResponse] = ()) -> None:
-        self.response = response  # everything except the events, which are in `parts`
-        self.next_revision = parts[-1].events[-1].kv.mod_revision + 1 if parts else 0
-        self.is_progress = not (response.created or response.canceled or parts)
-        self._parts = parts
-        self._encoded: dict[tuple[int, frozenset[int], bool], bytes] = {}
-
-    async def events(self, since: int, unwanted: frozenset[int], prev_kv: bool) -> bytes:
-        """Return the encoded events from revision `since` on, without those of `unwanted` types."""
-        if since >= self.next_revision:
-            return b""
-        wanted = (max(since, self._parts[0].events[0].kv.mod_revision), unwanted, prev_kv)
-        encoded = self._encoded.get(wanted)
-        if encoded is None:
-            encoded_parts: list[bytes] = []
-            for part in self._parts:
-                if encoded_parts:
-                    await asyncio.sleep(0)
-                mine = WatchResponse(
-                    events=[each for each in part.events if each.kv.mod_revision >= since and each.type not in unwanted]
-                )
-                if not prev_kv:
-                    for event in mine.events:
-                        event.ClearField("prev_kv")
-                encoded_parts.append(mine.SerializeToString())
-            encoded = self._encoded[wanted] = b"".join(encoded_parts)
-        return encoded
-
-
-class Receiver:
-    """A client's watch."""
-
-    def __init__(
-        self, client: Reader, span: Span, watch_id: int, request: WatchCreateRequest, fields: list[Field]
-    ) -> None:
-        self.client = client
-        self.span = span
-        self.id = watch_id
-        self.next_revision = request.start_revision
-        self.fields = fields
-        self.header = ResponseHeader()  # the last one that was sent
-        self.broadcast: Broadcast  # set by WatchHub.add
-        self._created = False
-        self._progress = request.progress_notify
-        self._prev_kv = request.prev_kv
-        self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
-
-    async def wanted(self, update: Update) -> bytes:
-        """Return the encoded events that this client should get."""
-        return await update.events(self.next_revision, self._unwanted, self._prev_kv)
-
-    def send(self, update: Update, events: bytes = b"") -> None:
-        """Send an update to the client, with the events that `wanted` selected."""
-        response = update.response
-        created = response.created and not self._created
-        if self.next_revision == 0:
-            self.next_revision = response.header.revision + 1
-        self.next_revision = max(self.next_revision, update.next_revision)
-        if not (created or response.canceled or events or (self._progress and update.is_progress)):
-            return
-        self._created = True
-        self.header.CopyFrom(response.header)
-        head = WatchResponse(
-            header=response.header,
-            watch_id=self.id,
-            created=created,
-            canceled=response.canceled,
-            compact_revision=response.compact_revision,
-            cancel_reason=response.cancel_reason,
-        )
-        self.client.call.send(head.SerializeToString() + events)
-
-
-_EVENT_OF: Final = {WatchCreateRequest.NOPUT: Event.PUT, WatchCreateRequest.NODELETE: Event.DELETE}
+Kind = tuple[bytes, bytes, bool]
+"""The key, the range end, and whether a leader is required. Only watches of one kind are merged."""
 
 
 class Broadcast:
-    """An upstream watch and the client watches that it serves."""
+    """An upstream watch and the client watches that it serves. It opens its stream with the first one's credentials."""
 
-    def __init__(self, hub: WatchHub, receiver: Receiver) -> None:
-        self.next_revision = receiver.next_revision  # also where a broken stream resumes
-        self.receivers: dict[Receiver, None] = {receiver: None}
-        self.responses = 0
-        self.over = False
+    def __init__(self, hub: WatchHub, receivers: list[Receiver]) -> None:
+        first = receivers[0]
+        self.kind: Kind = (first.request.key, first.request.range_end, requires_leader(first.fields))
+        self.next_revision = min(each.next_revision for each in receivers)  # also where a broken stream resumes
+        self.receivers: dict[Receiver, None] = {}
         self._hub = hub
-        self._span = receiver.span
-        # Require a leader, so that a partitioned member closes the stream and the watch fails over.
-        self._fields = [*[field for field in receiver.fields if field[0] != b"hasleader"], *REQUIRE_LEADER]
-        self._header = ResponseHeader()
+        self._fields = first.fields
+        self._header: ResponseHeader | None = None  # the latest on the current stream
         self._stream: Stream | None = None
-        self._progress_requests: list[asyncio.Future[int]] = []
-        self._sent = 0  # bytes since the last yield to the event loop
+        self._awaiting_progress: dict[Receiver, None] = {}
+        self._replaying: asyncio.TimerHandle | None = None  # see QUIET_S
         self._blocked = False  # waiting for its only client to read
-        receiver.broadcast = self
+        self.adopt(receivers)
         self._task = hub.upstream.spawn(self._run())
 
-    def add(self, receiver: Receiver) -> bool:
-        """Add a client watch, unless it would miss events. Return whether it was added."""
-        if self.over or not self.leads_to(receiver.next_revision):
-            return False
-        self.receivers[receiver] = None
-        receiver.broadcast = self
-        if self.responses:
-            header = ResponseHeader()
-            header.CopyFrom(self._header)
-            header.revision = receiver.next_revision
-            receiver.send(Update(WatchResponse(header=header, created=True)))
-        return True
+    # The client watches
+
+    def adopt(self, receivers: Iterable[Receiver]) -> None:
+        """Add client watches. None of them may be behind this broadcast."""
+        for receiver in receivers:
+            self.receivers[receiver] = None
+            self._hub.serving[receiver] = self
+            if receiver.awaits_progress:
+                self.request_progress(receiver)
+
+    def release(self, receivers: Iterable[Receiver]) -> list[Receiver]:
+        """Remove client watches, and return them with their positions. Removing the last one stops the broadcast."""
+        released = list(receivers)
+        for receiver in released:
+            del self.receivers[receiver], self._hub.serving[receiver]
+            self._awaiting_progress.pop(receiver, None)
+            receiver.next_revision = max(receiver.next_revision, self.next_revision)
+        if released and not self.receivers:
+            self._hub.forget(self)
+            self._task.cancel()
+        return released
 
     def leads_to(self, revision: int) -> bool:
         """Tell whether a watch from `revision` can be served here, without waiting for older history to replay."""
-        caught_up = self.responses > 0 and self.next_revision > self._header.revision
-        return not self._blocked and (self.next_revision == revision or (caught_up and self.next_revision < revision))
+        if self._header is None or self._blocked or (self._stream is not None and self._stream.ended):
+            return False
+        return self.next_revision == revision or self._header.revision < self.next_revision < revision
 
-    def remove(self, receiver: Receiver) -> None:
-        """Remove a client watch. Removing the last one stops the upstream watch."""
-        self.receivers.pop(receiver, None)
-        if not self.receivers:
-            self.stop()
-
-    def stop(self) -> None:
-        self._end()
-        self._task.cancel()
-
-    def _end(self) -> None:
-        self.over = True
-        self._hub.forget(self, self._span)
-        self._report_progress(0)
-
-    def _report_progress(self, revision: int) -> None:
-        """Resolve the pending progress requests."""
-        asked, self._progress_requests = self._progress_requests, []
-        for future in asked:
-            if not future.done():
-                future.set_result(revision)
-
-    def take_over(self, other: Broadcast) -> None:
-        """Take over the clients of another broadcast. None of them may be behind this one."""
-        for receiver in other.receivers:
-            self.receivers[receiver] = None
-            receiver.broadcast = self
-        other.receivers = {}
-        other.stop()
-
-    def progress(self) -> asyncio.Future[int]:
-        """Return a future for the revision up to which all events are forwarded, or 0 if the watch ends."""
-        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        if self.over:
-            future.set_result(0)
-            return future
-        self._progress_requests.append(future)
-        if self.responses and self._stream is not None and not self._stream.ended:
-            self._ask()
-        return future
+    def request_progress(self, receiver: Receiver) -> None:
+        """Call the receiver's `on_progress` after the member's next progress report."""
+        self._awaiting_progress[receiver] = None
+        self._ask()
 
     def _ask(self) -> None:
-        if self._stream is not None:
-            self._stream.send(WatchRequest(progress_request=WatchProgressRequest()).SerializeToString())
+        if self._header is not None and self._stream is not None and not self._stream.has_unsent:
+            self._stream.send(PROGRESS_REQUEST)
+
+    def _note_replay(self, revision: int) -> None:
+        """Restart or stop the timer for QUIET_S, after a response that was sent at `revision`."""
+        if self._replaying is not None:
+            self._replaying.cancel()
+        is_behind = self.next_revision <= revision
+        self._replaying = asyncio.get_running_loop().call_later(QUIET_S, self._replayed) if is_behind else None
+
+    def _replayed(self) -> None:
+        self._replaying = None
+        self._ask()
+
+    def uses(self, target: Target) -> bool:
+        return self._stream is not None and not self._stream.ended and self._stream.link.target.name == target.name
+
+    def fail_over(self) -> None:
+        """Resume on another member. A progress report comes first, because the last event may have been compacted."""
+        assert self._stream is not None
+        self._ask()
+        asyncio.get_running_loop().call_later(PROGRESS_S, self._stream.cancel)
+
+    # The upstream watch
 
     async def _run(self) -> None:
         await self._apply_backpressure()
-        error = await self._hub.upstream.keep_stream(WATCH, self._fields, can_resume_watch, self._begin, self._received)
-        await self._fan_out(Update(WatchResponse(created=not self.responses, canceled=True, cancel_reason=error.text)))
-        self._end()
+        upstream = self._hub.upstream
+        self._fail(await upstream.keep_stream(WATCH, self._fields, can_resume_watch, self._begin, self._received))
+
+    def _fail(self, error: RpcError) -> None:
+        for receiver in self.release(self.receivers):
+            if not receiver.client.call.ended:
+                receiver.client.call.abort(error)
 
     def _begin(self, stream: Stream) -> None:
-        self._stream = stream
-        stream.send(self._request().SerializeToString())
-
-    def _request(self) -> WatchRequest:
-        namespace = self._hub.namespace
-        key, end = self._span
+        self._stream, self._header = stream, None
+        self._hub.start(self.release([each for each in self.receivers if each.fields != self._fields]))
+        if not self.receivers:
+            return
+        key, end, needs_leader = self.kind
         create = WatchCreateRequest(
-            key=namespace.key(key),
-            range_end=namespace.end(end),
+            key=self._hub.namespace.key(key),
+            range_end=self._hub.namespace.end(end),
             start_revision=self.next_revision,
             prev_kv=True,
             progress_notify=True,
         )
-        return WatchRequest(create_request=create)
+        stream.send(WatchRequest(create_request=create).SerializeToString())
+        if not needs_leader:
+            self._hub.partitions.monitor(stream.link.target)
 
     async def _received(self, raw: bytes) -> None:
         await self._apply_backpressure()
-        await self._take(await self._parts(raw))
+        parts = await self._parts(raw)
+        response = parts[0]
+        if response.canceled:
+            self._canceled(response)
+            return
+        self._header = ResponseHeader()
+        self._header.CopyFrom(response.header)  # a reference would keep the events in memory
+        if response.created:
+            self._created(response)
+        elif response.events:
+            await self._fan_out(Update(parts))
+        else:
+            self._progressed(self._header, response.watch_id == NO_ID)
+        self._hub.merge(self)
+
+    def _created(self, response: WatchResponse) -> None:
+        if self.next_revision == 0:
+            self.next_revision = response.header.revision + 1
+        self._note_replay(response.header.revision)
+        for receiver in self.receivers:
+            if not receiver.created:
+                receiver.forward(response)
+        if self._awaiting_progress:
+            self._ask()
+
+    def _canceled(self, response: WatchResponse) -> None:
+        if not response.compact_revision and any(each.created for each in self.receivers):
+            self._fail(RpcError(errors.UNAVAILABLE, f"proxy: cannot resume the watch: {response.cancel_reason}"))
+            return
+        needed = max(response.compact_revision, self.next_revision + 1)
+        receivers = self.release(self.receivers)
+        self._hub.start([each for each in receivers if each.next_revision >= needed])
+        for receiver in receivers:
+            if receiver.next_revision < needed:
+                receiver.forward(response)
+
+    def _progressed(self, header: ResponseHeader, requested: bool) -> None:
+        if self._replaying is None:
+            self.next_revision = max(self.next_revision, header.revision + 1)
+        if not requested:
+            for receiver in self.receivers:
+                if receiver.request.progress_notify:
+                    receiver.notify(header)
+            return
+        awaiting, self._awaiting_progress = self._awaiting_progress, {}
+        for receiver in awaiting:
+            receiver.progress = header
+            receiver.on_progress(receiver)
+
+    async def _fan_out(self, update: Update) -> None:
+        self.next_revision = update.next_revision
+        self._note_replay(update.header.revision)
+        receivers = list(self.receivers)
+        sent = 0  # bytes since the last yield to the event loop
+        for receiver in receivers:
+            chunks = await receiver.wanted(update)
+            if receiver in self.receivers:
+                receiver.send_events(update, chunks)
+            sent += SEND_BYTES + sum(map(len, chunks))
+            if sent > STEP_BYTES:
+                sent = 0
+                await asyncio.sleep(0)
+        self._hub.coalesced_events += max(len(receivers) - 1, 0)
 
     async def _parts(self, raw: bytes) -> list[WatchResponse]:
         """Split a response into chunks of events. The other fields are in the first chunk, because events come last."""
@@ -262,11 +260,7 @@ class Broadcast:
                 continue
             if len(self.receivers) == 1 and await self._wait_for_client(receiver.client):
                 continue
-            del self.receivers[receiver]
-            receiver.next_revision = max(receiver.next_revision, self.next_revision)
-            self._hub.begin(receiver)
-        if not self.receivers:
-            self.stop()
+            self._hub.start(self.release([receiver]))
 
     async def _wait_for_client(self, client: Reader) -> bool:
         """Wait for a client to read. Return False if it stalls while the upstream stream is open."""
@@ -280,84 +274,53 @@ class Broadcast:
             self._blocked = False
         return True
 
-    async def _take(self, parts: list[WatchResponse]) -> None:
-        response = parts[0]
-        revision = response.header.revision
-        if response.canceled:
-            await self._fan_out(Update(response))
-            self.stop()
-        elif response.created:
-            if self.next_revision == 0:
-                self.next_revision = revision + 1
-            if self.responses == 0:
-                await self._fan_out(Update(response))
-            if self._progress_requests:
-                self._ask()
-        elif response.events:
-            update = Update(response, parts)
-            self.next_revision = update.next_revision
-            await self._fan_out(update)
-        elif response.watch_id == -1:
-            self._report_progress(revision)
-        else:
-            self.next_revision = max(self.next_revision, revision + 1)
-            await self._fan_out(Update(response))
-
-    async def _fan_out(self, update: Update) -> None:
-        self.responses += 1
-        self._header.CopyFrom(update.response.header)
-        receivers = list(self.receivers)
-        for receiver in receivers:
-            events = await receiver.wanted(update)
-            if receiver in self.receivers:
-                receiver.send(update, events)
-            self._sent += SEND_BYTES + len(events)
-            if self._sent > STEP_BYTES:
-                self._sent = 0
-                await asyncio.sleep(0)
-        self._hub.coalesced_events += max(len(receivers) - 1, 0)
-        if not self.over:
-            self._hub.merge(self, self._span)
-
 
 class WatchHub:
-    """All upstream watches, by key range."""
+    """All upstream watches."""
 
     def __init__(self, upstream: Upstream, namespace: Namespace) -> None:
         self.upstream = upstream
         self.namespace = namespace
+        self.partitions = Partitions(upstream, self._using)
+        self.serving: dict[Receiver, Broadcast] = {}
         self.coalesced_events = 0
-        self._broadcasts: dict[Span, list[Broadcast]] = {}
+        self._broadcasts: dict[Kind, dict[Broadcast, None]] = {}
 
     def coalesced_watches(self) -> int:
         """Return how many client watches share another's upstream watch."""
-        return sum(max(len(each.receivers) - 1, 0) for group in self._broadcasts.values() for each in group)
+        return len(self.serving) - self.watches()
 
     def watches(self) -> int:
         """Return the number of upstream watches."""
         return sum(len(group) for group in self._broadcasts.values())
 
-    def add(self, receiver: Receiver) -> None:
-        if not any(broadcast.add(receiver) for broadcast in self._broadcasts.get(receiver.span, ())):
-            self.begin(receiver)
+    def start(self, receivers: list[Receiver]) -> None:
+        """Start upstream watches for client watches of one kind: one for each set of credentials."""
+        groups: dict[object, list[Receiver]] = {}
+        for receiver in receivers:
+            groups.setdefault(tuple(receiver.fields), []).append(receiver)
+        for group in groups.values():
+            broadcast = Broadcast(self, group)
+            self._broadcasts.setdefault(broadcast.kind, {})[broadcast] = None
 
-    def begin(self, receiver: Receiver) -> None:
-        """Start a new upstream watch for one client watch."""
-        self._broadcasts.setdefault(receiver.span, []).append(Broadcast(self, receiver))
+    def remove(self, receiver: Receiver) -> None:
+        """Stop serving a client watch."""
+        if receiver in self.serving:
+            self.serving[receiver].release([receiver])
 
-    def merge(self, broadcast: Broadcast, span: Span) -> None:
+    def merge(self, broadcast: Broadcast) -> None:
         """Move a broadcast's clients to another broadcast that is not ahead of it, if there is one."""
-        if len(broadcast.receivers) >= MERGED_MAX:
-            return
-        for other in self._broadcasts.get(span, ()):
-            if other is not broadcast and other.responses and other.leads_to(broadcast.next_revision):
-                other.take_over(broadcast)
+        for other in self._broadcasts.get(broadcast.kind, ()):
+            if other is not broadcast and other.leads_to(broadcast.next_revision):
+                other.adopt(broadcast.release(broadcast.receivers))
                 return
 
-    def forget(self, broadcast: Broadcast, span: Span) -> None:
+    def forget(self, broadcast: Broadcast) -> None:
         """Drop an upstream watch that has ended."""
-        group = self._broadcasts.get(span, [])
-        if broadcast in group:
-            group.remove(broadcast)
+        group = self._broadcasts[broadcast.kind]
+        del group[broadcast]
         if not group:
-            self._broadcasts.pop(span, None)
+            del self._broadcasts[broadcast.kind]
+
+    def _using(self, target: Target) -> list[Broadcast]:
+        return [each for group in self._broadcasts.values() for each in group if each.uses(target)]

@@ -1,18 +1,21 @@
 """The cache of range responses, used for serializable reads.
 
-An entry is invalidated when this proxy forwards a write to its range. Writes that bypass the proxy are not seen, which
-a serializable read tolerates. Unlike etcd's cache, this one never serves one user's response to another, and never
-stores a response that a concurrent write has made stale. Source: etcd's server/proxy/grpcproxy/cache/store.go.
+An entry expires MAX_AGE_S after its request was sent, which bounds the effect of everything that bypasses this proxy:
+writes, expired leases and changed permissions. It is invalidated earlier if this proxy forwards a write to its range.
+Unlike etcd's cache, this one never serves one user's response to another, and never stores a response that a concurrent
+write has made stale. Source: etcd's server/proxy/grpcproxy/cache/store.go.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from itertools import chain
-from typing import Final
+from typing import Final, NamedTuple
 
+from quorate.client.policy import clock_s
 from quorate.proto.rpc_pb2 import RangeRequest
 
+MAX_AGE_S: Final = 1.0
 MAX_ENTRIES: Final = 2048
 MAX_BYTES: Final = 256 << 20
 
@@ -30,56 +33,56 @@ def name_of(token: bytes, request: RangeRequest) -> Name:
     return token, plain.SerializeToString(deterministic=True)
 
 
-class Cache:
-    """An LRU cache of encoded responses."""
+class _Entry(NamedTuple):
+    answer: bytes
+    span: Span | None  # None for a past revision, which no write changes
+    expires_s: float
 
-    def __init__(self, max_entries: int = MAX_ENTRIES) -> None:
+
+class Cache:
+    """Encoded responses, of which the oldest are evicted first."""
+
+    def __init__(self) -> None:
         self.hits = 0
         self.misses = 0
         self.changes = 0
         """The number of invalidations. A response must not be added if this changed while it was in flight."""
 
-        self.compacted_revision = -1
-        self._max = max_entries
         self._bytes = 0  # total size of the responses and their requests
-        self._answers: OrderedDict[Name, tuple[bytes, Span | None]] = OrderedDict()
+        self._entries: OrderedDict[Name, _Entry] = OrderedDict()
         self._points: dict[Span, set[Name]] = {}  # cache keys by requested key; `_spans` is the same for ranges
         self._spans: dict[Span, set[Name]] = {}
 
     def __len__(self) -> int:
-        return len(self._answers)
+        return len(self._entries)
 
-    def add(self, name: Name, request: RangeRequest, answer: bytes) -> None:
-        if 0 < request.revision <= self.compacted_revision:
-            return
+    def add(self, name: Name, request: RangeRequest, answer: bytes, sent_s: float) -> None:
+        """Store the response to a request that was sent at `sent_s`, a time of `clock_s`."""
         self._remove(name)
-        span = None if request.revision else (request.key, request.range_end)
-        self._answers[name] = (answer, span)
+        span = None if request.revision > 0 else (request.key, request.range_end)
+        self._entries[name] = _Entry(answer, span, sent_s + MAX_AGE_S)
         self._bytes += len(name[1]) + len(answer)
         if span is not None:
             self._group(span).setdefault(span, set()).add(name)
-        while len(self._answers) > self._max or self._bytes > MAX_BYTES:
-            self._remove(next(iter(self._answers)))
+        now_s = clock_s()
+        while self._entries:
+            oldest, entry = next(iter(self._entries.items()))
+            if len(self._entries) <= MAX_ENTRIES and self._bytes <= MAX_BYTES and now_s < entry.expires_s:
+                break
+            self._remove(oldest)
 
     def get(self, name: Name) -> bytes | None:
-        found = self._answers.get(name)
-        if found is None:
+        entry = self._entries.get(name)
+        if entry is None or entry.expires_s <= clock_s():
             self.misses += 1
             return None
         self.hits += 1
-        self._answers.move_to_end(name)
-        return found[0]
+        return entry.answer
 
-    def compacted(self, request: RangeRequest) -> bool:
-        """Tell whether the requested revision is known to be compacted."""
-        if 0 < request.revision < self.compacted_revision:
-            self.hits += 1
-            return True
-        return False
-
-    def compact(self, revision: int) -> None:
-        """Record that the revisions before `revision` are compacted."""
-        self.compacted_revision = max(self.compacted_revision, revision)
+    def clear(self) -> None:
+        self.changes += 1
+        for name in list(self._entries):
+            self._remove(name)
 
     def invalidate(self, key: bytes, end: bytes) -> None:
         """Drop the entries that a write to a key or a range makes stale."""
@@ -96,10 +99,10 @@ class Cache:
         return self._spans if span[1] else self._points
 
     def _remove(self, name: Name) -> None:
-        found = self._answers.pop(name, None)
-        if found is None:
+        entry = self._entries.pop(name, None)
+        if entry is None:
             return
-        answer, span = found
+        answer, span, _ = entry
         self._bytes -= len(name[1]) + len(answer)
         if span is not None:
             group = self._group(span)

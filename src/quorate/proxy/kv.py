@@ -14,9 +14,9 @@ from quorate import errors
 from quorate.api.decode_errors import unary_error
 from quorate.base.protowire import FieldScanner
 from quorate.client import methods
+from quorate.client.policy import clock_s
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import (
-    CompactionRequest,
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -26,7 +26,6 @@ from quorate.proto.rpc_pb2 import (
     RangeStreamResponse,
     RequestOp,
     ResponseHeader,
-    ResponseOp,
     TxnRequest,
     TxnResponse,
 )
@@ -92,13 +91,9 @@ class KvProxy:
         if not request.key:
             raise once(errors.EMPTY_KEY)
         name = name_of(token_of(call), request)
-        if request.serializable:
-            if self.cache.compacted(request):
-                raise once(errors.COMPACTED)
-            kept = self.cache.get(name)
-            if kept is not None:
-                return kept
-        changes = self.cache.changes
+        if request.serializable and (kept := self.cache.get(name)) is not None:
+            return kept
+        changes, sent_s = self.cache.changes, clock_s()
         outer = RangeRequest()
         outer.CopyFrom(request)
         self._namespace.enter(outer)
@@ -108,7 +103,7 @@ class KvProxy:
             self._namespace.leave(response)
             answer = response.SerializeToString()
         if self.cache.changes == changes:
-            self.cache.add(name, request, answer)
+            self.cache.add(name, request, answer, sent_s)
         return answer
 
     def _enter_stream(self, raw: bytes) -> bytes:
@@ -189,7 +184,6 @@ class KvProxy:
             self._namespace.enter_txn(outer)
             raw = outer.SerializeToString()
         read = all(op.WhichOneof("request") == "request_range" for op in (*request.success, *request.failure))
-        changes = self.cache.changes
         try:
             answer = await self._upstream.unary(TXN, fields_of(call), raw, read)
         except BaseException:  # the cluster may have applied it, or may still
@@ -202,10 +196,7 @@ class KvProxy:
         # The compared keys may have been changed by a write that bypassed this proxy.
         for compare in request.compare:
             self.cache.invalidate(compare.key, compare.range_end)
-        done = request.success if response.succeeded else request.failure
-        if read and self.cache.changes == changes + len(request.compare):
-            self._keep(token_of(call), done, response.responses)
-        self._forget(done)
+        self._forget(request.success if response.succeeded else request.failure)
         return response.SerializeToString()
 
     def _forget(self, ops: Iterable[RequestOp]) -> None:
@@ -219,14 +210,7 @@ class KvProxy:
                 self._forget(op.request_txn.success)
                 self._forget(op.request_txn.failure)
 
-    def _keep(self, token: bytes, ops: Iterable[RequestOp], responses: Iterable[ResponseOp]) -> None:
-        for op, response in zip(ops, responses, strict=False):
-            request = op.request_range
-            if request.key:
-                self.cache.add(name_of(token, request), request, response.response_range.SerializeToString())
-
     async def _compact(self, call: ServerCall, raw: bytes) -> bytes:
-        request = parse(CompactionRequest, raw)
         answer = await self._upstream.unary(COMPACT, fields_of(call), raw, False)
-        self.cache.compact(request.revision)
+        self.cache.clear()
         return answer

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from quorate import errors
-from quorate.client.channel import Channel
+from quorate.client.channel import REQUIRE_LEADER, Channel
 from quorate.client.errors import EtcdError, Unprocessed
 from quorate.client.link import Link, Stream, one_answer
 from quorate.client.policy import FAIL_OVER, NO_RESPONSE, Retry, Silence, backoff_s
@@ -42,10 +42,18 @@ UNREAD_BYTES: Final = 1 << 20
 RETRY_MAX_BYTES: Final = 4 << 10
 """Larger requests of streaming calls are not kept for a retry."""
 
+ELECTION_S: Final = 3.0
+"""After a stream broke, one that requires a leader waits this long for an election, as it would on a member."""
+
+OUTAGE_S: Final = 30.0
+"""A stream that requires a leader ends if no member has accepted it for this long. A plain restart takes less."""
+
 ATTEMPTS: Final = 10
 FORWARDED_METADATA: Final = (b"token", b"authorization", b"hasleader", b"client-api-version")
 BROKEN: Final = RpcError(errors.INTERNAL, "internal error")
-UNREACHABLE: Final = RpcError(errors.UNAVAILABLE, "proxy: no endpoint is reachable")
+CLOSED: Final = RpcError(errors.UNAVAILABLE, "proxy: the member closed the stream")
+UNREACHABLE: Final = errors.NOT_READY_GO
+"""Clients retry even a write after this error, and so wait for a member as they would without the proxy."""
 
 
 def once(error: RpcError) -> RpcError:
@@ -57,6 +65,10 @@ def fields_of(call: ServerCall) -> list[Field]:
     """Return the metadata of a call that is forwarded to the cluster."""
     found = [(name, call.metadata(name)) for name in FORWARDED_METADATA]
     return [(name, value) for name, value in found if value is not None]
+
+
+def requires_leader(fields: list[Field]) -> bool:
+    return REQUIRE_LEADER[0] in fields
 
 
 def token_of(call: ServerCall) -> bytes:
@@ -85,6 +97,22 @@ class Reader:
             await self._drained.wait()
 
 
+class Outage:
+    """The failures of a stream since it last worked."""
+
+    def __init__(self, first: RpcError, now_s: float) -> None:
+        self.failures = 0
+        self._began_s = now_s
+        # If the first error is "no leader", the member has already waited for an election.
+        self._election_s = 0.0 if first.text == errors.NO_LEADER.text else ELECTION_S
+
+    def is_final(self, error: RpcError, now_s: float, endpoints: int) -> bool:
+        """Tell whether a stream that requires a leader must end with `error`, its latest failure."""
+        if self.failures < endpoints:
+            return False
+        return now_s - self._began_s >= (self._election_s if error.text == errors.NO_LEADER.text else OUTAGE_S)
+
+
 class Upstream:
     """The cluster behind the proxy. All methods must be called on the running loop."""
 
@@ -109,7 +137,7 @@ class Upstream:
         if error is not None:
             self.log.error("etcdmain/grpc_proxy.go", "gRPC proxy task failed unexpectedly", error=repr(error))
 
-    def answer(self, call: ServerCall, work: Callable[[], Coroutine[object, object, None]]) -> None:
+    def answer(self, call: ServerCall, work: Callable[[], Coroutine[object, object, None]]) -> asyncio.Task[None]:
         """Serve a call in a task. Canceling the call cancels the task, and an error in the task fails the call."""
 
         async def run(work: Callable[[], Coroutine[object, object, None]]) -> None:
@@ -128,6 +156,7 @@ class Upstream:
 
         task = self.spawn(run(work))
         call.on_end = end
+        return task
 
     def serve(self, work: Work) -> UnaryHandler:
         """Return a unary handler that responds with the result of `work`."""
@@ -135,7 +164,10 @@ class Upstream:
         async def complete(call: ServerCall, raw: bytes) -> None:
             call.complete(await work(call, raw))
 
-        return lambda call, raw: self.answer(call, partial(complete, call, raw))
+        def handle(call: ServerCall, raw: bytes) -> None:
+            self.answer(call, partial(complete, call, raw))
+
+        return handle
 
     async def link(self, long_lived: bool = False) -> Link:
         """Return a connection, with `long_lived` for a long-lived stream. Raises RpcError after CONNECT_S."""
@@ -211,34 +243,40 @@ class Upstream:
         begin: Callable[[Stream], None],
         received: Callable[[bytes], Coroutine[object, object, None]],
     ) -> RpcError:
-        """Keep a stream open until the task is canceled. If it breaks, reopen it or return the error.
+        """Keep a stream open until the task is canceled, or return the error with which its clients' streams end.
 
-        `can_resume` decides which. The new stream uses the next endpoint, because a partitioned member may reject what
-        others accept.
+        `begin` gets each new stream. If `can_resume` accepts an error, the stream is reopened on the next endpoint,
+        because a partitioned member may reject what others accept.
         """
-        attempt = 0
-        stream: Stream | None = None
-        try:
-            while True:
-                link: Link | None = None
-                try:
-                    link = await self.link(True)
-                    stream = Stream(link, path, fields)
-                    begin(stream)
-                    while (raw := await stream.next()) is not None:
-                        attempt = 0
-                        await received(raw)
-                except RpcError as error:
-                    by_learner = link is not None and self.channel.picker.learner_refused(error, link.target)
-                    if not by_learner and not can_resume(error):
-                        return error
-                    if link is not None:
-                        self.leave(link)
-                attempt += 1
-                await asyncio.sleep(backoff_s(attempt))
-        finally:
+        clock = asyncio.get_running_loop().time
+        outage: Outage | None = None
+        while True:
+            stream: Stream | None = None
+            opened_s = 0.0
+            try:
+                stream = Stream(await self.link(True), path, fields)
+                opened_s = clock()
+                begin(stream)
+                while (raw := await stream.next()) is not None:
+                    outage = None
+                    await received(raw)
+                error = CLOSED
+            except RpcError as failure:
+                error = failure
+            finally:
+                if stream is not None:
+                    stream.cancel()
+            if outage is None or (stream is not None and clock() - opened_s > CONNECT_S):  # an idle stream worked too
+                outage = Outage(error, clock())
+            outage.failures += 1
+            by_learner = stream is not None and self.channel.picker.learner_refused(error, stream.link.target)
+            if not by_learner and not can_resume(error):
+                return error
+            if requires_leader(fields) and outage.is_final(error, clock(), len(self.channel.targets)):
+                return error
+            await asyncio.sleep(backoff_s(outage.failures))  # first, so that many streams cannot force constant dialing
             if stream is not None:
-                stream.cancel()
+                self.leave(stream.link)
 
     # Methods that are forwarded unchanged
 
@@ -254,8 +292,11 @@ class Upstream:
         `enter` transforms the request, and `leave` transforms each response. Both may raise RpcError.
         """
 
+        def relay(call: ServerCall, raw: bytes) -> None:
+            self.answer(call, lambda: _relay(self, path, call, enter(raw), leave))
+
         def handle(call: ServerCall) -> None:
-            call.on_message = lambda raw: self.answer(call, lambda: _relay(self, path, call, enter(raw), leave))
+            call.on_message = partial(relay, call)
 
         return handle
 

@@ -29,7 +29,7 @@ class _Methods(grpc.GenericRpcHandler):  # type: ignore[misc]
 @contextmanager
 def member(methods: dict[bytes, Method]) -> Iterator[str]:
     """Run a gRPC server with these handlers, keyed by method path, and yield its endpoint. Messages are raw bytes."""
-    server = grpc.server(ThreadPoolExecutor(4))
+    server = grpc.server(ThreadPoolExecutor(16))
     server.add_generic_rpc_handlers((_Methods(methods),))
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
@@ -64,7 +64,8 @@ class HangingHandler:
 class Call:
     """A fake gRPC stream from a client to the proxy. The client sends no requests while the proxy pauses the stream."""
 
-    def __init__(self) -> None:
+    def __init__(self, **metadata: bytes) -> None:
+        self._metadata = metadata
         self.ended = False
         self.paused = False
         self.unread = 0
@@ -73,8 +74,8 @@ class Call:
         self.on_end: Callable[[], None] = lambda: None
         self.on_drain: Callable[[], None] = lambda: None
 
-    def metadata(self, _: bytes) -> bytes | None:
-        return None
+    def metadata(self, name: bytes) -> bytes | None:
+        return self._metadata.get(name.decode())
 
     def queued_bytes(self) -> int:
         return self.unread
@@ -94,6 +95,10 @@ class Call:
     def fail(self, error: RpcError) -> None:
         self.ended = True
         self.sent.put_nowait(error)
+
+    def abort(self, error: RpcError) -> None:
+        self.fail(error)
+        self.on_end()
 
     async def next(self) -> Any:
         """Return the next response, or the error that ended the stream."""

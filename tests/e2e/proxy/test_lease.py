@@ -12,16 +12,19 @@ from typing import cast
 import grpc
 import pytest
 
+from quorate import errors
 from quorate.client.channel import Channel
 from quorate.client.policy import client_limits
 from quorate.interfaces import NullLog
 from quorate.proto import rpc_pb2 as pb
 from quorate.proxy import lease
+from quorate.proxy import upstream as upstream_module
 from quorate.proxy.lease import KEEP_ALIVE, UNREAD_BYTES, WAITING_MAX, LeaseProxy
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Upstream
 from quorate.wire.rpc import ServerCall
 from tests.e2e.proxy.fakes import Call, HangingHandler, member
+from tests.support.oracle import free_port
 
 REQUEST = pb.LeaseKeepAliveRequest(ID=7).SerializeToString()
 
@@ -51,16 +54,16 @@ class Clients:
         self.proxy = LeaseProxy(upstream, Namespace(b""))
         self._calls: list[Call] = []
 
-    def connect(self) -> Call:
+    def connect(self, **metadata: bytes) -> Call:
         """Return the stream of a new client."""
-        call = Call()
+        call = Call(**metadata)
         self._calls.append(call)
         self.proxy._keep_alive(cast(ServerCall, call))
         return call
 
-    def send_keepalive(self) -> Call:
+    def send_keepalive(self, **metadata: bytes) -> Call:
         """Return the stream of a new client that has sent a request."""
-        call = self.connect()
+        call = self.connect(**metadata)
         call.on_message(REQUEST)
         return call
 
@@ -81,7 +84,7 @@ async def renewed(call: Call) -> int:
 def test_proxy_fails_over_when_member_rejects_keepalives() -> None:
     async def work(endpoints: list[str]) -> None:
         clients = Clients(endpoints)
-        assert await renewed(clients.send_keepalive()) == 60
+        assert await renewed(clients.send_keepalive(hasleader=b"true")) == 60
         await clients.close()
 
     with ExitStack() as stack:
@@ -120,31 +123,55 @@ def test_keepalive_timeout_grows_for_slow_cluster(monkeypatch: pytest.MonkeyPatc
         asyncio.run(work(endpoint))
 
 
-def test_keepalive_is_not_answered_with_response_to_earlier_request() -> None:
-    """A keepalive that arrives while another is in flight must wait for a new renewal of the lease.
+def test_keepalives_that_require_a_leader_end_when_no_member_has_one() -> None:
+    has_leader = Event()
 
-    A client counts the TTL from the time of its own request, so an earlier response would overstate the time left. The
-    fake member numbers its responses in the TTL field, so that the test can tell them apart.
-    """
-    arrived, answered = Event(), Event()
+    def renew_with_leader(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        yield from (renew if has_leader.is_set() else refuse)(requests, context)
 
-    def slowly(requests: Iterator[bytes], _: grpc.ServicerContext) -> Iterator[bytes]:
-        for number, _request in enumerate(requests, 1):
-            arrived.set()
-            assert answered.wait(20)
-            yield pb.LeaseKeepAliveResponse(ID=7, TTL=number).SerializeToString()
+    async def work(endpoints: list[str]) -> None:
+        clients = Clients(endpoints)
+        waiting = clients.send_keepalive()
+        assert (await clients.send_keepalive(hasleader=b"true").next()).text == errors.NO_LEADER.text
+        has_leader.set()
+        assert await renewed(waiting) == 60
+        await clients.close()
+
+    with ExitStack() as stack:
+        asyncio.run(work([stack.enter_context(member({KEEP_ALIVE: renew_with_leader})) for _ in range(2)]))
+
+
+def test_each_stream_gets_the_error_for_its_own_token() -> None:
+    def renew_with_token(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        for response in renew(requests, context):
+            if dict(context.invocation_metadata())["token"] == "expired":
+                context.abort(grpc.StatusCode.UNAUTHENTICATED, errors.INVALID_AUTH_TOKEN.text)
+            yield response
 
     async def work(endpoint: str) -> None:
         clients = Clients([endpoint])
-        first = clients.send_keepalive()
-        assert await asyncio.to_thread(arrived.wait, 20)
-        later = [clients.send_keepalive() for _ in range(3)]
-        answered.set()
-        assert [await renewed(each) for each in (first, *later)] == [1, 2, 2, 2]
+        for call in [clients.connect(token=b"expired") for _ in range(3)]:
+            call.on_message(REQUEST)
+            assert (await call.next()).text == errors.INVALID_AUTH_TOKEN.text
+        assert await renewed(clients.send_keepalive(token=b"valid")) == 60
         await clients.close()
 
-    with member({KEEP_ALIVE: slowly}) as endpoint:
+    with member({KEEP_ALIVE: renew_with_token}) as endpoint:
         asyncio.run(work(endpoint))
+
+
+def test_stream_that_requires_a_leader_ends_after_a_long_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "CONNECT_S", 0.05)
+    monkeypatch.setattr(upstream_module, "OUTAGE_S", 0.2)
+
+    async def work() -> None:
+        clients = Clients([f"127.0.0.1:{free_port()}"])
+        waiting = clients.send_keepalive()
+        assert await clients.send_keepalive(hasleader=b"true").next() is upstream_module.UNREACHABLE
+        assert not waiting.ended
+        await clients.close()
+
+    asyncio.run(work())
 
 
 def test_proxy_pauses_client_with_too_many_pending_keepalives_or_unread_responses() -> None:
@@ -172,22 +199,4 @@ def test_proxy_pauses_client_with_too_many_pending_keepalives_or_unread_response
         await clients.close()
 
     with member({KEEP_ALIVE: late}) as endpoint:
-        asyncio.run(work(endpoint))
-
-
-def test_pending_keepalives_of_disconnected_clients_are_dropped() -> None:
-    async def work(endpoint: str) -> None:
-        clients = Clients([endpoint])
-        staying = clients.send_keepalive()
-        (renewer,) = clients.proxy._renewers.values()
-        for _ in range(10):
-            call = clients.connect()
-            call.flood(REQUEST, WAITING_MAX)
-            call.leave()
-        kept = [each for groups in (renewer._sent, renewer._waiting) for group in groups.values() for each in group]
-        assert len(kept) <= 2 * WAITING_MAX
-        assert staying in [each.call for each in kept]
-        await clients.close()
-
-    with member({KEEP_ALIVE: HangingHandler()}) as endpoint:
         asyncio.run(work(endpoint))

@@ -1,9 +1,10 @@
-"""Features of Quorate's gRPC proxy: shared watches and keepalives, cache, namespaces, registration and TLS."""
+"""Features of Quorate's gRPC proxy: shared watches, keepalives, cache, namespaces, registration and TLS."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import queue
 import re
 import socket
 import time
@@ -17,6 +18,8 @@ import pytest
 from quorate.client import BlockingClient, Client, EtcdError, TlsOptions
 from quorate.client.blocking import BlockingWatcher
 from quorate.proto import rpc_pb2 as pb
+from quorate.proxy.broadcast import WATCH
+from quorate.proxy.lease import KEEP_ALIVE
 from tests.e2e.proxy.commands import Proxy, etcdctl
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import tls_member
@@ -77,15 +80,25 @@ def test_watches_of_same_range_are_coalesced(member: Member, proxy: Proxy, clien
         assert values(watch, 50) == [*expected, "", "end"]
     assert values(late, 52) == ["0", "1", *expected, "", "end"]
     assert values(puts_only, 49) == [*expected, "end"]
-    # The proxy stops merging into a shared watch once it serves five client watches. The eight client watches can
-    # therefore need up to three watches on the member.
-    until(lambda: upstream() - before <= 3)
-    assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") >= 5
+    until(lambda: upstream() - before == 1)
+    assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 7
     assert metric(proxy.port, "etcd_grpc_proxy_events_coalescing_total") > 0
     for watch in (*watches, late, puts_only):
         watch.close()
     until(lambda: upstream() == before)
     assert metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 0
+
+
+def test_watches_of_a_quiet_key_from_different_revisions_are_coalesced(proxy: Proxy, client: BlockingClient) -> None:
+    revisions = [client.put("busy", "x").header.revision for _ in range(4)]
+    watches = [client.watch("quiet", start_revision=revision) for revision in revisions]
+    for watch in watches:
+        watch.ready()
+    until(lambda: metric(proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 3)
+    client.put("quiet", "at last")
+    for watch in watches:
+        assert values(watch, 1) == ["at last"]
+        watch.close()
 
 
 def test_watch_with_long_backlog_misses_no_events(member: Member, client: BlockingClient) -> None:
@@ -159,11 +172,11 @@ def test_proxy_supports_client_watch_ids_and_progress_requests(client: BlockingC
 
         answers = watch(send(), timeout=30)
         created = [next(answers) for _ in range(4)]
-        assert sorted((each.watch_id, each.created, each.canceled) for each in created) == [
-            (-1, True, True),
-            (-1, True, True),
-            (0, True, False),
-            (7, True, False),
+        assert [(each.watch_id, each.created, each.cancel_reason) for each in created] == [
+            (7, True, ""),
+            (-1, True, "mvcc: duplicate watch ID provided on the WatchStream"),
+            (0, True, ""),
+            (-1, True, "mvcc: watcher range is empty"),
         ]
         revision = client.put("id", "x").header.revision
         event = next(answers)
@@ -192,7 +205,7 @@ def test_proxy_answers_every_keepalive_of_clients_sharing_a_lease(
         asked = [pb.LeaseKeepAliveRequest(ID=each) for each in (lease, lease, 99, lease)]
         streams = [keep_alive(iter(asked), timeout=20) for _ in range(5)]
         for stream in streams:
-            assert sorted((each.ID, each.TTL) for each in stream) == [(99, 0), (lease, 60), (lease, 60), (lease, 60)]
+            assert [(each.ID, each.TTL) for each in stream] == [(lease, 60), (lease, 60), (99, 0), (lease, 60)]
     with client.lease(2) as kept:
         client.put("kept", "x", lease=kept.id)
         time.sleep(2.7)  # the lease would have expired by now without keepalives
@@ -211,16 +224,18 @@ def test_serializable_reads_come_from_the_cache(client: BlockingClient, member: 
     def hits() -> float:
         return metric(proxy.port, "etcd_grpc_proxy_cache_hits_total")
 
+    def value() -> bytes:
+        return client.range("k/", prefix=True, serializable=True).kvs[0].value
+
     client.put("k/1", "a")
-    assert len(client.range("k/", prefix=True, serializable=True).kvs) == 1
     before = hits()
-    assert client.range("k/", prefix=True, serializable=True).kvs[0].value == b"a"
-    assert hits() == before + 1
-    # A write that bypasses the proxy leaves the cache stale. Linearizable reads and proxied writes refresh it.
+    until(lambda: all(value() == b"a" for _ in range(2)) and hits() > before)
+    # The cache catches up with a write that bypasses the proxy. Linearizable reads and proxied writes refresh it.
+    assert etcdctl(member.endpoint, "put", "k/1", "c").returncode == 0
+    until(lambda: value() == b"c")
     assert etcdctl(member.endpoint, "put", "k/1", "b").returncode == 0
-    assert client.range("k/", prefix=True, serializable=True).kvs[0].value == b"a"
     assert client.range("k/", prefix=True).kvs[0].value == b"b"
-    assert client.range("k/", prefix=True, serializable=True).kvs[0].value == b"b"
+    assert value() == b"b"
     client.put("k/2", "c")
     assert len(client.range("k/", prefix=True, serializable=True).kvs) == 2
     assert len(client.range("k", from_key=True, serializable=True, limit=9).kvs) >= 2
@@ -278,6 +293,33 @@ def test_watches_and_leases_survive_member_restart() -> None:
                 for watch in watches:
                     assert values(watch, 10) == [str(number) for number in range(10)]
                 assert not lease.lost
+
+
+def test_client_that_does_not_resume_survives_member_restart() -> None:
+    with (
+        running("quorate") as member,
+        Proxy("quorate", "grpc-proxy", f"--endpoints={member.endpoint}") as proxy,
+        grpc.insecure_channel(proxy.endpoint) as channel,
+        BlockingClient(proxy.endpoint, timeout_s=30) as client,
+    ):
+        lease = client.lease_grant(600).ID
+        creates, renewals = queue.Queue[bytes](), queue.Queue[bytes]()
+        events, ttls = (
+            channel.stream_stream(path.decode())(iter(requests.get, b""), 60, [("hasleader", "true")])
+            for path, requests in ((WATCH, creates), (KEEP_ALIVE, renewals))
+        )
+        try:
+            creates.put(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString())
+            assert pb.WatchResponse.FromString(next(events)).created
+            member.stop()
+            renewals.put(pb.LeaseKeepAliveRequest(ID=lease).SerializeToString())
+            member.start()
+            client.put("k", "after")
+            assert [event.kv.value for event in pb.WatchResponse.FromString(next(events)).events] == [b"after"]
+            assert pb.LeaseKeepAliveResponse.FromString(next(ttls)).TTL == 600
+        finally:
+            creates.put(b"")
+            renewals.put(b"")
 
 
 def test_proxy_skips_unresponsive_endpoint(member: Member) -> None:

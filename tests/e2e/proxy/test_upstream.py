@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import patch
 
 import grpc
 import pytest
 
-from quorate.errors import TOO_MANY_REQUESTS, RpcError
+from quorate.client.target import parse_targets
+from quorate.errors import NO_LEADER, TOO_MANY_REQUESTS, RpcError
 from quorate.interfaces import NullLog
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import (
@@ -26,9 +30,9 @@ from quorate.proto.rpc_pb2 import (
     WatchRequest,
     WatchResponse,
 )
-from quorate.proxy import server
+from quorate.proxy import partitions, server
 from quorate.proxy import upstream as upstream_module
-from quorate.proxy.broadcast import WATCH, WatchHub
+from quorate.proxy.broadcast import WATCH, Broadcast, WatchHub
 from quorate.proxy.cache import name_of
 from quorate.proxy.kv import PUT, RANGE, RANGE_STREAM, TXN, KvProxy
 from quorate.proxy.namespace import Namespace
@@ -38,7 +42,8 @@ from quorate.proxy.upstream import Upstream
 from quorate.proxy.watch import WAITING_BYTES, WatchStream
 from quorate.runtime.log.zap import ZapLog
 from quorate.wire.rpc import ServerCall
-from tests.e2e.proxy.fakes import Call, HangingHandler, learner, member
+from tests.e2e.proxy.fakes import Call, HangingHandler, Method, learner, member
+from tests.support.waiting import until
 
 LOCK = b"/v3lockpb.Lock/Lock"
 HOUR_NS = 3600 * 10**9
@@ -95,7 +100,7 @@ def test_cancelled_transaction_invalidates_cache() -> None:
         kv = KvProxy(upstream, Namespace(b""), False)
         read = RangeRequest(key=b"k", serializable=True)
         name = name_of(b"", read)
-        kv.cache.add(name, read, b"old")
+        kv.cache.add(name, read, b"old", math.inf)
         assert kv.cache.get(name) == b"old"
         change = TxnRequest(success=[RequestOp(request_put=PutRequest(key=b"k"))])
         call = asyncio.create_task(kv._txn(cast(ServerCall, Call()), change.SerializeToString()))
@@ -211,12 +216,50 @@ def test_shared_watch_fails_over_when_member_hangs() -> None:
         assert list(WatchResponse.FromString(await call.next()).events) == [event]
         call.leave()
 
-    answers = {RANGE: respond_with(b"")}
     with (
-        member({WATCH: HangingHandler(CREATED), **answers}) as silent,
-        member({WATCH: respond_with(CREATED, update), **answers}) as good,
+        member({WATCH: HangingHandler(CREATED)}) as silent,
+        member({WATCH: respond_with(CREATED, update)}) as good,
     ):
         with_upstream(work, silent)
+
+
+def test_watch_leaves_a_member_without_leader_only_if_another_has_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The watch does not require a leader, so its member keeps it open."""
+    monkeypatch.setattr(partitions, "CHECK_S", 0.01)
+    monkeypatch.setattr(partitions, "ENDPOINT_S", 20)
+    event = Event(kv=KeyValue(key=b"k", mod_revision=2))
+    update = WatchResponse(header=ResponseHeader(revision=2), events=[event]).SerializeToString()
+    with_leader: set[str] = set()
+    refusals, watches = Counter[str](), Counter[str]()
+
+    def watch(name: str, *answers: bytes) -> Method:
+        def method(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+            if "hasleader" not in dict(context.invocation_metadata()):
+                watches[name] += 1
+            elif name not in with_leader:
+                refusals[name] += 1
+                context.abort(grpc.StatusCode.UNAVAILABLE, NO_LEADER.text)
+            yield from respond_with(*answers)(requests, context)
+
+        return method
+
+    async def work(upstream: Upstream) -> None:
+        upstream.channel.picker.replace([(await upstream.link()).target, *parse_targets([second], False)])
+        call = Call()
+        hub = WatchHub(upstream, Namespace(b""))
+        WatchStream(hub, cast(ServerCall, call))
+        call.on_message(CREATE)
+        assert WatchResponse.FromString(await call.next()).created
+        with patch.object(Broadcast, "fail_over") as fail_over:
+            await asyncio.to_thread(until, lambda: refusals["second"] >= 3)
+        assert not fail_over.called
+        with_leader.add("second")
+        assert list(WatchResponse.FromString(await call.next()).events) == [event]
+        assert watches == {"first": 1, "second": 1}
+        call.leave()
+
+    with member({WATCH: watch("first", CREATED)}) as first, member({WATCH: watch("second", CREATED, update)}) as second:
+        with_upstream(work, first)
 
 
 def test_slow_client_receives_all_historical_events() -> None:
@@ -244,7 +287,7 @@ def test_slow_client_receives_all_historical_events() -> None:
 
     events = [Event(kv=KeyValue(key=b"k", mod_revision=revision)) for revision in (2, 3, 4)]
     past = [WatchResponse(header=ResponseHeader(revision=4), events=[each]).SerializeToString() for each in events]
-    with member({RANGE: respond_with(b""), WATCH: respond_with(CREATED, *past)}) as endpoint:
+    with member({WATCH: respond_with(CREATED, *past)}) as endpoint:
         with_upstream(work, endpoint)
 
 
@@ -285,7 +328,7 @@ def test_unanswered_progress_request_does_not_block_new_watches() -> None:
         assert WatchResponse.FromString(await call.next()).created
         call.leave()
 
-    with member({RANGE: respond_with(b""), WATCH: respond_with(CREATED)}) as endpoint:
+    with member({WATCH: respond_with(CREATED)}) as endpoint:
         with_upstream(work, endpoint)
 
 
@@ -308,7 +351,7 @@ def test_watch_creation_is_backpressured_while_member_hangs() -> None:
             await asyncio.sleep(0)
         call.leave()
 
-    with member({RANGE: hanging}) as silent, member({RANGE: respond_with(b""), WATCH: respond_with(CREATED)}) as good:
+    with member({WATCH: hanging}) as silent, member({WATCH: respond_with(CREATED)}) as good:
         with_upstream(work, silent)
 
 

@@ -1,0 +1,113 @@
+"""A client's watch in the proxy. It selects from the responses of a shared watch what the client asked for."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from quorate.proto.kv_pb2 import Event
+from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchResponse
+from quorate.proxy.upstream import Reader
+from quorate.wire.headers import Field
+
+NO_ID: Final = -1
+
+FRAGMENT_BYTES: Final = 1 << 20
+"""A larger response is sent in fragments, if the client allows that."""
+
+_EVENT_OF: Final = {WatchCreateRequest.NOPUT: Event.PUT, WatchCreateRequest.NODELETE: Event.DELETE}
+
+
+class Update:
+    """The events of one upstream response, in chunks. They are encoded once for all clients with the same filters."""
+
+    def __init__(self, parts: Sequence[WatchResponse]) -> None:
+        self.header = parts[0].header
+        self.next_revision = parts[-1].events[-1].kv.mod_revision + 1
+        self._parts = parts
+        self._encoded: dict[tuple[int, frozenset[int], bool], list[bytes]] = {}
+
+    async def events(self, since: int, unwanted: frozenset[int], prev_kv: bool) -> list[bytes]:
+        """Return the encoded chunks of events from revision `since` on, without those of `unwanted` types."""
+        if since >= self.next_revision:
+            return []
+        wanted = (max(since, self._parts[0].events[0].kv.mod_revision), unwanted, prev_kv)
+        if wanted not in self._encoded:
+            chunks: list[bytes] = []
+            for part in self._parts:
+                if chunks:
+                    await asyncio.sleep(0)
+                mine = WatchResponse(
+                    events=[each for each in part.events if each.kv.mod_revision >= since and each.type not in unwanted]
+                )
+                if not prev_kv:
+                    for event in mine.events:
+                        event.ClearField("prev_kv")
+                chunks.append(mine.SerializeToString())
+            self._encoded[wanted] = [each for each in chunks if each]
+        return self._encoded[wanted]
+
+
+class Receiver:
+    """A client's watch. `on_progress` is called when a progress report that it awaits has arrived."""
+
+    def __init__(
+        self,
+        client: Reader,
+        watch_id: int,
+        request: WatchCreateRequest,
+        fields: list[Field],
+        on_progress: Callable[[Receiver], None],
+    ) -> None:
+        self.client = client
+        self.id = watch_id
+        self.request = request
+        self.fields = fields
+        self.on_progress = on_progress
+        self.next_revision = request.start_revision  # it has or does not want all earlier events
+        self.header = ResponseHeader()  # the last one that was sent
+        self.progress = ResponseHeader()  # of the last progress report
+        self.awaits_progress = False
+        self.created = False
+        self.answered = asyncio.Event()  # it was created or refused
+        self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
+
+    def forward(self, response: WatchResponse) -> None:
+        """Send the member's response that creates, refuses or cancels the watch."""
+        mine = WatchResponse()
+        mine.CopyFrom(response)
+        if response.watch_id != NO_ID:
+            mine.watch_id = self.id
+            self.created = True
+        if self.next_revision == 0:
+            self.next_revision = response.header.revision + 1
+        self._send(mine)
+        self.answered.set()
+
+    async def wanted(self, update: Update) -> list[bytes]:
+        """Return the chunks of events that this client should get."""
+        return await update.events(self.next_revision, self._unwanted, self.request.prev_kv)
+
+    def send_events(self, update: Update, chunks: list[bytes]) -> None:
+        """Send the chunks that `wanted` selected."""
+        self.next_revision = max(self.next_revision, update.next_revision)
+        if self.request.fragment and sum(map(len, chunks)) > FRAGMENT_BYTES:
+            for chunk in chunks[:-1]:
+                self._send(WatchResponse(header=update.header, watch_id=self.id, fragment=True), [chunk])
+            chunks = chunks[-1:]
+        if chunks:
+            self._send(WatchResponse(header=update.header, watch_id=self.id), chunks)
+
+    def is_past(self, revision: int) -> bool:
+        """Tell whether a progress notification at `revision` would make the client resume at too early a revision."""
+        return self.next_revision > revision + 1
+
+    def notify(self, header: ResponseHeader) -> None:
+        """Send a progress notification for this watch."""
+        if not self.is_past(header.revision):
+            self._send(WatchResponse(header=header, watch_id=self.id))
+
+    def _send(self, response: WatchResponse, chunks: Sequence[bytes] = ()) -> None:
+        self.header.CopyFrom(response.header)
+        self.client.call.send(b"".join([response.SerializeToString(), *chunks]))
