@@ -193,7 +193,7 @@ bench-agreement: build .venv/.dev $(ETCD) ## Check that `quorate benchmark` and 
 docs: export PYTHONPATH = src
 docs: .venv/.dev ## The generated pages and the package diagram
 	$(BIN)/python tools/structure.py
-	for page in config limits monitoring client; do $(BIN)/python tools/gen_$${page}_doc.py || exit 1; done
+	for page in config commands limits monitoring client; do $(BIN)/python tools/gen_$${page}_doc.py || exit 1; done
 
 proto: .venv/.dev ## The protobuf modules
 	$(BIN)/python tools/gen_proto.py
