@@ -45,6 +45,9 @@ dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/
 client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
 	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client
 
+site: .venv/site/.installed ## Build the manual as a searchable website in build/site
+	.venv/site/bin/python tools/build_site.py
+
 clean: ## Remove .venv and build/
 	rm -rf .venv build
 
@@ -251,6 +254,12 @@ endif
 	touch $@
 
 # Other programs
+
+# The site generator has its own environment, so that neither it nor the package needs the other.
+.venv/site/.installed: pyproject.toml
+	$(PYTHON) -m venv .venv/site
+	.venv/site/bin/python tools/requirements.py site | xargs .venv/site/bin/pip install -q --disable-pip-version-check --no-compile
+	touch $@
 
 # etcd 3.5 has its own folder, because its commands have the same names as Quorate's.
 .venv/oracle: | .venv/.base

@@ -1,0 +1,61 @@
+"""Tests how tools/build_site.py adapts the pages for the site generator. `make site` runs the generator itself."""
+
+import pytest
+
+from tools.build_site import Pages, adapted_lines
+
+
+def adapted(*lines):
+    return list(adapted_lines("\n".join(lines), str.upper))
+
+
+def test_blocks_in_list_items_are_indented_by_four_spaces_per_level():
+    steps = adapted("1. Stop:", "   ```sh", "   stop", "     --now", "   ```", "2. Check", "   - a", "     b", "End")
+    assert steps == [
+        *("", "1. Stop:", "    ```sh", "    stop", "      --now", "    ```"),
+        *("", "2. Check", "", "    - a", "        b", "End"),
+    ]
+
+
+def test_code_blocks_and_wrapped_sentences_are_not_changed():
+    lines = ["```yaml", "- name: [a](b)", "  key: 1", "| `a \\| b` |", "```", "The port is", "2379. It is open."]
+    assert adapted(*lines) == lines
+
+
+def test_a_pipe_in_a_table_is_unescaped_only_in_code():
+    assert adapted("| `a \\| b` | c \\| d |") == ["| `a | b` | c \\| d |"]
+
+
+@pytest.fixture
+def repository(tmp_path):
+    for name, text in {
+        "docs/README.md": "[a](deploy/a.md#top) [etcd](https://etcd.io)",
+        "docs/deploy/a.md": '[unit](../../deploy/etcd.service) [readme](../../README.md) <img src="../b.svg">',
+        "docs/b.svg": "<svg/>",
+        "docs/unlinked.md": "",
+        "deploy/etcd.service": "[Unit]",
+        "README.md": "[manual](docs/README.md#start)",
+    }.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    return tmp_path
+
+
+def test_linked_files_outside_docs_become_pages(repository):
+    site = repository / "site"
+    Pages(repository, site).add(repository / "docs/README.md")
+    files = {str(file.relative_to(site)): file.read_text().strip() for file in site.rglob("*") if file.is_file()}
+    assert files.pop("repository/deploy/etcd.service.md").endswith("# deploy/etcd.service\n\n````service\n[Unit]\n````")
+    assert files == {
+        "README.md": "[a](deploy/a.md#top) [etcd](https://etcd.io)",
+        "deploy/a.md": "[unit](../repository/deploy/etcd.service.md) [readme](../repository/README.md) "
+        '<img src="../b.svg">',
+        "b.svg": "<svg/>",
+        "repository/README.md": "[manual](../README.md#start)",
+    }
+
+
+def test_a_link_to_a_folder_is_refused(repository):
+    (repository / "README.md").write_text("[files](deploy)")
+    with pytest.raises(SystemExit, match=r"README\.md links to deploy, which is not a file"):
+        Pages(repository, repository / "site").add(repository / "docs/README.md")

@@ -1,0 +1,121 @@
+"""Build the manual as a website in build/site, with Zensical. `make site` installs Zensical and runs this.
+
+The pages are written to be read in the repository, so the site is built from adapted copies. It holds docs/README.md
+and every file that links lead to from there. A file outside docs/ becomes a page below repository/.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+PICTURES = (".png", ".svg", ".webp")
+
+FENCE = re.compile(r" *(`{3,})")
+LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
+LINK = re.compile(r'(\]\(|src(?:set)?=")(?!\w+:)([^\s)"#]+)')
+CODE_SPAN = re.compile(r"`[^`]+`")
+
+
+def navigation(index: str) -> dict[str, dict[str, str]]:
+    """Return the titles and links with which the index's list items begin, by section."""
+    sections = {}
+    for section in index.split("\n## ")[1:]:
+        if pages := re.findall(r"^- \[(.+?)\]\((.+?)\)", section, re.MULTILINE):
+            sections[section.partition("\n")[0]] = dict(pages)
+    return sections
+
+
+def adapted_lines(text: str, relink: Callable[[str], str]) -> Iterator[str]:
+    """Translate a page from GitHub's Markdown to Python-Markdown's, and replace each relative link by `relink(link)`.
+
+    Python-Markdown needs four spaces for each level of a list and an empty line before an item, and it does not
+    unescape a pipe in a table's code span.
+    """
+    indents = [0]  # the columns at which the text of the open list items begins
+    fence = ""
+    for line in text.splitlines():
+        may_start_list = len(indents) > 1 or not line[:1].isdigit() or line.startswith("1. ")
+        while line.strip() and line[: indents[-1]].strip():
+            indents.pop()
+        margin, line = "    " * (len(indents) - 1), line[indents[-1] :]
+        if fence:
+            fence = "" if line.strip() == fence else fence
+        elif opening := FENCE.match(line):
+            fence = opening[1]
+        else:
+            if may_start_list and (item := LIST_ITEM.match(line)):
+                indents.append(indents[-1] + item.end())
+                yield ""
+            if line.startswith("|"):
+                line = CODE_SPAN.sub(lambda span: span[0].replace("\\|", "|"), line)
+            line = LINK.sub(lambda link: link[1] + relink(link[2]), line)
+        yield margin + line
+
+
+class Pages:
+    """Copies files of the repository at `root` into `folder`, from which Zensical builds the site."""
+
+    def __init__(self, root: Path, folder: Path) -> None:
+        self.root = root
+        self.folder = folder
+
+    def add(self, file: Path) -> Path:
+        """Copy a file and the files that it links to. Return the path of its copy."""
+        file = Path(os.path.normpath(file))
+        name = file.relative_to(self.root)
+        copy = self.folder / (name.relative_to("docs") if name.parts[0] == "docs" else "repository" / name)
+        if file.suffix not in (".md", *PICTURES):
+            copy = copy.with_name(f"{copy.name}.md")
+        if copy.exists():
+            return copy
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, copy)  # also a page, because the pages that it links to may link back
+
+        def relink(link: str) -> str:
+            if not (file.parent / link).is_file():
+                raise SystemExit(f"{name} links to {link}, which is not a file")
+            return os.path.relpath(self.add(file.parent / link), copy.parent)
+
+        if file.suffix == ".md":
+            copy.write_text("\n".join(adapted_lines(file.read_text(), relink)) + "\n")
+        elif file.suffix not in PICTURES:
+            listing = f"````{file.suffix[1:]}\n{file.read_text()}\n````"
+            copy.write_text(f"---\nsearch:\n  exclude: true\n---\n# {name}\n\n{listing}\n")
+        return copy
+
+
+def main() -> int:
+    work, site, index = ROOT / "build/site-source", ROOT / "build/site", ROOT / "docs/README.md"
+    for folder in (work, site):
+        shutil.rmtree(folder, ignore_errors=True)
+    pages = Pages(ROOT, work / "docs")
+
+    def entry(title: str, link: str) -> str:
+        path = pages.add(index.parent / link).relative_to(pages.folder)
+        return f"{{ {json.dumps(title)} = {json.dumps(str(path))} }}"
+
+    entries = [entry("Overview", index.name)]
+    for section, links in navigation(index.read_text()).items():
+        entries.append(f"{{ {json.dumps(section)} = [{', '.join(entry(*each) for each in links.items())}] }}")
+    config = (ROOT / "tools/site/zensical.toml").read_text()
+    (work / "zensical.toml").write_text(config.replace("nav = []", f"nav = [{', '.join(entries)}]"))
+    shutil.copy(ROOT / "tools/site/style.css", pages.folder)
+    if status := subprocess.run(
+        [sys.executable, "-m", "zensical", "build", "--strict"], cwd=work, check=False
+    ).returncode:
+        return status
+    (work / "site").rename(site)
+    print("To read the site, run: python3 -m http.server --bind 127.0.0.1 --directory build/site")
+    return 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
