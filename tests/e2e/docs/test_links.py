@@ -5,8 +5,10 @@ import re
 import pytest
 
 from tests.support.oracle import ROOT
+from tools.build_site import navigation
 
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md")])
+SECTIONS = navigation((ROOT / "docs/README.md").read_text())
 
 
 def prose(page):
@@ -29,11 +31,15 @@ def test_links_resolve(page):
     assert broken == []
 
 
-def test_the_readme_links_to_every_page():
+def test_the_index_lists_every_page_once():
+    listed = [link for pages in SECTIONS.values() for link in pages.values() if not link.startswith("../")]
+    assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md"))
+
+
+def test_the_readme_links_to_every_section_of_the_index():
     readme = (ROOT / "README.md").read_text()
-    pages = [page.relative_to(ROOT) for page in ROOT.glob("docs/*/*.md")]
-    assert pages
-    assert [page for page in pages if f"({page})" not in readme] == []
+    assert SECTIONS
+    assert [name for name in SECTIONS if f"(docs/README.md#{name.lower()})" not in readme] == []
 
 
 @pytest.mark.parametrize("name", ["backup.md", "deploying.md", "helm.md"])
