@@ -33,7 +33,9 @@ def test_links_resolve(page):
 
 def test_the_index_lists_every_page_once():
     listed = [link for pages in SECTIONS.values() for link in pages.values() if not link.startswith("../")]
-    assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md"))
+    pages = [str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md")]
+    assert pages
+    assert [page for page in pages if listed.count(page) != 1] == []
 
 
 def test_the_readme_links_to_every_section_of_the_index():
