@@ -7,10 +7,14 @@
 A client may cancel a call and retry with the same lease, on any member, before the first call has cleaned up. Every
 call therefore writes the key, even if it exists, and identifies its own entry by the revision of that write:
 
-- A canceled call deletes the key only if no other call has written it since.
+- When the last of this member's calls for a key fails or is canceled, the member deletes the key, unless a call through
+  another member has written it since.
 - A call that has waited succeeds only if no other call has written the key since. Otherwise it writes the key again.
-- If a call finds its key already at the head of the queue, an earlier call may hold the lock. If the later call is
-  canceled before it responds, it keeps the key, unless the earlier call is known to have been canceled too.
+- If a call finds its key already at the head of the queue, an earlier call may hold the lock. The key then stays,
+  unless this member knows that the earlier call was not granted the lock.
+
+The deletion is the member's own request, like that of an expired lease, because the caller's token may no longer be
+valid. It removes only a revision of the key that the caller was permitted to write.
 
 Thousands of calls may be canceled at once. No client waits for their cleanup, so at most CLEANING_MAX cleanup requests
 are in flight.
@@ -39,14 +43,17 @@ from quorate.api.procedures import (
     read_range,
     run_txn,
 )
+from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.mvcc.watch.watcher import FILTER_NO_PUT
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.scheduler import CLIENT
 from quorate.server.core import Server
+from quorate.server.shared.entry import TXN
 from quorate.wire.rpc import ServerCall
 
 CLEANING_MAX: Final = 16
+CLEANING_RETRY_NS: Final = SECOND
 
 
 class QueueEntry:
@@ -67,15 +74,28 @@ class QueueEntry:
         self.reached: pb.ResponseHeader = self.header  # from when the key was at the head of the queue
 
 
+class _KeyState:
+    """What this member's calls for one key have in common."""
+
+    def __init__(self, key: bytes, lease: int) -> None:
+        self.key = key
+        self.lease = lease
+        self.users = 0  # calls in progress, and the deletion if there is one
+        self.not_granted = 0  # the revision of their last write, if no caller holds the lock with it; otherwise 0
+
+    def record(self, entry: QueueEntry) -> None:
+        """Note a write of the key."""
+        if not entry.first or entry.replaced in (0, self.not_granted):
+            self.not_granted = entry.written
+
+
 class LockQueue:
     """Queues the callers of one service."""
 
     def __init__(self, server: Server, kv: KVService) -> None:
         self._server = server
         self._kv = kv
-        self._not_granted: dict[
-            int, ServerCall
-        ] = {}  # by revision: entries whose callers have not been granted the lock
+        self._keys: dict[bytes, _KeyState] = {}
         self._to_clean: deque[Callable[[], None]] = deque()  # cleanups beyond CLEANING_MAX
         self._cleaning = 0
 
@@ -85,7 +105,7 @@ class LockQueue:
         """Put the lease's key with this value, and wait until it is first in the queue.
 
         Raises `gone` if the key no longer exists by then. A caller without a lease gets one, which is not renewed, and
-        is revoked if the call fails or is canceled.
+        is revoked with the caller's credentials if the call fails or is canceled.
         """
         if lease != 0:
             return (yield from self._wait(call, name + b"/", lease, value, gone))
@@ -101,7 +121,21 @@ class LockQueue:
         self, call: ServerCall, prefix: bytes, lease: int, value: bytes, gone: RpcError
     ) -> Generator[Step, None, QueueEntry]:
         key = prefix + b"%x" % lease
-        put = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True)
+        state = self._keys.setdefault(key, _KeyState(key, lease))
+        state.users += 1
+        try:
+            entry = yield from self._reach_head(call, prefix, state, value, gone)
+        except (RpcError, Abandoned):
+            self._leave(call, state)
+            raise
+        state.not_granted = 0
+        self._leave(call, state)
+        return entry
+
+    def _reach_head(
+        self, call: ServerCall, prefix: bytes, state: _KeyState, value: bytes, gone: RpcError
+    ) -> Generator[Step, None, QueueEntry]:
+        put = pb.PutRequest(key=state.key, value=value, lease=state.lease, prev_kv=True)
         request = pb.TxnRequest(
             success=[pb.RequestOp(request_put=put), pb.RequestOp(request_range=first_created(prefix))]
         )
@@ -111,54 +145,51 @@ class LockQueue:
                 yield written
             except Abandoned:
                 if written.done:
-                    entry = QueueEntry(key, lease, written.response)
-                    if not entry.first or self._is_abandoned(entry.replaced):
-                        self._leave(call, entry)
+                    state.record(QueueEntry(state.key, state.lease, written.response))
                 raise
-            entry = QueueEntry(key, lease, written.response)
+            entry = QueueEntry(state.key, state.lease, written.response)
+            state.record(entry)
             if entry.first:
                 return entry
-            self._not_granted[entry.written] = call
-            check = read_range(self._server, pb.RangeRequest(key=key))
-            try:
-                yield from self._wait_deletes(call, prefix, entry.created - 1)
-                yield check
-            except (RpcError, Abandoned):
-                self._leave(call, entry)
-                raise
-            del self._not_granted[entry.written]
+            yield from self._wait_deletes(call, prefix, entry.created - 1)
+            check = read_range(self._server, pb.RangeRequest(key=state.key))
+            yield check
             if not check.response.kvs:
                 raise gone
             if check.response.kvs[0].mod_revision == entry.written:
                 entry.reached = check.response.header
                 return entry
 
-    def _is_abandoned(self, revision: int) -> bool:
-        """Return whether no entry was replaced (revision 0), or the call that wrote that revision is known to have
-        ended.
-        """
-        call = self._not_granted.get(revision)
-        return revision == 0 or (call is not None and call.ended)
+    def _leave(self, call: ServerCall, state: _KeyState) -> None:
+        """End one use of a key. After the last one, delete the key if nobody was granted the lock with it."""
+        if state.users > 1:
+            state.users -= 1
+        elif state.not_granted and self._server.lessor.exists(state.lease):
+            self._clean(call, partial(self._delete, call, state, state.not_granted))
+        else:
+            del self._keys[state.key]
 
-    def _leave(self, call: ServerCall, entry: QueueEntry) -> None:
-        """Delete the key unless it was written since. If that fails, the key expires with its lease."""
-        self._not_granted[entry.written] = call
-        self._clean(call, partial(self._delete, call, entry))
-
-    def _delete(self, call: ServerCall, entry: QueueEntry) -> None:
+    def _delete(self, call: ServerCall, state: _KeyState, written: int) -> None:
+        """Delete the key unless it was written after this revision."""
         unchanged = pb.Compare(
             result=pb.Compare.CompareResult.EQUAL,
             target=pb.Compare.CompareTarget.MOD,
-            key=entry.key,
-            mod_revision=entry.written,
+            key=state.key,
+            mod_revision=written,
         )
-        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=entry.key))
+        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=state.key))
         request = pb.TxnRequest(compare=[unchanged], success=[deletion])
-        self._kv.txn(Detached(call, partial(self._deleted, entry)), request, request.SerializeToString())
+        self._server.proposer.propose(TXN, request, partial(self._deleted, call, state, written))
 
-    def _deleted(self, entry: QueueEntry) -> None:
-        del self._not_granted[entry.written]
+    def _deleted(self, call: ServerCall, state: _KeyState, written: int, error: RpcError | None) -> None:
+        """Finish a deletion, or retry it. It fails without quorum, or if an auth change is applied just before it."""
         self._cleaned()
+        if error is not None:
+            self._server.loop.later(CLEANING_RETRY_NS, partial(self._leave, call, state))
+            return
+        if state.not_granted == written:
+            state.not_granted = 0
+        self._leave(call, state)
 
     def _revoke(self, call: ServerCall, lease: int) -> None:
         request = pb.LeaseRevokeRequest(ID=lease)

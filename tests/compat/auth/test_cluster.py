@@ -10,6 +10,7 @@ import time
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
+from quorate.proto.v3lock_pb2 import LockRequest
 from tests.compat.auth.test_directories import DENIED, Client, set_up, view, write_as_users
 from tests.e2e.cluster.harness import Cluster, cluster
 from tests.support.oracle import running
@@ -91,6 +92,34 @@ def test_raft_snapshot_transfers_users_to_lagging_member(kinds: list[str]) -> No
             assert client.put(b"b") == DENIED
     finally:
         members.close()
+
+
+def test_upstream_member_applies_the_removal_of_a_deleted_users_lock_key() -> None:
+    with (
+        cluster(["quorate", "upstream"], FLAGS) as members,
+        Client(members.members[0]) as quorate,
+        Client(members.members[1]) as upstream,
+    ):
+
+        def queue(client: Client) -> list[bytes]:
+            client.log_in("root", "root")
+            return [kv.key for kv in client.call("KV/Range", pb.RangeRequest(key=b"a/", range_end=b"a0")).kvs]
+
+        set_up(quorate)
+        quorate.log_in("alice", "alice")
+        lock = quorate.channel.unary_unary("/v3lockpb.Lock/Lock", LockRequest.SerializeToString)
+        for lease in (1, 2):
+            quorate.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=3600))
+        lock(LockRequest(name=b"a", lease=1), timeout=30, metadata=[("token", quorate.token)])
+        waiting = lock.future(LockRequest(name=b"a", lease=2), metadata=[("token", quorate.token)])
+        until(lambda: queue(quorate) == [b"a/1", b"a/2"])
+        deleted = quorate.call("Auth/UserDelete", pb.AuthUserDeleteRequest(name="alice"))
+        assert isinstance(deleted, pb.AuthUserDeleteResponse), deleted
+        waiting.cancel()
+        until(lambda: queue(quorate) == [b"a/1"])
+        assert queue(upstream) == [b"a/1"]
+        hashes = [client.call("Maintenance/HashKV", pb.HashKVRequest()) for client in (quorate, upstream)]
+        assert len({(each.header.revision, each.hash) for each in hashes}) == 1
 
 
 def test_oversized_user_or_role_name_is_rejected_and_member_still_restarts() -> None:

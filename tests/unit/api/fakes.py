@@ -323,6 +323,10 @@ class FakeServer(Server):
         }
         self._logged(execute[kind], request, raw, done)
 
+    def propose(self, kind, request, then):
+        done = SimpleNamespace(complete=lambda _: then(None), fail=then)
+        self.submit(kind, request, request.SerializeToString(), done)
+
     def txn(self, request, done):
         self._run(lambda: self.machine.txn(request, True), done)
 

@@ -233,6 +233,28 @@ def test_canceling_one_of_two_calls_with_the_same_lease_keeps_the_lock(api):
     assert keys(api) == [b"name/2"]
 
 
+@pytest.mark.parametrize("canceled", [0, 1])
+def test_key_of_two_calls_with_the_same_lease_stays_until_both_have_ended(api, canceled):
+    acquired(lock(api, 1))
+    calls = [lock(api, 2), lock(api, 2)]
+    calls.pop(canceled).reset()
+    api.turns()
+    assert keys(api) == [b"name/1", b"name/2"]
+    calls.pop().reset()
+    api.turns()
+    assert keys(api) == [b"name/1"]
+
+
+def test_canceled_call_does_not_delete_a_key_that_was_created_again(api):
+    acquired(lock(api, 1))
+    waiting = lock(api, 2)
+    api.delete(b"name/2")
+    api.put(b"name/2", lease=2)
+    waiting.reset()
+    api.turns()
+    assert keys(api) == [b"name/1", b"name/2"]
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_lock_and_election_stay_exclusive_under_random_cancellations(api, seed):
     """Sessions lock, cancel, retry on any member and unlock at random, interleaved with the server's work."""
