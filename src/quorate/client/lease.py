@@ -156,6 +156,8 @@ class Lease:
         self._ttl_s = ttl_s
         self._until_s = granted_s + ttl_s
         self._lost = False
+        self._revoked = False  # the server has confirmed that the lease is gone
+        self._leaving: asyncio.Task[None] | None = None
         self.guards: set[Guard] = set()
         self._task = channel.start_task(self._keep())
         self._inherited = False
@@ -210,7 +212,13 @@ class Lease:
         if self._inherited:
             raise RuntimeError(f"cannot revoke lease {self._id:x} after fork: it belongs to the parent process")
         self._end()
-        await revoke(self._channel, self._id, self._channel.timeout_s if timeout_s is None else timeout_s)
+        await self._revoke(self._channel.timeout_s if timeout_s is None else timeout_s)
+
+    async def _revoke(self, timeout_s: float) -> None:
+        """Revoke the lease only once, because its ID may have been granted again since."""
+        if not self._revoked:
+            await revoke(self._channel, self._id, timeout_s)
+            self._revoked = True
 
     async def leave(self, *, timeout_s: float | None = None) -> None:
         """Revoke the lease, but wait at most `timeout_s` (default: 1 s) for the server, and raise no error.
@@ -220,9 +228,9 @@ class Lease:
         if self._inherited:
             return
         self._end()
-        limit_s = max(self._until_s - clock_s(), GRACE_S)
-        revoking = self._channel.start_cleanup(revoke(self._channel, self._id, limit_s))
-        await asyncio.wait({revoking}, timeout=GRACE_S if timeout_s is None else timeout_s)
+        if self._leaving is None or self._leaving.done():
+            self._leaving = self._channel.start_cleanup(self._revoke(max(self._until_s - clock_s(), GRACE_S)))
+        await asyncio.wait({self._leaving}, timeout=GRACE_S if timeout_s is None else timeout_s)
 
     async def close(self) -> None:
         """Stop renewing the lease without revoking it. It expires after its TTL."""
@@ -274,6 +282,7 @@ class Lease:
             raise EtcdError(errors.UNAVAILABLE, "keepalive stream ended")
         answer = LEASE_KEEP_ALIVE.decode(data)
         if answer.TTL <= 0:
+            self._revoked = True
             self._end()
             return False
         if self.lost:

@@ -14,9 +14,10 @@ from typing import TypedDict, Unpack
 from quorate import errors
 from quorate.client import methods, ops
 from quorate.client.caller import Caller, current_caller
-from quorate.client.errors import CompactedError, EtcdError, LeaseLostError, NoLeaderError
+from quorate.client.errors import ClosedError, CompactedError, EtcdError, LeaseLostError, NoLeaderError
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Guard, Lease, grant
+from quorate.client.policy import BACKOFF_MAX_S
 from quorate.client.process import reset_after_fork
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import Data, as_bytes
@@ -72,14 +73,16 @@ class QueueEntry:
 
     async def _watch_own_key(self, seen: int) -> None:
         """Mark the lease as lost if the entry's key is deleted."""
-        try:
-            while True:
+        while not self.lease.lost:
+            try:
                 await wait_deleted(self._client, self.key, seen + 1)
                 seen = await self._check_own_key()
-        except LeaseLostError:
-            self.lease._end()
-        except EtcdError:
-            pass  # the lease's clock still detects expiry
+            except LeaseLostError:
+                self.lease._end()
+            except ClosedError:
+                return
+            except EtcdError:  # such as a failed login, which does not show that the key is gone
+                await asyncio.sleep(BACKOFF_MAX_S)
 
 
 class Mutex:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quorate.client import BlockingClient, Client, DeadlineError, Lease, PermissionDeniedError
+from quorate.client import BlockingClient, Client, DeadlineError, Lease, PermissionDeniedError, recipes
 from quorate.client.policy import clock_s
 from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member, running
@@ -82,6 +82,28 @@ def test_calls_reauthenticate_after_token_is_invalidated(auth_member: Member) ->
             assert found.mod_revision == first.header.revision + 20
 
     asyncio.run(run())
+
+
+def test_lock_notices_its_loss_after_its_watch_was_refused(
+    auth_member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusals = [PermissionDeniedError(7, "etcdserver: permission denied")]
+    wait_deleted = recipes.wait_deleted
+
+    async def refuse_once(client: Client, key: bytes, revision: int) -> None:
+        if refusals:
+            raise refusals.pop()
+        await wait_deleted(client, key, revision)
+
+    monkeypatch.setattr(recipes, "wait_deleted", refuse_once)
+    with BlockingClient(auth_member.endpoint, user="alice", password="secret") as client:
+        lock = client.lock("a/lock", ttl_s=3600)
+        lock.acquire()
+        until(lambda: not refusals)
+        invalidate_tokens(auth_member)
+        assert lock.held
+        client.delete(lock.key)
+        lock.wait_lost(timeout_s=30)
 
 
 def test_client_authenticates_once_auth_is_enabled(auth_member: Member) -> None:

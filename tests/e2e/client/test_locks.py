@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from quorate.client import BlockingClient, Client, Election, EtcdError, LeaseLostError, Lock, lease
+from quorate.client.blocking import BlockingElection, BlockingLock
 from quorate.client.policy import clock_s
 from quorate.client.recipes import Mutex
 from tests.e2e.client.proxy import Proxy
@@ -372,6 +373,38 @@ def test_closing_client_releases_its_locks(member: Member) -> None:
         await wait_for_no_leases(client)
 
     run(member, body)
+
+
+@pytest.mark.parametrize("how", ["lease revoked", "key deleted"])
+def test_blocking_lock_and_election_notice_their_loss(member: Member, how: str) -> None:
+    with BlockingClient(member.endpoint) as client:
+
+        def lose(mutex: BlockingLock | BlockingElection) -> None:
+            with mutex:
+                if how == "key deleted":
+                    client.delete(mutex.key)
+                else:
+                    client.lease_revoke(client.range(mutex.key).kvs[0].lease)
+                mutex.wait_lost(timeout_s=LIMIT_S)
+                assert not mutex.held
+
+        for mutex in (client.lock("lost", ttl_s=3600), client.lead("lost", "me", ttl_s=3600)):
+            with pytest.raises(LeaseLostError):
+                lose(mutex)
+
+
+def test_lease_is_revoked_only_once(member: Member) -> None:
+    """A second revocation would end another lease that has been granted with the same ID."""
+    with BlockingClient(member.endpoint) as other:
+        with BlockingClient(member.endpoint) as client, client.lock("once") as lock, client.lease(60) as held:
+            numbers = [client.range(lock.key).kvs[0].lease, held.id]
+            lock.release(timeout_s=LIMIT_S)
+            held.revoke()
+            for number in numbers:
+                other.lease_grant(60, lease_id=number)
+        for number in numbers:
+            assert other.lease_time_to_live(number).TTL > 0
+            other.lease_revoke(number)
 
 
 def test_ctrl_c_removes_waiter_from_lock_queue(member: Member) -> None:
