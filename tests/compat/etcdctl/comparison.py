@@ -150,6 +150,10 @@ class Job:
     def wait_lines(self, count: int, timeout_s: float = LIMIT_S) -> None:
         until(lambda: len(self.lines) >= count or self.process.poll() is not None, timeout_s, self.lines)
 
+    def errors(self) -> str:
+        """Return what the command has written to stderr so far."""
+        return os.pread(self._stderr.fileno(), 1 << 20, 0).decode()
+
     def end(self, sig: int) -> Outcome:
         if self.process.poll() is None:
             self.process.send_signal(sig)

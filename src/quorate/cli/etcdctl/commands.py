@@ -15,7 +15,7 @@ from quorate.cli.etcdctl.flags import (
     restore_flags,
 )
 from quorate.cli.framework.command import COMPLETION, Command
-from quorate.cli.framework.flags import Flag, number, switch, text
+from quorate.cli.framework.flags import BOOL, Flag, number, switch, text
 
 
 def group(use: str, short: str, commands: Sequence[Command], flags: Sequence[Flag] = ()) -> Command:
@@ -427,7 +427,10 @@ ROOT = Command(
             "lock <lockname> [exec-command arg1 arg2 ...]",
             "Acquires a named lock",
             "lock:lock",
-            [number("ttl", "timeout for session", 10)],
+            [
+                number("ttl", "timeout for session", 10),
+                Flag("stop-on-loss", BOOL, False, "stop the command and its children if the lock is lost", hidden=True),
+            ],
         ),
         Command(
             "elect <election-name> [proposal]",

@@ -53,7 +53,7 @@ class Renewal:
     """Keeps a lease alive on a session. The code that waits on the session must call `step` regularly.
 
     The lease is lost when the server reports it gone, or one TTL after the last acknowledged renewal (or the grant) was
-    sent.
+    sent. If a member does not respond for a third of the TTL, the session fails over while there is still time.
     """
 
     def __init__(self, session: Session, number: int, ttl_s: float, granted_s: float) -> None:
@@ -63,14 +63,20 @@ class Renewal:
         self._request = pb.LeaseKeepAliveRequest(ID=number)
         self._call: DirectCall | None = None
         self._next_s = clock_s()
+        self._ttl_s = ttl_s
         self._until_s = granted_s + ttl_s
         self._failures = 0  # stream failures since the last response
         self._sent_s: deque[float] = deque()  # send times of the renewals that have no response yet
 
     @property
+    def left_s(self) -> float:
+        """The time until the lease may expire."""
+        return self._until_s - clock_s()
+
+    @property
     def lost(self) -> bool:
         """Whether the lease was revoked, or may have expired."""
-        if clock_s() >= self._until_s:
+        if self.left_s <= 0:
             self._lost = True
         return self._lost
 
@@ -79,7 +85,8 @@ class Renewal:
         if self.lost:
             return None
         now_s = clock_s()
-        if self._call is not None and self._call.ended and not self._call.messages:
+        silent = bool(self._sent_s) and now_s - self._sent_s[0] > self._ttl_s / 3
+        if self._call is not None and (self._call.ended or silent) and not self._call.messages:
             self._session.lost(self._call)
             self._call = None
             self._pause()
@@ -100,13 +107,14 @@ class Renewal:
                 self._lost = True
                 return None
             self._failures = 0
+            self._ttl_s = answer.TTL
             self._next_s = now_s + answer.TTL / 3
             self._until_s = self._sent_s.popleft() + answer.TTL
             return answer
         return None
 
     def _pause(self) -> None:
-        self._next_s = clock_s() + backoff_s(self._failures)
+        self._next_s = clock_s() + min(backoff_s(self._failures), self._ttl_s / 10)
         self._failures += 1
 
 

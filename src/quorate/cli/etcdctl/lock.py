@@ -1,6 +1,7 @@
 """`lock` and `elect`: queue under a name, with a key whose lease this command renews.
 
-Everything runs on one thread, which renews the lease while it waits for a watch event or a child process.
+While the entry waits, the main thread renews the lease. Once it is first, a `Holder` does that in another thread, so
+that a blocked connection attempt or DNS lookup cannot keep the main thread from noticing that the lease has run out.
 """
 
 from __future__ import annotations
@@ -8,13 +9,17 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
+import threading
 import time
 from collections.abc import Callable
+from contextlib import closing, suppress
 from types import FrameType
 
-from quorate.base.gotext import encode
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.lease import Renewal
+from quorate.cli.etcdctl.process_tree import ProcessTree
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.etcdctl.session_watch import Watch
 from quorate.cli.framework.process import STOP_SIGNALS, end_text, hold_signals, start_text
@@ -24,10 +29,16 @@ from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import prefix_end
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
+from quorate.wire import grpc
 
 ELECT_TTL_S = 60
 POLL_INTERVAL_S = 0.1
+HOLD_POLL_S = 0.02
+LOSS_MARGIN_S = 0.2  # a holder gives up this long before its lease can expire
+RECHECK_S = 1.0  # timeout for reading the holder's key, and the interval between attempts
 LEAVE_TIMEOUT_S = 5  # timeout for deleting the key; if that fails, the key expires with its lease
+NOT_RENEWED = "its lease could not be renewed in time"
+DELETED = "its key was deleted, or its lease has ended"
 
 
 class Stopped(BaseException):
@@ -50,18 +61,27 @@ class QueueEntry:
     def __init__(self, session: Session, name: str, ttl_s: int, expired: str) -> None:
         granted = session.call(methods.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
         self.session = session
+        self.name = name
         self.prefix = encode(name) + b"/"
         self.lease = granted.ID
         self.key = self.prefix + b"%x" % granted.ID
         self.revision = 0
-        self.header_revision = 0
+        self.header_revision = 0  # a revision at which this entry was first; it grows from holder to holder
         self.renewal = Renewal(session, granted.ID, granted.TTL, session.sent_s)
         self._expired = expired
 
     def take(self, value: bytes) -> None:
         """Join the queue, and wait until this entry is first."""
-        answer = self.session.call(methods.TXN, join_request(self.key, value, self.lease))
-        self.revision, self.header_revision = joined_at(answer), answer.header.revision
+        request = join_request(self.key, value, self.lease)
+        request.success.append(pb.RequestOp(request_range=_oldest(self.prefix)))
+        answer = self.session.call(methods.TXN, request)
+        self.revision = self.header_revision = joined_at(answer)
+        first = answer.succeeded and answer.responses[1].response_range.kvs[0].key == self.key
+        if not (first or self._wait_until_first()) or self.renewal.left_s <= LOSS_MARGIN_S:
+            raise ExitError(ERROR, self._expired)
+
+    def _wait_until_first(self) -> bool:
+        """Wait until no key is ahead of this entry. Return whether its own key still exists."""
         before = before_request(self.prefix, self.revision)
         while (found := self.session.call(methods.RANGE, before)).kvs:
             watch = Watch(
@@ -69,12 +89,13 @@ class QueueEntry:
                 pb.WatchCreateRequest(key=found.kvs[0].key, start_revision=found.header.revision + 1),
             )
             self.wait_for(watch, deleted=True)
-            self.header_revision = 0
-        # No key is ahead of this entry, but its own key may have been deleted meanwhile.
-        own = self.session.call(methods.RANGE, pb.RangeRequest(key=self.key))
-        self.header_revision = self.header_revision or own.header.revision
-        if not own.kvs or own.kvs[0].create_revision != self.revision or self.renewal.lost:
-            raise ExitError(ERROR, self._expired)
+        self.header_revision = self.find()
+        return self.header_revision > 0
+
+    def find(self, limit_s: float | None = None) -> int:
+        """Return the current revision if this entry's key still exists, and otherwise 0. Raises CallError."""
+        own = self.session.call(methods.RANGE, pb.RangeRequest(key=self.key), limit_s)
+        return own.header.revision if own.kvs and own.kvs[0].create_revision == self.revision else 0
 
     def wait_for(self, watch: Watch, deleted: bool) -> list[Event]:
         """Return the watch's next events. If `deleted`, skip responses until one contains a deletion."""
@@ -90,14 +111,81 @@ class QueueEntry:
                 watch.close()
                 return events
 
-    def leave(self) -> None:
-        """Delete this entry's key. Raises CallError."""
-        self.session.call(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), LEAVE_TIMEOUT_S)
+    def leave(self) -> bool:
+        """Delete this entry's key, and return whether it still existed. Raises CallError."""
+        return self.session.call(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), LEAVE_TIMEOUT_S).deleted > 0
 
-    def leave_after_signal(self) -> None:
-        """Delete the key on a new connection, because a signal may have interrupted a call on the current one."""
-        self.session.leave()
-        self.leave()
+
+def _oldest(prefix: bytes) -> pb.RangeRequest:
+    return ops.range_request(prefix, prefix=True, order="ascend", sort_by="create", limit=1)
+
+
+class Holder:
+    """Renews the lease of the first entry and watches its key, in a thread that has the session until `release`."""
+
+    def __init__(self, entry: QueueEntry) -> None:
+        self._entry = entry
+        self._deleted = False
+        self._stopping = False
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def hold(self, finished: Callable[[], bool]) -> str:
+        """Wait until `finished` returns true. If the entry is lost before then, return the reason."""
+        renewal = self._entry.renewal
+        try:
+            while True:
+                done = finished()
+                if renewal.left_s <= LOSS_MARGIN_S:
+                    return NOT_RENEWED
+                if self._deleted or renewal.lost:
+                    return DELETED
+                if done:
+                    return ""
+                time.sleep(HOLD_POLL_S)
+        finally:
+            self._stopping = True
+            self._thread.join(2 * HOLD_POLL_S)  # it takes longer only if it is trying to reconnect
+
+    def release(self) -> bool:
+        """After `hold`, delete the key, and return whether it still existed. Raises CallError."""
+        self._thread.join(LEAVE_TIMEOUT_S)
+        if self._thread.is_alive():
+            raise CallError(grpc.DEADLINE)
+        return self._entry.leave()
+
+    def _run(self) -> None:
+        entry, seen = self._entry, self._entry.header_revision
+        while seen and not self._stopping:
+            retry_s = time.monotonic() + RECHECK_S
+            with suppress(CallError):
+                if self._watch(seen + 1):
+                    break
+            # The watch was compacted or refused. Only a read can tell whether the key is gone.
+            while time.monotonic() < retry_s and not self._stopping:
+                entry.renewal.step()
+                entry.session.pump(HOLD_POLL_S)
+            if not self._stopping:
+                with suppress(CallError):
+                    seen = entry.find(RECHECK_S)
+        self._deleted = not self._stopping
+
+    def _watch(self, revision: int) -> bool:
+        """Return True when the key is deleted, or False when the watch or the holding ends. Raises CallError."""
+        entry = self._entry
+        request = pb.WatchCreateRequest(key=entry.key, start_revision=revision, filters=[pb.WatchCreateRequest.NOPUT])
+        with closing(Watch(entry.session, request, quiet=True)) as watch:
+            while not watch.ended and not self._stopping:
+                entry.renewal.step()
+                response = watch.take(time.monotonic() + HOLD_POLL_S)
+                if response is not None and response.events:
+                    return True
+        return False
+
+
+def _report_loss(what: str, entry: QueueEntry, reason: str) -> None:
+    with suppress(BrokenPipeError):  # this must not end etcdctl while its command runs
+        sys.stderr.write(f"Lost the {what} {quote(entry.name)}: {reason}\n")
 
 
 def lock(context: Context) -> None:
@@ -109,9 +197,9 @@ def lock(context: Context) -> None:
     def work(entry: QueueEntry) -> None:
         entry.take(b"")
         if args[1:]:
-            _locked_command(entry, args[1:])
+            _locked_command(entry, args[1:], context.on("stop-on-loss"))
         else:
-            _hold(context, entry, "session expired")
+            _hold(context, entry, "lock", "session expired")
 
     _with_entry(lambda: QueueEntry(context.session, args[0], context.number("ttl"), "mutex: session is expired"), work)
 
@@ -126,46 +214,55 @@ def _with_entry(make: Callable[[], QueueEntry], work: Callable[[QueueEntry], Non
         work(entry)
     except Stopped:
         if entry is not None:
-            entry.leave_after_signal()
+            entry.session.leave()  # the signal may have interrupted a call on this connection
+            entry.leave()
         raise ExitError(ERROR, "context canceled") from None
 
 
-def _hold(context: Context, entry: QueueEntry, expired: str) -> None:
+def _hold(context: Context, entry: QueueEntry, what: str, expired: str) -> None:
     """Print the entry's key, and keep it until a signal arrives."""
     found = entry.session.call(methods.RANGE, pb.RangeRequest(key=entry.key))
     if not found.kvs:
         raise ExitError(ERROR, "lock lost on init")
-    try:
-        context.printer.show("get", found)
-        while not entry.renewal.lost:
-            entry.renewal.step()
-            entry.session.pump(POLL_INTERVAL_S)
-    except Stopped:
-        entry.leave_after_signal()
-    else:
+    signals: list[int] = []
+    _on_signals(lambda number, _: signals.append(number))
+    context.printer.show("get", found)
+    holder = Holder(entry)
+    if reason := holder.hold(lambda: bool(signals)):
+        _report_loss(what, entry, reason)
         raise ExitError(ERROR, expired)
+    holder.release()
 
 
-def _locked_command(entry: QueueEntry, command: list[str]) -> None:
+def _locked_command(entry: QueueEntry, command: list[str], stop_on_loss: bool) -> None:
     _on_signals(lambda *_: None)  # the child gets the signals too; its exit releases the lock
     env = {**os.environ, "ETCD_LOCK_REV": str(entry.header_revision)}
     env["ETCD_LOCK_KEY"] = entry.key.decode("utf-8", "surrogateescape")
+    tree = ProcessTree() if stop_on_loss else None
     try:
         process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL)
     except OSError as error:
         entry.leave()
         raise ExitError(ERROR, start_text(command[0], error)) from None
-    while (status := process.poll()) is None:
-        if not entry.renewal.lost:
-            entry.renewal.step()
-        entry.session.pump(0.02)
-    try:
-        entry.leave()
-    except CallError:
-        if status == 0:  # otherwise the command's failure is the more important error
-            raise
-    if status:
+    holder = Holder(entry)
+    reason = holder.hold(lambda: (process.poll() if tree is None else tree.poll(process)) is not None)
+    if not reason:
+        try:
+            reason = "" if holder.release() else DELETED
+        except CallError:
+            if process.returncode == 0:  # otherwise the command's failure is the more important error
+                raise
+    if reason and tree is not None:
+        tree.terminate(process)
+        _report_loss("lock", entry, reason)
+        tree.wait_or_kill(process)
+        raise ExitError(ERROR, "the command was stopped because the lock was lost")
+    if reason:
+        _report_loss("lock", entry, reason)
+    if status := process.wait():
         raise ExitError(status if status > 0 else 255, end_text(status))
+    if reason:
+        raise ExitError(ERROR, "the lock was lost before the command finished; --stop-on-loss would have stopped it")
 
 
 def elect(context: Context) -> None:
@@ -183,17 +280,16 @@ def elect(context: Context) -> None:
             _observe(context, entry)
         else:
             entry.take(encode(args[1]))
-            _hold(context, entry, "elect: session expired")
+            _hold(context, entry, "leadership of", "elect: session expired")
 
     _with_entry(lambda: QueueEntry(context.session, args[0], ELECT_TTL_S, "elect: session expired"), work)
 
 
 def _observe(context: Context, entry: QueueEntry) -> None:
     end = prefix_end(entry.prefix)
-    oldest = ops.range_request(entry.prefix, prefix=True, order="ascend", sort_by="create", limit=1)
     try:
         while True:
-            found = entry.session.call(methods.RANGE, oldest)
+            found = entry.session.call(methods.RANGE, _oldest(entry.prefix))
             after = found.header.revision + 1
             if not found.kvs:
                 watch = Watch(

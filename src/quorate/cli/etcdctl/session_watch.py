@@ -20,7 +20,9 @@ FATAL = (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED, errors.INVALID_ARGUME
 class Watch:
     """One watch. `take` returns the server's responses, and resumes at the next revision if the stream breaks."""
 
-    def __init__(self, session: Session, request: pb.WatchCreateRequest) -> None:
+    def __init__(self, session: Session, request: pb.WatchCreateRequest, quiet: bool = False) -> None:
+        """Unless `quiet` is set, a lost connection is reported on a terminal."""
+        self._quiet = quiet
         self._session = session
         self._request = request
         self._next_revision = request.start_revision
@@ -73,7 +75,7 @@ class Watch:
         self._call = None
         if call.error is not None and call.error.code in FATAL and not self._needs_token(call.error.text):
             raise CallError(call.error)
-        if sys.stderr.isatty() and not self._lost:
+        if sys.stderr.isatty() and not self._lost and not self._quiet:
             sys.stderr.write(f"connection lost; the watch will resume from revision {self._next_revision}\n")
             sys.stderr.flush()
         self._lost = True

@@ -1,0 +1,172 @@
+"""`etcdctl lock` and `elect` notice when they lose the lock, and only then."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from quorate.cli.etcdctl.lock import DELETED, NOT_RENEWED
+from quorate.client import BlockingClient
+from tests.compat.etcdctl.comparison import LIMIT_S, Job, Setup
+from tests.compat.etcdctl.test_reconnect import invalidate_tokens, member_with_auth
+from tests.compat.members import restart_with_open_streams, running_single
+from tests.e2e.cluster.harness import cluster
+from tests.support.oracle import Member
+from tests.support.waiting import pause, until
+
+pytestmark = [pytest.mark.oracle, pytest.mark.process]
+
+Start = Callable[..., Job]
+LONG_TTL = "--ttl=3600"  # no renewal is due during a test, so only the watch can report a loss
+
+
+@pytest.fixture(scope="module")
+def member() -> Iterator[Member]:
+    with running_single("upstream") as member:
+        yield member
+
+
+@pytest.fixture
+def client(member: Member) -> Iterator[BlockingClient]:
+    with BlockingClient(member.endpoint) as client:
+        yield client
+        client.delete("", prefix=True)
+
+
+@pytest.fixture
+def start() -> Iterator[Start]:
+    """Start etcdctl, and wait for the first line of its output."""
+    jobs = []
+
+    def start(endpoints: Member | list[Member], *words: str) -> Job:
+        members = endpoints if isinstance(endpoints, list) else [endpoints]
+        flag = "--endpoints=" + ",".join(each.endpoint for each in members)
+        jobs.append(Job(Setup("quorate", members[0]), [flag, *words], False, None, endpoint=False))
+        jobs[-1].wait_lines(1)
+        return jobs[-1]
+
+    yield start
+    for job in jobs:
+        job.end(signal.SIGKILL)
+
+
+def script(text: str, folder: Path) -> list[str]:
+    """Return a command that runs `text`, in which `work` waits until the file `done` exists in the folder."""
+    work = f"work() {{ for i in $(seq 1200); do [ -e {folder}/done ] && break; sleep 0.05; done; }}"
+    return ["--", "sh", "-c", f"{work}; {text}"]
+
+
+def lose(client: BlockingClient, job: Job, how: str = "key deleted") -> None:
+    key = job.lines[0].strip()
+    if how == "key deleted":
+        client.delete(key)
+    else:
+        client.lease_revoke(int(key.rpartition("/")[2], 16))
+
+
+@pytest.mark.parametrize("how", ["key deleted", "lease revoked"])
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        (["lock", "a", LONG_TTL], f'Lost the lock "a": {DELETED}\nError: session expired\n'),
+        (["elect", "a", "me"], f'Lost the leadership of "a": {DELETED}\nError: elect: session expired\n'),
+    ],
+    ids=["lock", "elect"],
+)
+def test_holder_without_a_command_exits_with_an_error(
+    member: Member, client: BlockingClient, start: Start, words: list[str], expected: str, how: str
+) -> None:
+    job = start(member, *words)
+    lose(client, job, how)
+    assert (job.process.wait(LIMIT_S), job.errors()) == (1, expected)
+
+
+@pytest.mark.parametrize(("status", "expected"), [(0, 1), (7, 7)])
+def test_loss_is_reported_at_once_and_the_command_finishes(
+    member: Member, client: BlockingClient, start: Start, tmp_path: Path, status: int, expected: int
+) -> None:
+    job = start(member, "lock", "a", LONG_TTL, *script(f"echo $ETCD_LOCK_KEY; work; echo end; exit {status}", tmp_path))
+    lose(client, job)
+    until(lambda: DELETED in job.errors())
+    assert job.process.poll() is None
+    (tmp_path / "done").touch()
+    assert job.process.wait(LIMIT_S) == expected
+    until(lambda: job.lines[-1] == "end\n")
+
+
+def test_stop_on_loss_ends_children_orphans_and_processes_that_ignore_sigterm(
+    member: Member, client: BlockingClient, start: Start, tmp_path: Path
+) -> None:
+    text = """echo $ETCD_LOCK_KEY; trap 'echo terminated; exit' TERM
+        sleep 60 & echo $!
+        (setsid sh -c 'trap "" TERM; echo $$; exec sleep 60' &)
+        work"""
+    job = start(member, "lock", "a", LONG_TTL, "--stop-on-loss", *script(text, tmp_path))
+    job.wait_lines(3)
+    processes = [psutil.Process(int(line)) for line in job.lines[1:]]
+    lose(client, job)
+    assert job.process.wait(LIMIT_S) == 1
+    assert not any(each.is_running() for each in processes)
+    assert job.errors().endswith("Error: the command was stopped because the lock was lost\n")
+    until(lambda: job.lines[-1] == "terminated\n")
+
+
+def test_stop_on_loss_keeps_the_status_of_a_command_that_held_the_lock(
+    member: Member, client: BlockingClient, start: Start, tmp_path: Path
+) -> None:
+    job = start(member, "lock", "a", "--stop-on-loss", *script("(true &); echo; exit 7", tmp_path))
+    assert (job.process.wait(LIMIT_S), job.errors()) == (7, "Error: exit status 7\n")
+    assert client.range("a/", prefix=True).count == 0
+
+
+def test_holder_gives_up_by_its_own_clock_if_the_cluster_is_silent(member: Member, start: Start) -> None:
+    job = start(member, "lock", "silent", "--ttl=3")
+    assert member.process is not None
+    pause(member.process.pid)
+    try:
+        assert job.process.wait(LIMIT_S) == 1
+    finally:
+        member.process.send_signal(signal.SIGCONT)
+    assert NOT_RENEWED in job.errors()
+
+
+def test_restart_compaction_and_invalid_token_are_no_loss_and_hide_no_loss(start: Start) -> None:
+    with (
+        member_with_auth("quorate") as member,
+        BlockingClient(member.endpoint, user="root", password="toor", timeout_s=LIMIT_S) as client,
+    ):
+        jobs = [start(member, "--user=root:toor", "lock", name, LONG_TTL) for name in ("kept", "lost")]
+        until(lambda: member.watchers() == 2)
+        for _ in range(3):
+            revision = client.put("other", "").header.revision
+        client.compact(revision)
+        invalidate_tokens(member)
+        restart_with_open_streams(member)
+        until(lambda: member.watchers() == 2)
+        lose(client, jobs[1])
+        assert jobs[1].process.wait(LIMIT_S) == 1
+        assert DELETED in jobs[1].errors()
+        kept = jobs[0].end(signal.SIGTERM)
+        assert (kept.code, "Lost" in kept.stderr) == (0, False)
+
+
+@pytest.mark.long
+def test_holder_fails_over_from_a_leader_that_hangs(start: Start) -> None:
+    """The TTL is shorter than the time in which keepalive pings would detect the silence."""
+    with cluster(["upstream"] * 3) as members:
+        leader, followers = members.leader(), members.followers()
+        job = start([leader, *followers], "lock", "a", "--ttl=12")
+        assert leader.process is not None
+        pause(leader.process.pid)
+        try:
+            until(lambda: any(each.watchers() for each in followers))
+            with BlockingClient([each.endpoint for each in followers], timeout_s=LIMIT_S) as client:
+                lose(client, job)
+            assert job.process.wait(LIMIT_S) == 1
+            assert DELETED in job.errors()
+        finally:
+            leader.process.send_signal(signal.SIGCONT)
