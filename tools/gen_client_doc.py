@@ -73,7 +73,7 @@ methods, properties and parameters. Leave out `await`, and use `with` and `for` 
 The blocking variants differ in these ways:
 
 - A `BlockingClient` runs a private event loop in a background thread. Threads may share it, and a forked child
-  [opens its own connections](../python/client.md#web-servers-workers-and-threads).
+  [opens its own connections](../python/connections.md#web-servers-workers-and-threads).
 - Losing a lock or leadership cannot interrupt a blocking `with` block. Check `held` before each step.
   `LeaseLostError` is raised when the block exits.
 - Only the thread that holds a lock or leadership may release it, unless that thread has exited.

@@ -57,7 +57,7 @@ The file is YAML or JSON, and is read as etcd reads it.
 
 For peer traffic, a member uses `HTTP_PROXY` with `http://` peer URLs and `HTTPS_PROXY` with `https://` ones. The proxy
 URL can be `http://` or `socks5://`, but not `https://`. `NO_PROXY` and the other rules are those of
-[the client](../python/client.md#http-proxies).
+[the client](../python/connections.md#http-proxies).
 
 ## Removed settings
 
