@@ -3,7 +3,15 @@
 Three members run with TLS, authentication, backups, autopilot, automatic membership and the audit log. load.go
 describes the load, and growth.py the rule. Exits with 1 if a process grows or exits, or if a request fails. Bounded
 buffers fill in the first half, so a run much shorter than the default can fail without a leak.
-Needs Linux and Go. QUORATE_ETCD selects Quorate's executable.
+
+The load keeps 6,144 live keys, compacts regularly, and does not reuse keys, leases, watches, users or connections.
+About one request in six is a write. The election timeout is 5 s, so that a busy machine does not change the leader.
+
+A leak below the allowance in growth.py passes, and so can one that depends on time instead of requests. Some records
+fill slowly, up to a limit: the times of revisions (1.6 MB after 5.5 hours of writes), the last 1,024 closed clients
+(under 1 MB), and the last 512 slow calls.
+
+Needs Linux, Go and up to 2 GB of disk. QUORATE_ETCD selects Quorate's executable.
 """
 
 from __future__ import annotations

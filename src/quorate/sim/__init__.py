@@ -13,6 +13,16 @@ A run has three phases:
 - A random quorum is healed and must make progress without the other members (liveness).
 - All members are healed, the workload stops, and some runs slow the disks down. Then the history is checked (safety).
 
+Every fourth seed runs with autopilot, and two in three with authentication. Clients then use simple tokens, JWT or
+certificate names, while users, roles and permissions change under load and one follower after another lags. Many reads
+and renewals go to the member that lags most. Transactions nest, and puts use `ignore_value` and `ignore_lease`. Each
+process has its own small thresholds, so 20 keys take the code paths of millions, and some have a memory limit of a few
+megabytes.
+
+A member's state is compared with the model's after each start and snapshot, after a sample of the batches, and whenever
+the cluster has converged. Revisions are compared after every batch. The model does not check whether a read or a
+renewal was permitted; the comparisons with upstream etcd cover that. HTTP/2, TLS and the JSON gateway do not run.
+
 Reading order:
 
 - `clock`, `durable_image`, `disk`, `network`: virtual time, storage and links

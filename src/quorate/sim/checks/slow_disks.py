@@ -1,4 +1,14 @@
-"""Check that a healthy, idle cluster elects the right number of leaders when its disks become slow or pause."""
+"""Check that a healthy, idle cluster elects the right number of leaders when its disks become slow or pause.
+
+Three seeds in four run one of these checks after the faults, if the cluster has three voters and uses pre-vote:
+
+    all disks pause for 2.5 election timeouts during a write      the write succeeds, and the term stays
+    the leader's disk stalls                                      another member leads within 30 election timeouts
+    every fsync takes 1.1 election timeouts, and the leader dies  the same
+
+The faults before it make fsyncs slow, pause disks, and cut off a leader whose fsyncs take two or four heartbeat
+intervals while a client renews a lease there.
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,29 @@ In every third seed, volumes are damaged, reverted, copied or moved instead.
 
     python -m quorate.sim --scenario disk-loss --seeds 1..1000
 
-A run can have several clusters and histories, so it has its own checks instead of the observer and the model.
+Any subset of the disks is emptied under a light write load, also during a bootstrap, a join or a restore. Runs add
+crashes, pauses, partitions, late DNS, growth to three and five members, removals, stale requests to join, and a
+leftover --force-new-cluster. A third of the seeds run without --auto-membership. Those with bad volumes have autopilot,
+and power cuts during the repairs. The last line of the output says how often each situation was reached.
+
+A run can have several clusters and histories, so it has its own checks instead of the observer and the model:
+
+- No healthy member is refused or removed. No member's keys are overwritten by, or mixed with, those of another history.
+- With --auto-membership, one ID never names two clusters or two disks. No acknowledged write is lost while a quorum
+  keeps its disks. No empty cluster is founded while a member has data or the archive has a backup. A removed member
+  stays out. After the faults, every member becomes a voter again.
+- With bad volumes, no repair deletes or changes a file, or moves one before the ID is removed. Different data is
+  reported, and a diverged member keeps its data. With one bad volume of three or more, no healthy member is stopped or
+  replaced, and the cluster becomes whole unless it reports a copy or a difference.
+
+Limits:
+
+- Without --auto-membership, an emptied member votes under its old ID, as in etcd. It can exit with `tocommit is out of
+  range`, or help to fork one history. The scenario counts both, and does not fail.
+- A reverted member, a member with a cut WAL, and a copy whose original is silent can lose writes or fork the log with
+  their votes. The scenario counts that too.
+- The archive is one database that `snapshot restore` installs. The backup agent, TLS and authentication do not run.
+- Every start gets the current --initial-cluster, so no member restarts with an outdated list. No member has --wal-dir.
 
 Reading order: `plan` (the seed's settings), `ledger` (what each disk holds, and the safety checks), `site` (the state
 that machines share), `archive` (backups), `machine` (a member's process), `repair` (the operator, and the liveness
