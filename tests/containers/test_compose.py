@@ -1,4 +1,4 @@
-"""Runs the compose procedures of docs/deploy/deploying.md as they are written."""
+"""Runs the compose procedures of docs/deploy/containers.md as they are written."""
 
 import re
 import shutil
@@ -27,14 +27,14 @@ def edit(old: str, new: str) -> None:
 
 
 def start() -> None:
-    _, up = commands("Containers")  # the sandbox has built the image
+    _, up = commands("Containers", "deploy/containers.md")  # the sandbox has built the image
     assert healthy(sh(f"exec 2>&1\n{up}")) == [f"https://{member}:2379" for member in MEMBERS]
     sh("".join(commands("Enable authentication")).replace("etcdctl", "podman exec etcd1 etcdctl"))
     sh("podman exec etcd1 etcdctl put first value")
 
 
 def recreate() -> None:
-    sh(*commands("Change a setting or the image"))
+    sh(*commands("Change a setting or the image", "deploy/containers.md"))
 
 
 def assert_keys(*keys: str) -> None:
@@ -45,7 +45,7 @@ def assert_keys(*keys: str) -> None:
 def test_start_connect_roll_back_and_migrate(tmp_path: Path) -> None:
     start()
     sh("podman healthcheck run etcd2")
-    (connect,) = commands("Connect from the host")
+    (connect,) = commands("Connect from the host", "deploy/containers.md")
     sh(f"HOME={tmp_path} PATH={Path(upstream_binary('etcdctl')).parent}:$PATH\n{connect}")
     shutil.copy(ROOT / ".gitignore", "..")
     assert sh("git init -q ..; git ls-files --others --exclude-standard") == "compose.yaml"
@@ -76,7 +76,7 @@ def test_turn_on_backups_and_restore(layout: str) -> None:
     recreate()
     until(lambda: histories() == 1, 120)
 
-    printed = sh("".join(commands("Restore the containers")))
+    printed = sh("".join(commands("Restore the containers", "deploy/containers.md")))
     clusters = re.findall(r"for cluster (\w+)", printed)
     assert clusters == [clusters[0]] * 3
     assert_keys("first")

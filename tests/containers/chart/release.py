@@ -32,8 +32,8 @@ SECURE = "tls.existingSecret=etcd-tls,auth.rbac.existingSecret=root"
 UPGRADE = "helm upgrade etcd deploy/helm/etcd --reuse-values"
 
 
-def manual(heading):
-    return commands(heading, "deploy/helm.md")
+def manual(heading, page="deploy/helm.md"):
+    return commands(heading, page)
 
 
 class Release:

@@ -1,4 +1,4 @@
-"""Bring a release back after the loss of its quorum or of all its volumes, with the commands of docs/deploy/helm.md."""
+"""Bring a release back after the loss of its quorum or of all its volumes, with the commands of the manual."""
 
 import time
 
@@ -10,8 +10,8 @@ from tests.containers.shell import sh
 from tests.e2e.backup import s3
 from tests.support.waiting import until
 
-STOP, START = manual("Work on stopped members")
-MOVE_ASIDE, RESTORE = manual("Restore")
+STOP, START = manual("Work on stopped members", "recover/helm-recovery.md")
+MOVE_ASIDE, RESTORE = manual("Restore", "recover/helm-recovery.md")
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def test_recovery_after_two_of_three_volumes_are_lost(release):
     destroy(release, "etcd-0", "etcd-1")
     time.sleep(80)  # longer than the liveness probe allows; the fixture checks that no container restarts
     assert "True" not in release.run("kubectl get pods -o jsonpath='{..conditions[*].status}'")
-    release.run(STOP + manual("Recover from quorum loss")[0] + START)
+    release.run(STOP + manual("Recover from quorum loss", "recover/helm-recovery.md")[0] + START)
     release.wait(3)
     assert writer.missing(0) == set()
 

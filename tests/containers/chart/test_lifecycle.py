@@ -1,4 +1,4 @@
-"""Install, upgrade, scale and migrate a release with the commands of docs/deploy/helm.md."""
+"""Install, upgrade, scale and migrate a release with the commands of the manual."""
 
 import re
 import ssl
@@ -40,14 +40,14 @@ def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_vo
         release.install(SECURE, "audit.enabled=true", "resources.limits.memory=256Mi")
         members = writer.check(3)
 
-        release.run("TAG=next\n" + manual("Upgrade")[0])
+        release.run("TAG=next\n" + manual("Upgrade", "deploy/helm-upgrade.md")[0])
         assert [pod.container["image"] for pod in release.pods()[3:]] == ["localhost/quorate:next"] * 3
         assert writer.check(3) == members
 
         release.run("kubectl delete pod etcd-0")
         assert writer.check(3) == members
 
-        release.run(*manual("A lost volume"))
+        release.run(*manual("A lost volume", "recover/helm-recovery.md"))
         assert [name for name, number in writer.check(3).items() if number != members[name]] == ["etcd-1"]
     assert anonymous.acknowledged == {}
     assert "load/" in release.run("kubectl exec etcd-0 -- cat audit.log")
@@ -55,7 +55,7 @@ def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_vo
 
 def test_no_write_is_lost_through_scaling(release):
     def scale(count):
-        return manual("Scale")[0].replace("=5", f"={count}")
+        return manual("Scale", "deploy/helm-upgrade.md")[0].replace("=5", f"={count}")
 
     with Writer(release).running() as writer:
         release.install(SECURE, "replicaCount=1")
@@ -106,7 +106,7 @@ def test_no_write_is_lost_through_a_takeover_of_bitnami_volumes(release, count):
     for step in (f"user add root:{password}", "auth enable"):
         release.run(f"kubectl exec etcd-0 -- etcdctl {step}")
 
-    migrate, orphan = manual("Migrate from Bitnami's chart")
+    migrate, orphan = manual("Migrate from Bitnami's chart", "deploy/helm-upgrade.md")
     if count == 1:
         assert "replicaCount=1" in release.run(migrate, fails=True)
         migrate = migrate.replace("--set ", "--set replicaCount=1,")

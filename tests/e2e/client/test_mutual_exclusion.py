@@ -1,4 +1,4 @@
-"""Under any fault, two clients never hold the same lock at once for longer than docs/python/client.md allows.
+"""Under any fault, two clients never hold the same lock at once for longer than the manual allows.
 
 Competing processes are paused, partitioned and cancelled at random, and their leases are revoked. Each records when
 it held a lock. QUORATE_EXCLUSION_S sets the duration, and QUORATE_SEED reproduces a run.
@@ -28,7 +28,7 @@ SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
 WORKERS = 3
 TTL_S = 2
 FAULTS = ["stop", "partition", "disconnect"]
-# How long two clients may hold a lock at once: the limits in docs/python/client.md, plus a margin for a busy machine.
+# How long two clients may hold a lock at once: the limits in docs/python/leases-and-locks.md, plus a margin.
 BOUNDS_S = {
     "pauses-and-partitions": 0.05,
     "revoked-leases": TTL_S + 0.5,

@@ -1,4 +1,4 @@
-"""Run the static pod commands of docs/deploy/deploying.md on three machines, each with a fake kubelet.
+"""Run the static pod commands of docs/deploy/static-pods.md on three machines, each with a fake kubelet.
 
 The fake kubelet runs the manifest's command as the image's user, with the host files that the volumes name, and calls
 the probes. It uses no container; tests/containers runs the manifest with the image.
@@ -104,8 +104,8 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 def test_static_pods_form_a_cluster_and_survive_a_rolling_image_update(site: Site) -> None:
-    image, _ = commands("Build the image")
-    prepare, install, check_health, update = commands("Without kubeadm")
+    image, _ = commands("Build the image", "deploy/static-pods.md")
+    prepare, install, check_health, update = commands("Without kubeadm", "deploy/static-pods.md")
     target, name = re.findall(r"podman build --target=(\w+) -t (\S+)", image)[0]
     new = name.replace("3.7.4", "3.7.5")
     images = dict.fromkeys((name, new), image_user(target))

@@ -85,20 +85,20 @@ def test_cluster_is_healthy_after_rolling_restart_and_certificate_renewal(site: 
 
 def add_member(machine: Machine) -> str:
     """Add the member on this machine to the cluster as the manual describes, and return the health of all members."""
-    *_, step = commands("Replace a member", "operate/operations.md")
+    *_, step = commands("Replace a member", "recover/replace-member.md")
     run_as_operator(machine, step.replace("member replace", "member replace --yes"))
     return run_as_operator(machine, "etcdctl endpoint health --cluster")
 
 
 def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
-    (verify,) = commands("Verify a data directory", "recover/snapshots.md")
+    (verify,) = commands("Verify a data directory", "recover/damaged-files.md")
     verify_snapshot, stop, restore, check = commands("Restore a snapshot", "recover/snapshots.md")
     first, second, third = site.machines.values()
     run_as_operator(first, "etcdctl put saved 1")
     run_as_operator(first, "".join(commands("Take a snapshot", "recover/snapshots.md")))
 
     run_as_operator(third, verify)
-    (remove,) = commands("Remove a member", "operate/operations.md")
+    (remove,) = commands("Remove a member", "operate/members.md")
     run_as_operator(third, remove.replace("member remove", "member remove --yes"))
     assert healthy(add_member(third)) == CLIENT_URLS
 
@@ -126,9 +126,9 @@ def test_roll_back_to_etcd_and_migrate_again(site: Site) -> None:
     """The members initially run Quorate, so the test first rolls back to upstream etcd and then migrates to Quorate."""
     etcd = upstream_release("3.6", "etcd")
     _, _, replace, check, _ = commands("Migrate", "deploy/migrating.md")
-    back = "".join(commands("Roll back", "deploy/migrating.md"))
+    back = "".join(commands("Roll back", "deploy/rollback.md"))
     machines = list(site.machines.values())
-    run_as_operator(machines[0], "".join(commands("Roll back to 3.6", "deploy/migrating.md")))
+    run_as_operator(machines[0], "".join(commands("Roll back to 3.6", "deploy/rollback.md")))
     for machine in machines:
         shutil.copy(etcd, machine.home)
         machine.run("install etcd /usr/local/bin/etcd.old")

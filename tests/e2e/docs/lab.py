@@ -1,4 +1,4 @@
-"""Runs the manual's shell commands against the single-machine cluster that docs/deploy/deploying.md describes."""
+"""Runs the manual's shell commands against the single-machine cluster that docs/start/local-cluster.md describes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.e2e.deploy.page import commands
 from tests.support.oracle import ROOT, environment, free_port, quorate_command, quorate_path
 
 MEMBERS = ("etcd1", "etcd2", "etcd3")
-SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine")
+SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine", "start/local-cluster.md")
 
 
 class Lab:

@@ -18,8 +18,8 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
-CHECK_OTHERS, REJOIN, REPLACE = commands("Replace a member", "operate/operations.md")
-NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "operate/backup.md")
+CHECK_OTHERS, REJOIN, REPLACE = commands("Replace a member", "recover/replace-member.md")
+NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "recover/restore.md")
 READ = "etcdctl get kept --print-value-only"
 
 
@@ -55,7 +55,7 @@ def unstarted(tmp_path: Path) -> Iterator[Lab]:
 
 
 def add_user(lab: Lab) -> None:
-    create, issue, check = commands("Add a user", "operate/security.md")
+    create, issue, check = commands("Add a user", "operate/users.md")
     if not (lab.directory / "pki" / "app").exists():
         lab.run(create)
     lab.run(issue)  # always, because another test may have revoked the previous certificate
@@ -78,9 +78,9 @@ def test_certificate_user_can_write_only_its_own_prefix(lab: Lab) -> None:
 
 
 def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
-    (fill,) = commands("Rehearse NOSPACE", "operate/operations.md")
+    (fill,) = commands("Rehearse NOSPACE", "recover/nospace.md")
     assert "mvcc: database space exceeded" in lab.run(fill)
-    doctor, maintain, delete = commands("Recover from NOSPACE", "operate/operations.md")
+    doctor, maintain, delete = commands("Recover from NOSPACE", "recover/nospace.md")
     assert "--explain no-space" in lab.attempt(doctor)[1]
     lab.run(delete)
     output = lab.run(maintain)
@@ -94,11 +94,11 @@ def test_nospace_procedure_makes_the_cluster_writable_again(lab: Lab) -> None:
 
 def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: Lab) -> None:
     lab.doctor(*commands("Routine checks", "operate/operations.md"))
-    assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operate/operations.md"))
-    assert "defragment" in lab.run(*commands("Defragmentation", "operate/operations.md")).lower()
+    assert "Nothing to compact" in lab.run(*commands("Maintain the database", "operate/space.md"))
+    assert "defragment" in lab.run(*commands("Defragmentation", "operate/space.md")).lower()
     (move,) = commands("Move the leader", "operate/operations.md")
     assert "Leadership transferred" in lab.run(move, "etcd2")
-    copy, save, compare, check = commands("Members hold different data", "recover/snapshots.md")
+    copy, save, compare, check = commands("Members hold different data", "recover/diverged-data.md")
     lab.run(f"stop_member\n{copy}start_member; wait_member", "etcd3")
     assert list(lab.directory.glob("etcd3/data.copy-*/member/snap/db"))
     lab.run(save)
@@ -108,9 +108,9 @@ def test_maintenance_leader_transfer_and_data_comparison_commands_succeed(lab: L
 
 def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: Lab) -> None:
     add_user(lab)
-    (login,) = commands("Passwords", "operate/security.md")
+    (login,) = commands("Passwords", "operate/users.md")
     assert lab.run(login + "echo $password > password").endswith("OK\n")
-    key, install, check = commands("JWT", "operate/security.md")
+    key, install, check = commands("JWT", "operate/users.md")
     lab.run(key)
     lab.run_on_each(install)
     assert lab.run(f"password=$(cat password)\n{check}") == "/app/owner\nalice\n"
@@ -120,7 +120,7 @@ def test_password_jwt_certificate_renewal_and_revocation_procedures_work(lab: La
     lab.run(renew)
     assert lab.run(expiry) != before
 
-    revoke, install, check = commands("Revoke a certificate", "operate/security.md")
+    revoke, install, check = commands("Revoke a certificate", "operate/certificates.md")
     lab.run(check)
     lab.run(revoke)
     lab.run_on_each(install)
@@ -142,7 +142,7 @@ def test_lost_root_password_is_reset_on_a_member_without_client_tls(unstarted: L
         """
     )
     settings = (lab.directory / "etcd1/etcd.conf").read_text()
-    output = lab.run(plain + "".join(commands("Reset a lost root password", "operate/security.md")))
+    output = lab.run(plain + "".join(commands("Reset a lost root password", "recover/root-password.md")))
     (password,) = re.findall(r"the new password is (\w+)", output)
     until(lambda: lab.attempt(f"{plain}{READ} --user=root:{password}") == (0, "yes\n"), 120)
     assert "authentication failed" in lab.attempt(f"{plain}{READ} --user=root:lost")[1]
@@ -166,7 +166,7 @@ def test_replace_add_and_remove_members(lab: Lab) -> None:
 
     lab.run("quorate certs --client-cn=root etcd4; on etcd4; create_member")
     assert healthy_count(add_member(lab, "etcd4")) == 4
-    (remove,) = commands("Remove a member", "operate/operations.md")
+    (remove,) = commands("Remove a member", "operate/members.md")
     lab.run(remove.replace("remove", "remove --yes"), on="etcd4")
     assert len(lab.run("etcdctl member list").splitlines()) == 3
 
@@ -187,7 +187,7 @@ def test_cluster_recovers_from_quorum_loss_with_one_surviving_member(lab: Lab) -
 
 
 def test_peer_network_procedure_reaches_every_member(lab: Lab) -> None:
-    members, connect, update = commands("Test the peer network", "operate/operations.md")
+    members, connect, update = commands("Test the peer network", "recover/no-leader.md")
     assert lab.run(members).count(" started ") == 3
     assert lab.run(connect).count('"etcdserver"') == 3
     assert "updated in cluster" in lab.run(update)
@@ -209,7 +209,7 @@ def test_peer_tls_is_enabled_on_a_running_cluster(unstarted: Lab) -> None:
     lab.run_on_each(switch_url)
     lab.doctor(doctor)
     assert "http://" not in lab.run("etcdctl member list")
-    _, connect, _ = commands("Test the peer network", "operate/operations.md")
+    _, connect, _ = commands("Test the peer network", "recover/no-leader.md")
     assert lab.run(connect).count('"etcdserver"') == 3
 
 
@@ -234,7 +234,7 @@ def put_and_wait_until_archived(lab: Lab, key: str) -> None:
 
 
 def restore_continuous_backup(lab: Lab) -> None:
-    stop, restore, start_again, health = commands("Restore a cluster", "operate/backup.md")
+    stop, restore, start_again, health = commands("Restore a cluster", "recover/restore.md")
     lab.run("etcdctl del archived")
     lab.run_on_each(stop)
     outputs = lab.run_in_parallel(f"ARCHIVE=archive\n{restore}")
@@ -270,7 +270,7 @@ def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_runnin
         put_and_wait_until_archived(lab, "archived")
     checked = lab.run(*commands("Check the archive", "operate/backup.md"))
     assert "OK: the archive restores" in checked
-    assert "nothing to delete" in lab.run(*commands("Retention", "operate/backup.md"))
+    assert "nothing to delete" in lab.run(*commands("Choose how long backups are kept", "operate/backup-retention.md"))
 
     # Configure each member to run its own backup agent after its next restart.
     recipient = re.findall(r"age1\w+", checked)[0]
@@ -305,11 +305,11 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, re
     assert [healthy_count(output) for output in lab.run_on_each(replace + check)] == [3, 3, 3]
     lab.doctor(after)
     assert versions(lab) == {"3.7"}
-    back = "".join(commands("Roll back", "deploy/migrating.md"))
+    back = "".join(commands("Roll back", "deploy/rollback.md"))
     if release != "3.7":
-        lab.run("".join(commands("Roll back to 3.6", "deploy/migrating.md")))
+        lab.run("".join(commands("Roll back to 3.6", "deploy/rollback.md")))
     if release == "3.5":
-        via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "deploy/migrating.md")
+        via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", "deploy/rollback.md")
         lab.run_on_each(f"UPSTREAM={upstream_release('3.6', 'etcd')}\n{via_3_6}{back}")
         lab.run(downgrade)
         lab.run_on_each(to_3_5)

@@ -21,7 +21,7 @@ from tests.support.oracle import ROOT
 pytest_plugins = ["pytester"]
 
 DOCUMENTED_ENDPOINT = "127.0.0.1:2379"
-EXAMPLES = [block for page in ("python/client.md", "python/embedding.md", "python/etcd3.md") for block in blocks(page)]
+EXAMPLES = [block for page in sorted(ROOT.glob("docs/python/*.md")) for block in blocks(f"python/{page.name}")]
 SCRIPTS = [block for block in EXAMPLES if "def test_" not in block.text and "TlsOptions" not in block.text]
 TESTS = [block for block in EXAMPLES if "def test_" in block.text]
 TLS = [block for block in EXAMPLES if "TlsOptions" in block.text]

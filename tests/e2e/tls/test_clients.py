@@ -365,7 +365,7 @@ def test_upstream_reads_the_revocation_list_of_the_manual(pki: Pki, tmp_path: Pa
     certs(folder, "m1=127.0.0.1")
     certs(folder, "--client-only", "app")
     subprocess.run(
-        ["bash", "-ec", commands("Revoke a certificate", "operate/security.md")[0]], cwd=tmp_path, check=True
+        ["bash", "-ec", commands("Revoke a certificate", "operate/certificates.md")[0]], cwd=tmp_path, check=True
     )
     (tmp_path / "cas.pem").write_bytes(pki.authority.cert.read_bytes() + (folder / "app" / "ca.pem").read_bytes())
     flags = [*pki.server.flags(), f"--trusted-ca-file={tmp_path}/cas.pem", f"--client-crl-file={tmp_path}/client.crl"]
