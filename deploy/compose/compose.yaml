@@ -1,4 +1,4 @@
-# Three members with TLS; see docs/deploy/deploying.md. Port 2381 serves metrics and probes inside each container only.
+# Three members with TLS; see docs/deploy/containers.md. Port 2381 serves metrics and probes inside each container only.
 
 x-member: &member
   image: quorate

@@ -1,5 +1,5 @@
 # A static pod, modelled on kubeadm's for Kubernetes 1.38. On each control plane node, replace NODE_NAME and
-# NODE_ADDRESS, and save it as /etc/kubernetes/manifests/etcd.yaml; see docs/deploy/deploying.md. The certificates in
+# NODE_ADDRESS, and save it as /etc/kubernetes/manifests/etcd.yaml; see docs/deploy/static-pods.md. The certificates in
 # /etc/kubernetes/pki/etcd come from kubeadm or from `quorate certs --layout=kubeadm`.
 apiVersion: v1
 kind: Pod

@@ -1,4 +1,4 @@
-"""Encodes the lines of the audit log. The format is released: see docs/operate/audit.md before changing it.
+"""Encodes the lines of the audit log. The format is released: see docs/reference/audit-format.md first.
 
 A line is one JSON object in printable ASCII, so no key or name can end a line or reach a terminal as a control
 sequence. Each function returns fields with a leading comma, ready to be joined.
