@@ -15,9 +15,10 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import suppress
 from functools import partial
 from inspect import iscoroutine
-from typing import Final, TypeVar, overload
+from typing import TypeVar, overload
 
 from quorate import errors
 from quorate.client.callbacks import CallbackThread, report
@@ -26,12 +27,11 @@ from quorate.client.errors import ClosedError, CompactedError, EtcdError, Restor
 from quorate.client.keys import KeyClient
 from quorate.client.policy import backoff_s
 from quorate.client.process import inherited_error, reset_after_fork
-from quorate.client.ranges import Data, as_bytes, prefix_end
+from quorate.client.ranges import Data, as_bytes
 from quorate.client.retry import is_transient, retry_idempotent
 from quorate.client.watch import History
 from quorate.proto.kv_pb2 import Event
 
-PAGE_KEYS: Final = 1000
 Changes = dict[bytes, bytes | None]  # None: the key was deleted
 Default = TypeVar("Default")
 
@@ -213,24 +213,12 @@ class Mirror(Mapping[bytes, bytes]):
 
     async def _read(self) -> Changes:
         """Read the whole prefix, and apply and return the differences."""
-        values: dict[bytes, bytes] = {}
-        history = History()
-        start = self._prefix or b"\0"
-        end = prefix_end(self._prefix)
         while True:
-            try:
-                page = await self._client.range(start, end, limit=PAGE_KEYS, revision=history.revision)
-                if history.is_other_cluster(page.header):
-                    raise RestoredError
-            except CompactedError:  # between two pages
-                values, history, start = {}, History(), self._prefix or b"\0"
-                continue
-            if not history.revision:
-                history = History(page.header.cluster_id, page.header.revision)
-            values.update({kv.key: kv.value for kv in page.kvs})
-            if not page.more:
+            scan = self._client.scan(self._prefix, prefix=True)
+            with suppress(CompactedError):  # between two pages
+                values = {kv.key: kv.value async for kv in scan}
                 break
-            start = page.kvs[-1].key + b"\0"
+        history = History(scan._pages.history.cluster_id, scan.revision)
         changes: Changes = dict.fromkeys((self._values.keys() | self._parent_values.keys()) - values.keys())
         changes.update({key: value for key, value in values.items() if self._values.get(key) != value})
         self._history, self._parent_values = history, {}

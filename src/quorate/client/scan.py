@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from typing import Final
 
 from quorate.client import methods
@@ -17,6 +18,33 @@ PAGE_BYTES: Final = 4 << 20  # what the next page would have if its values were 
 GROWTH: Final = 8
 
 
+class Pages:
+    """The position in a paged read, without I/O. While `more` is true, send `request` and pass the response to `take`.
+
+    The request's `limit` is the largest page size.
+    """
+
+    def __init__(self, request: pb.RangeRequest) -> None:
+        self.request = request
+        self.more = True
+        self.history = History()
+        self._page_size, request.limit = request.limit, min(request.limit, FIRST_PAGE_KEYS)
+
+    def take(self, page: pb.RangeResponse) -> Sequence[kv_pb2.KeyValue]:
+        """Advance `request` past a page, and return the page's keys. Raises RestoredError."""
+        if self.history.is_other_cluster(page.header):
+            raise RestoredError
+        self.history.record(page.header)
+        self.more = page.more
+        request = self.request
+        request.revision = request.revision or page.header.revision
+        if page.more:
+            fitting = PAGE_BYTES * len(page.kvs) // page.ByteSize()
+            request.key = page.kvs[-1].key + b"\0"
+            request.limit = max(min(fitting, GROWTH * request.limit, self._page_size), 1)
+        return page.kvs
+
+
 class Scan:
     """An asynchronous iterator of `KeyValue`, in key order and at one revision.
 
@@ -26,17 +54,15 @@ class Scan:
 
     def __init__(self, channel: Channel, request: pb.RangeRequest, timeout_s: float | None) -> None:
         self._channel = channel
-        self._request = request
+        self._pages = Pages(request)
         self._timeout_s = timeout_s
-        self._page_size, request.limit = request.limit, min(request.limit, FIRST_PAGE_KEYS)
         self._page: deque[kv_pb2.KeyValue] = deque()
-        self._more = True
-        self._history = History()
+        self._more = True  # cleared only after the last page is in `_page`, because other threads read both
 
     @property
     def revision(self) -> int:
         """The revision that is read. Unless one was given, it is 0 until the first page has arrived."""
-        return self._request.revision
+        return self._pages.request.revision
 
     def __aiter__(self) -> Scan:
         return self
@@ -49,19 +75,11 @@ class Scan:
 
     async def _fill(self) -> None:
         """Read the next page, if the current one is used up."""
-        request = self._request
+        request = self._pages.request
         while self._more and not self._page:
             key = request.key
             answer = await self._channel.unary(methods.RANGE, request, self._timeout_s)
             if key != request.key or not self._more:  # another reader has got this page first
                 continue
-            if self._history.is_other_cluster(answer.header):
-                raise RestoredError
-            self._history.record(answer.header)
-            self._page.extend(answer.kvs)
-            self._more = answer.more
-            request.revision = request.revision or answer.header.revision
-            if answer.more:
-                fitting = PAGE_BYTES * len(answer.kvs) // answer.ByteSize()
-                request.key = answer.kvs[-1].key + b"\0"
-                request.limit = max(min(fitting, GROWTH * request.limit, self._page_size), 1)
+            self._page.extend(self._pages.take(answer))
+            self._more = self._pages.more

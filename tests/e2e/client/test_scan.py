@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from quorate.client import BlockingClient, Client, CompactedError, RestoredError, scan
+from quorate.client import BlockingClient, Client, CompactedError, RestoredError, ops, scan
 
 
 def test_scan_returns_the_state_at_its_first_page_or_raises(member):
@@ -30,7 +30,7 @@ def test_scan_raises_if_the_next_page_is_from_another_cluster(member):
             client.put(key)
         values = client.scan("other/", prefix=True, page_size=1)
         next(values)
-        values._inner._history.cluster_id += 1
+        values._inner._pages.history.cluster_id += 1
         with pytest.raises(RestoredError):
             next(values)
 
@@ -48,3 +48,12 @@ def test_scan_takes_smaller_pages_of_large_values(member, monkeypatch):
 
     sizes = asyncio.run(page_sizes())
     assert (len(sizes), max(sizes)) == (10, 3)
+
+
+def test_mirror_loads_a_prefix_that_exceeds_the_response_limit(member, monkeypatch):
+    monkeypatch.setattr(scan, "PAGE_BYTES", 20_000)
+    with BlockingClient(member.endpoint, max_receive_bytes=30_000) as client:
+        expected = {b"paged/%d" % number: bytes(1000) for number in range(50)}
+        client.txn([], [ops.put(key, value) for key, value in expected.items()])
+        with client.mirror("paged/") as live:
+            assert dict(live) == expected
