@@ -18,6 +18,7 @@ HINTS = (
     ),
     ("no available endpoints", "give a member's client URL with --endpoints"),
     ("database space exceeded", "run `quorate maintain`, which compacts, defragments and disarms the NOSPACE alarm"),
+    ("Run make-mirror", ""),  # the error has its own advice
     ("required revision has been compacted", REVISION),
     ("required revision is a future revision", REVISION),
     ("user name is empty", USER),

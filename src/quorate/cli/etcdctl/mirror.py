@@ -1,110 +1,342 @@
-"""`make-mirror`: copy all keys under a prefix to another cluster, then keep copying changes."""
+"""`make-mirror`: copy all keys under a prefix to another cluster, then keep copying changes.
+
+The watch of a quiet prefix resumes at an old revision, which may have been compacted. The mirror therefore keeps a
+`Summary` of the source's keys. If the keys at the compaction's revision match it, the prefix is unchanged and the watch
+continues from there. Progress notifications cannot replace this check: none arrive during an outage, and servers before
+3.5.8 may answer a progress request ahead of pending events.
+"""
 
 from __future__ import annotations
 
+import sys
 import time
-from collections.abc import Sequence
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from typing import TypeVar
 
 from quorate import errors
-from quorate.base.gotext import encode
+from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.connect import open_session
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.session import Session
+from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
-from quorate.client.ranges import prefix_end
+from quorate.client.errors import RestoredError, public
+from quorate.client.policy import backoff_s
+from quorate.client.ranges import span
+from quorate.client.scan import Pages
+from quorate.client.watch import History
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.kv_pb2 import Event
+from quorate.proto.kv_pb2 import Event, KeyValue
 
-PAGE = 1000
+Answer = TypeVar("Answer")
+
+PAGE_KEYS = 1000
+RECENT_KEYS = 1000
 REPORT_S = 30.0
+NAMED_KEYS = 3  # in the warning about keys that only the destination has
+COPY_AGAIN = "Run make-mirror without --rev to copy all keys again, and add --prune to also remove deleted keys"
+
+
+def _retried(call: Callable[[], Answer]) -> Answer:
+    """Repeat a call until it succeeds or is rejected. The mirror's writes are idempotent. Raises CallError."""
+    attempts = count()
+    while True:
+        try:
+            return call()
+        except CallError as error:
+            is_busy = error.text in (errors.TOO_MANY_REQUESTS.text, errors.AUTH_OLD_REVISION.text)
+            if not is_busy and not public(errors.RpcError(error.code, error.text), write=True).maybe_applied:
+                raise
+        time.sleep(backoff_s(next(attempts)))
+
+
+def _warn(text: str) -> None:
+    sys.stderr.write(f"Warning: {text}\n")
+    sys.stderr.flush()
+
+
+class Summary:
+    """The number of keys under a prefix, and the most recently written ones.
+
+    A missed put raises the newest revision, and a missed delete lowers the number. A restore from an older backup,
+    which can look like a compaction, lowers the newest revision or raises the number.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._recent: OrderedDict[bytes, int] = OrderedDict()  # mod_revision by key, in ascending order
+
+    @property
+    def newest(self) -> int:
+        """The highest mod_revision, or 0 if all the recent keys were deleted."""
+        return next(reversed(self._recent.values()), 0)
+
+    def put(self, kv: KeyValue, is_new: bool = True) -> None:
+        self.count += is_new
+        if kv.mod_revision >= self.newest:
+            self._recent[kv.key] = kv.mod_revision
+            self._recent.move_to_end(kv.key)
+            if len(self._recent) > RECENT_KEYS:
+                self._recent.popitem(last=False)
+
+    def apply(self, event: Event) -> None:
+        if event.type == Event.PUT:
+            self.put(event.kv, is_new=event.kv.version == 1)
+        else:
+            self.count -= 1
+            self._recent.pop(event.kv.key, None)
+
+
+class Side:
+    """The keys under one prefix of one cluster."""
+
+    def __init__(self, session: Session, prefix: bytes) -> None:
+        self.session = session
+        self.prefix = prefix
+        self.start, self.end = span(prefix, None, prefix=True)
+
+    def read(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        return _retried(lambda: self.session.call(methods.RANGE, request))
+
+    def header(self) -> pb.ResponseHeader:
+        """Return the header of a linearizable read."""
+        return self.read(pb.RangeRequest(key=self.start, count_only=True)).header
+
+    def summary(self, revision: int) -> Summary | None:
+        """Read the keys at a revision. Return None if it is compacted, or in the future."""
+        summary = Summary()
+        try:
+            for kv in self.scan(revision, keys_only=True):
+                summary.put(kv)
+        except CallError as error:
+            if error.code != errors.OUT_OF_RANGE:
+                raise
+            return None
+        return summary
+
+    def scan(self, revision: int, keys_only: bool = False) -> Iterator[KeyValue]:
+        """Yield the keys in order. With revision 0, each page is read at the latest revision."""
+        pages = Pages(pb.RangeRequest(key=self.start, range_end=self.end, limit=PAGE_KEYS, keys_only=keys_only))
+        while pages.more:
+            pages.request.revision = revision
+            yield from pages.take(self.read(pages.request))
+
+    def write(self, ops: list[pb.RequestOp]) -> None:
+        _retried(lambda: self.session.call(methods.TXN, pb.TxnRequest(success=ops)))
+
+
+def _delete(key: bytes) -> pb.RequestOp:
+    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+
+
+class ExtraKeys:
+    """Finds the keys that only the destination has, by reading its keys in step with the source's."""
+
+    def __init__(self, target: Side, prune: bool) -> None:
+        self._target = target
+        self._prune = prune
+        self._count = 0
+        self._named: list[str] = []
+        self._keys = (kv.key for kv in target.scan(0, keys_only=True))
+        try:
+            self._next = next(self._keys, None)
+        except CallError as error:
+            if error.code != errors.PERMISSION_DENIED:
+                raise
+            if prune:
+                raise ExitError(ERROR, f"--prune cannot read the destination prefix: {error.text}") from None
+            _warn(f"cannot check for keys that only the destination has: {error.text}")
+            self._next = None
+
+    def advance(self, key: bytes | None) -> None:
+        """Pass the destination's keys up to `key`, which is the next mirrored key. With None, pass all the rest."""
+        while self._next is not None and (key is None or self._next <= key):
+            if self._next != key:
+                self._count += 1
+                if self._count <= NAMED_KEYS:
+                    self._named.append(quote(self._next))
+                if self._prune:
+                    self._target.write([_delete(self._next)])
+            self._next = next(self._keys, None)
+
+    def finish(self) -> None:
+        self.advance(None)
+        if self._count:
+            keys = "1 key" if self._count == 1 else f"{self._count} keys"
+            names = ", ".join(self._named) + (", ..." if self._count > NAMED_KEYS else "")
+            if self._prune:
+                _warn(f"deleted {keys} that only the destination had: {names}")
+            else:
+                where = f" under {quote(self._target.prefix)}" if self._target.prefix else ""
+                _warn(
+                    f"the destination has {keys}{where} that the source does not have: {names}. To delete such keys, "
+                    "run make-mirror with --prune"
+                )
 
 
 class Mirror:
     """The state of one `make-mirror` run."""
 
-    def __init__(self, context: Context, source: Session, target: Session) -> None:
+    def __init__(self, context: Context, source: Side, target: Side) -> None:
         self.context = context
         self.source = source
         self.target = target
-        self.prefix = encode(context.text("prefix"))
-        self.start, self.end = self.prefix or b"\0", prefix_end(self.prefix)
-        self.target_prefix = encode(context.text("dest-prefix"))
         self.max_ops = context.number("max-txn-ops")
+        self.history = History()  # of the source
+        self.revision = 0  # of the source; all changes up to it have been copied
+        self.summary: Summary | None = None  # of the source at `revision`; None if that could not be read
         self.total = 0
         self.report_s = time.monotonic() + REPORT_S
 
     def report(self) -> None:
         if time.monotonic() >= self.report_s:
-            self.report_s += REPORT_S
+            self.report_s = time.monotonic() + REPORT_S
             self.context.print(f"{self.total}\n")
 
     def key(self, key: bytes) -> bytes:
-        """Return a key's name in the target."""
-        return key.replace(self.prefix, self.target_prefix, 1)
+        """Return a key's name at the destination. If it is empty, the key cannot be copied."""
+        renamed = self.target.prefix + key.removeprefix(self.source.prefix)
+        if not renamed:
+            _warn(f"skipped the key {quote(key)}, because --no-dest-prefix leaves it with an empty name")
+        return renamed
 
-    def base(self) -> int:
-        """Copy the existing keys, and return the revision at which they were read."""
-        revision = self.source.call(methods.RANGE, pb.RangeRequest(key=self.prefix or b"foo")).header.revision
-        start = self.start
+    def source_revision(self) -> int:
+        """Return the source's current revision. Raises RestoredError if it is not the cluster that was read so far."""
+        header = self.source.header()
+        if self.history.is_other_cluster(header) or header.revision < self.history.revision:
+            raise RestoredError
+        self.history.record(header)
+        return header.revision
+
+    def copy(self) -> None:
+        """Copy the existing keys. After a compaction, start over, but skip the copied keys that have not changed."""
+        first_revision = self.revision = self.source_revision()
+        last_copied = b""
         while True:
-            request = pb.RangeRequest(key=start, range_end=self.end, limit=PAGE, revision=revision)
-            page = self.source.call(methods.RANGE, request)
-            for kv in page.kvs:
-                self.target.call(methods.PUT, pb.PutRequest(key=self.key(kv.key), value=kv.value))
-                self.total += 1
-                self.report()
-            if not page.more:
-                return revision
-            start = page.kvs[-1].key + b"\0"
+            extra = ExtraKeys(self.target, self.context.on("prune"))
+            self.summary = Summary()
+            try:
+                for kv in self.source.scan(self.revision):
+                    self.summary.put(kv)
+                    if not (key := self.key(kv.key)):
+                        continue
+                    extra.advance(key)
+                    if key > last_copied or kv.mod_revision > first_revision:
+                        self.put(key, kv.value)
+                        last_copied = max(last_copied, key)
+                    self.report()
+            except CallError as error:
+                if error.text != errors.COMPACTED.text:
+                    raise
+                self.revision = self.source_revision()
+            else:
+                extra.finish()
+                return
 
-    def follow(self, revision: int) -> None:
-        """Copy every change after the revision, in one transaction per revision (split at --max-txn-ops)."""
-        request = pb.WatchCreateRequest(key=self.start, range_end=self.end, start_revision=revision + 1)
-        watch = Watch(self.source, request)
-        while not watch.ended:
-            response = watch.take(min(self.report_s, time.monotonic() + 1.0))
+    def put(self, key: bytes, value: bytes) -> None:
+        _retried(lambda: self.target.session.call(methods.PUT, pb.PutRequest(key=key, value=value)))
+        self.total += 1
+
+    def follow(self) -> None:
+        """Copy every change after `revision`, until an error."""
+        can_log_in = not self.context.text("auth-jwt-token")
+        self.summary = self.summary or self.source.summary(self.revision)
+        while True:
+            last = self.watch()
+            if last.compact_revision:
+                self.skip_to(last.compact_revision)
+            elif not (can_log_in and errors.AUTH_OLD_REVISION.text in last.cancel_reason):
+                raise ExitError(ERROR, cancel_text(last))
+            time.sleep(backoff_s(2))
+
+    def watch(self) -> pb.WatchResponse:
+        """Apply the events of one watch, and return the response that cancels it."""
+        source = self.source
+        request = pb.WatchCreateRequest(
+            key=source.start, range_end=source.end, start_revision=self.revision + 1, progress_notify=True
+        )
+        watch = Watch(source.session, request)
+        checked = 0
+        while True:
+            response = _retried(lambda: watch.take(min(self.report_s, time.monotonic() + 1.0)))
+            if response is not None and response.canceled:
+                watch.close()
+                return response
+            if checked != watch.streams:  # a new stream may have reached a restored cluster
+                checked = watch.streams
+                self.source_revision()
             self.report()
-            self.target.pump(0)
+            self.target.session.pump(0)
             if response is None:
                 continue
-            if response.compact_revision:
-                raise ExitError(ERROR, errors.COMPACTED.text)
-            if response.canceled:
-                raise ExitError(ERROR, cancel_text(response))
+            self.history.record(response.header)
             self.apply(response.events)
+            reached = response.events[-1].kv.mod_revision if response.events else response.header.revision
+            self.revision = max(self.revision, reached)
+            self.summary = self.summary or source.summary(self.revision)
 
     def apply(self, events: Sequence[Event]) -> None:
+        """Write events in one transaction per revision, split at --max-txn-ops."""
         ops: list[pb.RequestOp] = []
         last = 0
         for event in events:
             if ops and (event.kv.mod_revision > last or len(ops) >= self.max_ops):
-                self.target.call(methods.TXN, pb.TxnRequest(success=ops))
+                self.target.write(ops)
                 ops = []
             last = event.kv.mod_revision
-            key = self.key(event.kv.key)
-            if event.type == Event.PUT:
-                ops.append(pb.RequestOp(request_put=pb.PutRequest(key=key, value=event.kv.value)))
-            else:
-                ops.append(pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
-            self.total += 1
+            if self.summary is not None:
+                self.summary.apply(event)
+            if key := self.key(event.kv.key):
+                put = pb.PutRequest(key=key, value=event.kv.value)
+                ops.append(pb.RequestOp(request_put=put) if event.type == Event.PUT else _delete(key))
+                self.total += 1
         if ops:
-            self.target.call(methods.TXN, pb.TxnRequest(success=ops))
+            self.target.write(ops)
+
+    def skip_to(self, compacted: int) -> None:
+        """Advance to the revision of a compaction. Raises ExitError unless the prefix is unchanged up to it."""
+        gap = f"between revisions {self.revision + 1} and {compacted}"
+        if self.summary is None:
+            raise ExitError(ERROR, f"{errors.COMPACTED.text}: cannot tell what changed {gap}. {COPY_AGAIN}")
+        self.source_revision()
+        found = self.source.summary(compacted)
+        if found is None:
+            return  # the next watch reports the newer compaction
+        if found.count != self.summary.count or not self.summary.newest <= found.newest <= self.revision:
+            raise ExitError(ERROR, f"{errors.COMPACTED.text}: the mirror missed changes {gap}. {COPY_AGAIN}")
+        self.revision = compacted
+
+
+def _refuse_to_prune_source(source: Side, target: Side) -> None:
+    """Raise ExitError if the keys that only the destination has could be the source's own keys."""
+    shorter, longer = sorted((source.prefix, target.prefix))
+    if shorter != longer and longer.startswith(shorter):
+        members = _retried(lambda: target.session.call(methods.MEMBER_LIST, pb.MemberListRequest()))
+        if members.header.cluster_id == source.header().cluster_id:
+            raise bad_args("--prune could delete source keys: both sides have the same cluster ID, and overlap")
 
 
 def run(context: Context) -> None:
     context.expect(1, "make-mirror takes one destination argument")
-    target = open_session(context, [context.args[0]], side="dest-")
+    destination = open_session(context, [context.args[0]], side="dest-")
     try:
-        mirror = Mirror(context, context.session, target)
-        if context.on("no-dest-prefix") and mirror.target_prefix:
+        source = Side(context.session, encode(context.text("prefix")))
+        prefix, no_prefix = encode(context.text("dest-prefix")), context.on("no-dest-prefix")
+        if no_prefix and prefix:
             raise bad_args("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
-        revision = max(context.number("rev") - 1, 0)
-        if revision == 0:
-            if not context.on("no-dest-prefix") and not mirror.target_prefix:
-                mirror.target_prefix = mirror.prefix
-            revision = mirror.base()
-        mirror.follow(revision)
+        mirror = Mirror(context, source, Side(destination, b"" if no_prefix else prefix or source.prefix))
+        mirror.revision = max(context.number("rev") - 1, 0)
+        if context.on("prune"):
+            if mirror.revision:
+                raise bad_args("`--prune` and `--rev` cannot be set at the same time, because --rev skips the copy")
+            _refuse_to_prune_source(source, mirror.target)
+        if not mirror.revision:
+            mirror.copy()
+        mirror.follow()
+    except RestoredError:
+        raise ExitError(ERROR, f"a cluster was restored from a backup or replaced. {COPY_AGAIN}") from None
     finally:
-        target.close()
+        destination.close()

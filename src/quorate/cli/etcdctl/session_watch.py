@@ -28,6 +28,7 @@ class Watch:
         self._next_revision = request.start_revision
         self._call: DirectCall | None = None
         self.ended = False
+        self.streams = 0  # how many were opened
         self._lost = False
         self._refusals = 0  # consecutive rejections because of a stale token
 
@@ -67,6 +68,7 @@ class Watch:
 
     def _open(self) -> DirectCall:
         self._call = self._session.open(WATCH, REQUIRE_LEADER)
+        self.streams += 1
         self._request.start_revision = self._next_revision
         self._call.send(pb.WatchRequest(create_request=self._request))
         return self._call
