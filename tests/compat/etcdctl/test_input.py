@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
 from quorate.cli.etcdctl.commands import ROOT
@@ -9,6 +12,7 @@ from quorate.cli.etcdctl.connect import apply_environment
 from quorate.cli.framework.command import find
 from quorate.cli.framework.program import Context, ExitError
 from tests.compat.etcdctl.comparison import ClientComparison
+from tests.support.oracle import QUORATE_ETCDCTL, environment
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
@@ -36,6 +40,42 @@ def test_txn_refuses_invalid_escapes(clients: ClientComparison, word: str) -> No
 
 def test_txn_skips_a_byte_order_mark(clients: ClientComparison) -> None:
     assert clients.quorate.run(["txn"], "\ufeff\r\nput k v\r\n\r\n\r\n").stdout == "SUCCESS\n\nOK\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "section", "advice"),
+    [
+        ("", "compares", "add 3 empty lines"),
+        ("\nput cut 1", "success requests", "add a line break and 2 empty lines"),
+        ("\r\nput cut 1\r\n", "success requests", "add 2 empty lines"),
+        ("\nput cut 1\n\n", "failure requests", "add 1 empty line"),
+        ("\rput cut 1\r\r\r", "compares", "not with CR alone"),
+    ],
+)
+def test_txn_names_the_unfinished_section(clients: ClientComparison, text: str, section: str, advice: str) -> None:
+    found = clients.outcomes("txn", stdin=text)
+    assert [each.code for each in found] == [3, 3, 3]
+    assert found[-1].stderr.startswith(f"Error: unexpected EOF in the {section} ")
+    assert found[-1].stderr.endswith(f"{advice}\n")
+    assert clients.quorate.run(["get", "cut"]).stdout == ""
+
+
+@pytest.mark.parametrize(
+    ("content", "code", "message"),
+    [
+        ("\nget k\n\n\n".encode("utf-16"), 3, "encoded as UTF-16"),
+        (b"\n\nget k\n\nget k\n\n", 0, "text after the third empty line is ignored"),
+        (b"\nget k\n\n\n\n \n", 0, ""),
+    ],
+)
+def test_txn_reports_what_it_cannot_use_in_a_file(
+    clients: ClientComparison, tmp_path: Path, content: bytes, code: int, message: str
+) -> None:
+    (tmp_path / "txn").write_bytes(content)
+    command = [*QUORATE_ETCDCTL, *clients.quorate.words(["txn"])]
+    with (tmp_path / "txn").open() as file:
+        done = subprocess.run(command, stdin=file, env=environment(), capture_output=True, text=True, check=False)
+    assert (done.returncode, message in done.stderr, bool(done.stderr)) == (code, True, bool(message))
 
 
 def test_interactive_watch_splits_input_lines_as_upstream_does(clients: ClientComparison) -> None:

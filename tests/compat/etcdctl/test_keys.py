@@ -146,7 +146,6 @@ TXNS = (
     "\nput a\n\n\n",
     "\nput a b --nope\n\n\n",
     "\nput a 1\nput a 2\n\n\n",
-    "\nget a",
     'val("a\\x41\\u00e9") = "b"\n\nget a\n\n\n',
 )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -19,6 +20,7 @@ from quorate.cli.framework.usage import usage
 from quorate.client import methods, ops
 from quorate.proto import rpc_pb2 as pb
 
+_SECTIONS = ("compares", "success requests", "failure requests")
 # etcdctl's Argify. In Go's regular expressions, \s is only these five ASCII characters.
 _WORDS = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\t\n\f\r ][^\t\n\f\r ]*""")
 _OPERATOR = re.compile(rf"\)[{SPACES}]+([^{SPACES}]+)[{SPACES}]*(.*)", re.DOTALL)
@@ -119,15 +121,37 @@ def parse_request(line: str) -> pb.RequestOp:
     return pb.RequestOp(request_delete_range=deletion)
 
 
-def _section() -> Iterator[str]:
+def _section(number: int) -> Iterator[str]:
+    """Yield the lines of a section. Input that ends early may have been cut off, so it is an error."""
     while True:
         line = sys.stdin.buffer.readline()
+        if line.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
+            raise ExitError(INVALID_INPUT, "the input is encoded as UTF-16; save it as UTF-8")
         if not line.endswith(b"\n"):
-            raise ExitError(INVALID_INPUT, "EOF")
+            raise ExitError(INVALID_INPUT, _unfinished_text(number, line))
         text = line.decode("utf-8", "surrogateescape").removeprefix("\ufeff").strip(SPACES)
         if not text:
             return
         yield text
+
+
+def _unfinished_text(number: int, last_line: bytes) -> str:
+    count = len(_SECTIONS) - number
+    missing = "1 empty line" if count == 1 else f"{count} empty lines"
+    if b"\r" in last_line[:-1]:
+        advice = "End its lines with LF or CRLF, not with CR alone"
+    else:
+        advice = f"If the input is complete, add {'a line break and ' if last_line.strip() else ''}{missing}"
+    return (
+        f"unexpected EOF in the {_SECTIONS[number]} (section {number + 1} of {len(_SECTIONS)}); the transaction was "
+        f"not run. Each section must end with an empty line. {advice}"
+    )
+
+
+def _warn_of_ignored_lines() -> None:
+    """Warn if a file has text after the last section. A pipe is not read further, because it may stay open."""
+    if sys.stdin.buffer.seekable() and not sys.stdin.isatty() and any(line.strip() for line in sys.stdin.buffer):
+        sys.stderr.write("Warning: the text after the third empty line is ignored; each empty line ends a section\n")
 
 
 def run(context: Context) -> None:
@@ -135,16 +159,13 @@ def run(context: Context) -> None:
     _ = context.session
     interactive = context.on("interactive")
     request = pb.TxnRequest()
-    for prompt, target in (
-        ("compares:", None),
-        ("success requests (get, put, del):", request.success),
-        ("failure requests (get, put, del):", request.failure),
-    ):
+    for number, target in enumerate((None, request.success, request.failure)):
         if interactive:
-            context.print(prompt + "\n")
-        for line in _section():
+            context.print(_SECTIONS[number] + (":\n" if target is None else " (get, put, del):\n"))
+        for line in _section(number):
             if target is None:
                 request.compare.append(parse_compare(line))
             else:
                 target.append(parse_request(line))
+    _warn_of_ignored_lines()
     context.answer("txn", methods.TXN, request, limited=False)
