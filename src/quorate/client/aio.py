@@ -11,13 +11,15 @@ import time
 from collections.abc import Callable, Sequence
 from os import PathLike, fspath
 
+from quorate.base.permissions import Grant, needs_revoke
 from quorate.client import methods
+from quorate.client.errors import REJECTED_CODES, EtcdError
 from quorate.client.keys import KeyClient
 from quorate.client.lease import Lease, grant
 from quorate.client.mirror import Changes, Mirror
 from quorate.client.ops import Access
 from quorate.client.policy import client_limits
-from quorate.client.ranges import Data, as_bytes, span
+from quorate.client.ranges import Data, as_bytes, range_text, span
 from quorate.client.recipes import Barrier, Election, Lock, Transactions
 from quorate.client.snapshot import save_snapshot
 from quorate.client.target import TlsOptions
@@ -375,11 +377,41 @@ class Client(KeyClient):
         prefix: bool = False,
         timeout_s: float | None = None,
     ) -> pb.AuthRoleGrantPermissionResponse:
-        """Grant a role `"read"`, `"write"` or `"readwrite"` permission on a key, a range or a prefix."""
+        """Grant a role `"read"`, `"write"` or `"readwrite"` permission on a key, a range or a prefix.
+
+        This replaces the role's permission on exactly that range. Permissions on overlapping ranges still apply. If a
+        member would keep the old permission beside a lower one, the client revokes the old one first. After a failure
+        or a cancellation the role may then have neither, which the error says; repeat the call. `timeout_s` applies to
+        each request.
+        """
         start, range_end = span(key, end, prefix)
         permission = auth_pb2.Permission(permType=_KINDS[kind], key=start, range_end=range_end)
         request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
-        return await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
+        try:
+            held = [
+                Grant(each.permType, each.key, each.range_end)
+                for each in await self.role_get(name, timeout_s=timeout_s)
+            ]
+        except EtcdError as error:
+            if error.code not in REJECTED_CODES:
+                raise
+            held = []  # the grant reports the error
+        if not needs_revoke(held, Grant(permission.permType, start, range_end)):
+            return await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
+
+        async def replace() -> pb.AuthRoleGrantPermissionResponse:
+            await self.role_revoke(name, start, range_end, timeout_s=timeout_s)
+            return await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
+
+        risk = f"role {name!r} may now have no permission on {range_text(start, range_end)}, or still the old one"
+        try:
+            return await asyncio.shield(self.channel.start_cleanup(replace()))
+        except EtcdError as error:
+            error.args, error.maybe_applied = (f"{error}; {risk}. Repeat the call",), True
+            raise
+        except asyncio.CancelledError as error:
+            error.add_note(risk)
+            raise
 
     async def role_revoke(
         self, name: str, key: Data, end: Data | None = None, *, prefix: bool = False, timeout_s: float | None = None

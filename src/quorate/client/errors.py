@@ -141,6 +141,14 @@ class Unprocessed(Exception):  # noqa: N818
 MAYBE_CODES: Final = (errors.UNAVAILABLE, errors.CANCELED, errors.DEADLINE_EXCEEDED, errors.INTERNAL)
 """Status codes after which a write may have been applied, or may still be."""
 
+REJECTED_CODES: Final = (
+    errors.INVALID_ARGUMENT,
+    errors.FAILED_PRECONDITION,
+    errors.PERMISSION_DENIED,
+    errors.UNAUTHENTICATED,
+)
+"""Status codes with which a member rejects an auth request, because of its caller or an unknown name."""
+
 _SERVER_PREFIXES: Final = ("etcdserver:", "auth:")
 _LOGIN_TEXTS: Final = (errors.AUTH_FAILED.text, errors.USER_EMPTY.text, "auth: user name is empty")
 

@@ -26,3 +26,18 @@ def prefix_end(prefix: bytes) -> bytes:
         if prefix[at] < 0xFF:
             return prefix[:at] + bytes([prefix[at] + 1])
     return b"\0"
+
+
+def range_text(key: bytes, end: bytes) -> str:
+    """Return a key range in words, such as `prefix "/registry/pods/"`. It is safe to print."""
+    first, last = (f'"{printable(each.decode(errors="backslashreplace"))}"' for each in (key, end))
+    if not end:
+        return first
+    if end == b"\0":
+        return "all keys" if key == b"\0" else f"keys from {first}"
+    return f"prefix {first}" if end == prefix_end(key) else f"keys from {first} to {last}"
+
+
+def printable(text: str) -> str:
+    """Escape the characters that a terminal would not show as text."""
+    return "".join([each if each.isprintable() else each.encode("unicode_escape").decode() for each in text])

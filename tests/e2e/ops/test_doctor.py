@@ -18,6 +18,7 @@ from unittest.mock import patch
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from quorate.base.permissions import Grant
 from quorate.cli.quorate.doctor.command import as_text
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import TlsOptions
@@ -28,6 +29,7 @@ from quorate.ops.doctor.finding import ERROR, WARNING
 from quorate.ops.probe import cluster as cluster_module
 from quorate.ops.probe import compare as compare_module
 from quorate.ops.probe.access import Access
+from quorate.ops.probe.auth import Conflict
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.cluster import fetch_state
@@ -294,6 +296,10 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "open-to-all": (WARNING, _plaintext_clients),
     "open-peers": (WARNING, _plaintext_peers),
     "peer-urls": (ERROR, at_member("peer_port", PortProbe(plaintext=True))),
+    "role-conflicts": (
+        WARNING,
+        fault("conflicts", [Conflict("dev", [Grant(0, b"a", b""), Grant(2, b"a", b"")])]),
+    ),
     "clocks": (WARNING, at_member("clock_s", -30.0)),
 }
 
@@ -307,6 +313,14 @@ def test_it_is_an_error_if_all_members_fail_after_the_member_list_was_read() -> 
     for number in range(3):
         unresponsive(number, down=True)(state)
     assert [(each.check, each.severity) for each in run_checks(state)] == [("members-down", ERROR)]
+
+
+def test_conflicting_permissions_are_not_named_in_an_anonymous_report() -> None:
+    state = healthy()
+    state.conflicts = [Conflict("secret", [Grant(0, b"secret", b""), Grant(2, b"secret", b"")])]
+    state.auth = state.auth.anonymous()
+    (finding,) = run_checks(state)
+    assert "secret" not in finding.text + finding.advice
 
 
 def test_every_doctor_check_is_covered_by_an_injected_fault() -> None:

@@ -6,13 +6,15 @@ import sys
 from itertools import takewhile
 
 from quorate import errors
-from quorate.base.gotext import SPACES, encode
+from quorate.base.gotext import SPACES, encode, quote
+from quorate.base.permissions import Grant, access_name, needs_revoke, overriding
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import CallError
-from quorate.cli.framework.program import bad_args
+from quorate.cli.framework.program import ExitError, bad_args
 from quorate.cli.framework.terminal import ask
 from quorate.client import methods
-from quorate.client.ranges import prefix_end
+from quorate.client.errors import REJECTED_CODES
+from quorate.client.ranges import prefix_end, range_text
 from quorate.proto import auth_pb2
 from quorate.proto import rpc_pb2 as pb
 
@@ -170,7 +172,42 @@ def role_grant(context: Context) -> None:
     key, end = _permitted(context, args[2:])
     permission = auth_pb2.Permission(permType=kind, key=key, range_end=end)
     request = pb.AuthRoleGrantPermissionRequest(name=args[0], perm=permission)
-    context.answer("role-grant", methods.ROLE_GRANT_PERMISSION, request, args[0], limited=False)
+    held, wanted = _permissions(context, args[0]), Grant(kind, key, end)
+    if needs_revoke(held, wanted):
+        _replace(context, request)
+    else:
+        context.answer("role-grant", methods.ROLE_GRANT_PERMISSION, request, args[0], limited=False)
+    for each in overriding(held, wanted):
+        sys.stderr.write(
+            f"Warning: role {quote(args[0])} keeps {access_name(each.access)} access to "
+            f"{range_text(each.key, each.range_end)} through another permission\n"
+        )
+
+
+def _permissions(context: Context, role: str) -> list[Grant]:
+    """Return a role's permissions. If the member rejects the read, return none, so that the grant reports the error."""
+    try:
+        found = context.session.call(methods.ROLE_GET, pb.AuthRoleGetRequest(role=role), quiet=True)
+    except CallError as error:
+        if error.code not in REJECTED_CODES:
+            raise
+        return []
+    return [Grant(each.permType, each.key, each.range_end) for each in found.perm]
+
+
+def _replace(context: Context, request: pb.AuthRoleGrantPermissionRequest) -> None:
+    """Revoke a permission, then grant it. The notice comes first, because the process may be killed in between."""
+    role, key, end = request.name, request.perm.key, request.perm.range_end
+    keys = range_text(key, end)
+    sys.stderr.write(f"Revoking the old permission on {keys} first. If this command is interrupted, run it again.\n")
+    sys.stderr.flush()
+    try:
+        revoke = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)
+        context.call(methods.ROLE_REVOKE_PERMISSION, revoke)
+        context.answer("role-grant", methods.ROLE_GRANT_PERMISSION, request, role)
+    except ExitError as error:
+        text = f"{error.text}; role {quote(role)} may now have no permission on {keys}, or still the old one"
+        raise ExitError(error.status, f"{text}. Run this command again") from None
 
 
 def role_revoke(context: Context) -> None:

@@ -212,8 +212,13 @@ class Session:
                 raise
         self._token_from = self._conn
 
-    def call(self, method: Method[Answer], request: Message, limit_s: float | None = None) -> Answer:
-        """Make a unary call, with retries. Without `limit_s` it has no deadline. Raises CallError."""
+    def call(
+        self, method: Method[Answer], request: Message, limit_s: float | None = None, quiet: bool = False
+    ) -> Answer:
+        """Make a unary call, with retries. Without `limit_s` it has no deadline. Raises CallError.
+
+        With `quiet`, failed attempts are not logged.
+        """
         until_s = None if limit_s is None else time.monotonic() + limit_s
         retry = Retry(self._picker, method.read, bool(self._user))
         attempt = 0
@@ -223,7 +228,8 @@ class Session:
             except (Unprocessed, RpcError) as failure:
                 left_s = math.inf if until_s is None else until_s - time.monotonic()
                 error, step = retry.decide(failure, self._picker.current, left_s)
-            self._warn(error, method.path, attempt)
+            if not quiet:
+                self._warn(error, method.path, attempt)
             if step == LOG_IN and not method.path.endswith(b"/Authenticate"):
                 self._authenticate(until_s)
             elif step in (FAIL, LOG_IN) or error is grpc.DEADLINE:

@@ -25,6 +25,7 @@ from quorate.ops.doctor.security import (
     open_peers,
     open_to_all,
     peer_urls,
+    role_conflicts,
 )
 from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, names_of, split_members
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
@@ -614,5 +615,6 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     downgrade_open, corrupt, no_space, quota, filling, volume_space, fragmented, history, many_leases, hot_key,
     backups, continuous_backup, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, audit_log, slow_watchers,
-    member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls, clocks,
+    member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
+    role_conflicts, clocks,
 )  # fmt: skip

@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Iterator
 
 from quorate.base.units import SECOND, human_bytes
+from quorate.client.ranges import range_text
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
 from quorate.ops.probe.client_load import ClientLoad
-from quorate.ops.probe.clients import host_of, range_text, user_text
+from quorate.ops.probe.clients import host_of, user_text
 from quorate.ops.probe.state import ClusterState, MemberState
 
 NAMED_MAX = 5  # clients that one check reports; `quorate clients` lists the others

@@ -12,10 +12,11 @@ from operator import and_
 from typing import TypeVar
 
 from quorate.base.gotext import quote
+from quorate.base.permissions import Grant, access_name
+from quorate.client.ranges import range_text
 from quorate.ops.doctor.finding import ERROR, Found
 from quorate.ops.doctor.split_brain import leaders_of, lists_differ, names_of, split_members
-from quorate.ops.probe.auth import USER, AuthComparison, Difference, Grant
-from quorate.ops.probe.clients import range_text
+from quorate.ops.probe.auth import USER, AuthComparison, Difference
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
@@ -23,7 +24,6 @@ T = TypeVar("T", bound=Hashable)
 
 NAMED_MAX = 2  # roles of a user, or permissions of a role, that are named for each group of members
 TEXT_MAX = 120  # characters of a name or a permission
-_ACCESS = {0: "read", 1: "write", 2: "readwrite"}
 
 DECIDE = "Do not remove any member yet. Save a snapshot of each member, then decide which data to keep."
 COMPARE = (
@@ -169,7 +169,7 @@ def _items_text(items: list[str | Grant]) -> str:
 def _item_text(item: str | Grant) -> str:
     if isinstance(item, str):
         return f"role {quote(item)}"
-    return f"{_ACCESS.get(item.access, f'type {item.access}')} access to {range_text(item.key, item.range_end)}"
+    return f"{access_name(item.access)} access to {range_text(item.key, item.range_end)}"
 
 
 def _short(text: str) -> str:

@@ -1,4 +1,4 @@
-"""The checks for expiring certificates and unauthenticated ports."""
+"""The checks for expiring certificates, unauthenticated ports and conflicting permissions."""
 
 from __future__ import annotations
 
@@ -7,6 +7,10 @@ from datetime import timedelta
 from urllib.parse import urlsplit
 
 from quorate.base.addresses import parse_address
+from quorate.base.gotext import quote
+from quorate.base.permissions import Grant, access_name
+from quorate.base.shell import shell_word
+from quorate.client.ranges import prefix_end, range_text
 from quorate.ops.doctor.finding import ERROR, WARNING, Found
 from quorate.ops.doctor.thresholds import CERTIFICATE_DAYS, CERTIFICATE_SHARE, URGENT_DAYS, URGENT_SHARE
 from quorate.ops.probe.certificates import Validity
@@ -15,6 +19,7 @@ from quorate.proto import rpc_pb2 as pb
 
 RENEW = "Renew the certificate. Members load new certificate files without a restart."
 RENEW_CLIENT = "Renew the certificate, and install it on every client that uses it."
+CONFLICTS_MAX = 10  # that are named in one report
 RESTART_TIME = timedelta(hours=1)  # allowed for a rolling restart
 ADD_CA_FIRST = (
     "First add a new CA to the trusted CA files of all members and clients, and restart upstream etcd members one at a "
@@ -154,3 +159,40 @@ def peer_urls(state: ClusterState) -> Found:
         if member.peer_port.plaintext:
             text = f"{member.endpoint} has an https peer URL but serves plaintext there, so its peers cannot reconnect"
             yield ERROR, text, "Restart it with https in --listen-peer-urls before you change the next member."
+
+
+def _regrant_command(role: str, grant: Grant) -> str:
+    """Return the commands that make `grant` the only entry for its range. They also work with upstream's etcdctl."""
+    key, end = grant.key, grant.range_end
+    if end == b"\0":
+        flags, keys = ["--from-key"], [b"" if key == b"\0" else key]
+    elif end == prefix_end(key):
+        flags, keys = ["--prefix"], [key]
+    else:
+        flags, keys = [], [key, end] if end else [key]
+    access = access_name(grant.access)
+    if "\0" in role or any(b"\0" in each for each in keys):  # no command line can hold this byte
+        return f"client.role_grant({role!r}, {access!r}, {key!r}, {end!r})"
+    texts = [each.decode(errors="surrogateescape") for each in keys]
+    if any(each.startswith("-") for each in [role, *texts]):
+        flags.append("--")
+    revoke, give = ["revoke-permission", *flags, role, *texts], ["grant-permission", *flags, role, access, *texts]
+    return " && ".join(" ".join(["etcdctl", "role", *map(shell_word, words)]) for words in (revoke, give))
+
+
+def role_conflicts(state: ClusterState) -> Found:
+    """Roles with several types of access to one range, which a grant that did not take effect leaves behind."""
+    named = state.conflicts[:CONFLICTS_MAX] if state.auth.has_names else []
+    for role, entries in named:
+        lowest = entries[0]
+        kinds = " and ".join([access_name(each.access) for each in entries])
+        keys = range_text(lowest.key, lowest.range_end)
+        text = f"role {quote(role)} has {kinds} entries for {keys}, so its users can read and write there"
+        advice = (
+            f"To leave only {access_name(lowest.access)} access, run `{_regrant_command(role, lowest)}`. To keep other "
+            "access, grant that type instead."
+        )
+        yield WARNING, text, advice
+    if rest := len(state.conflicts) - len(named):
+        text = f"ranges with conflicting entries in a role that are not named here: {rest}"
+        yield WARNING, text, "Run `quorate doctor` and fix the roles that it names, until it names no more."

@@ -19,6 +19,7 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
+from quorate.base.permissions import Grant, conflicts
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.errors import ROLE_NOT_FOUND, UNAVAILABLE, USER_NOT_FOUND
@@ -44,14 +45,6 @@ class Status(NamedTuple):
     revision: int
 
 
-class Grant(NamedTuple):
-    """A permission of a role."""
-
-    access: int
-    key: bytes
-    range_end: bytes
-
-
 class Name(NamedTuple):
     """The name of a user or a role."""
 
@@ -69,6 +62,13 @@ class Difference:
 
     name: Name
     contents: dict[str, Content]  # by endpoint
+
+
+class Conflict(NamedTuple):
+    """The entries of a role that give different types of access to one range."""
+
+    role: str
+    entries: list[Grant]
 
 
 @dataclass
@@ -107,6 +107,24 @@ async def compare_auth(members: Mapping[str, tuple[int, Client]], *, scan: bool)
     if scan:
         await comparer.confirm_all(await comparer.scan())
     return comparer.result()
+
+
+async def find_conflicts(client: Client) -> tuple[list[Conflict], str]:
+    """Read the roles from one member. Return their conflicting entries, and why some were not read, or ""."""
+    deadline_s = time.monotonic() + MAX_SCAN_S
+    found: list[Conflict] = []
+    try:
+        roles = [Name(ROLE, each) for each in await client.roles()]
+        for done in range(0, len(roles), BATCH_SIZE):
+            if done >= MAX_SCANNED or time.monotonic() > deadline_s:
+                return found, f"only {done} of {len(roles)} roles were read, to limit the load"
+            batch = roles[done : done + BATCH_SIZE]
+            for role, content in zip(batch, await _contents(client, batch), strict=True):
+                grants = [each for each in content or () if isinstance(each, Grant)]
+                found += [Conflict(role.text, entries) for entries in conflicts(grants)]
+    except (EtcdError, DecodeError) as error:
+        return found, str(error)
+    return found, ""
 
 
 class _Comparer:

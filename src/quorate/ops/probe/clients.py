@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.method import Method
-from quorate.client.ranges import prefix_end
+from quorate.client.ranges import printable
 from quorate.errors import UNAVAILABLE, UNIMPLEMENTED
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.proto import rpc_pb2 as pb
@@ -90,26 +90,12 @@ def error_text(error: Exception) -> str:
 
 def user_text(client: ClientActivity | SlowCall) -> str:
     """Return a client's user, or else the name in its certificate, or "". It is safe to print."""
-    return _printable(client.user or client.common_name)
+    return printable(client.user or client.common_name)
 
 
 def host_of(client: ClientActivity) -> str:
     """Return a client's address without the port. All clients of a Unix socket have the host "@"."""
     return client.address if client.closed else client.address.rpartition(":")[0] or "@"
-
-
-def range_text(key: bytes, end: bytes) -> str:
-    """Return a key range in words, such as `prefix "/registry/pods/"`. It is safe to print."""
-    first, last = (f'"{_printable(each.decode(errors="backslashreplace"))}"' for each in (key, end))
-    if not end:
-        return first
-    if end == b"\0":
-        return "all keys" if key == b"\0" else f"keys from {first}"
-    return f"prefix {first}" if end == prefix_end(key) else f"keys from {first} to {last}"
-
-
-def _printable(text: str) -> str:
-    return "".join([each if each.isprintable() else each.encode("unicode_escape").decode() for each in text])
 
 
 async def _ask_all(access: Access, ask: Callable[[Client], Awaitable[R]]) -> list[Report[R]]:

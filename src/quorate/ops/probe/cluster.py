@@ -22,7 +22,13 @@ from quorate.errors import (
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import measure_clients
-from quorate.ops.probe.compare import compare_auth_metrics, compare_hashes, compare_revisions, compare_users
+from quorate.ops.probe.compare import (
+    check_roles,
+    compare_auth_metrics,
+    compare_hashes,
+    compare_revisions,
+    compare_users,
+)
 from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
 from quorate.ops.probe.metrics import SYNCS
@@ -62,6 +68,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         await _ask_for_clients(clients, state)
         await compare_users(clients, state, compare)
         if compare:
+            await check_roles(clients, state)
             await compare_auth_metrics(access, state)
     read_local_certificates(access, state)
     _note_alarms(state)

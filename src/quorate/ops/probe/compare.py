@@ -8,7 +8,7 @@ from dataclasses import replace
 from quorate.base.units import human_bytes
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.auth import SUBJECT, Status, compare_auth, supports_auth_status
+from quorate.ops.probe.auth import SUBJECT, Status, compare_auth, find_conflicts, supports_auth_status
 from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
 from quorate.ops.probe.metrics import (
     APPLIED_INDEX,
@@ -107,6 +107,15 @@ async def compare_users(clients: Clients, state: ClusterState, scan: bool) -> No
         state.unknown += [
             f"{SUBJECT} of {each.endpoint}: it fails linearizable reads" for each in voters if not each.agrees
         ]
+
+
+async def check_roles(clients: Clients, state: ClusterState) -> None:
+    """Find conflicting permissions, if authentication is enabled."""
+    serving = [each for each in state.answering() if each.agrees]
+    if state.auth_enabled and serving:
+        state.conflicts, problem = await find_conflicts(clients.of(serving[0].endpoint))
+        if problem and not any(each.startswith(SUBJECT) for each in state.unknown):
+            state.unknown.append(f"permissions of roles: {problem}")
 
 
 async def compare_auth_metrics(access: Access, state: ClusterState) -> None:

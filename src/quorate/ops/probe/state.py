@@ -10,7 +10,7 @@ from quorate.client.errors import PermissionDeniedError
 from quorate.errors import (
     WAITING,
 )
-from quorate.ops.probe.auth import AuthComparison
+from quorate.ops.probe.auth import AuthComparison, Conflict
 from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.metrics import (
@@ -97,6 +97,7 @@ class ClusterState:
     hot_writes_s: float = 0.0
     auth_enabled: bool | None = None  # None if unknown
     auth: AuthComparison = field(default_factory=AuthComparison)
+    conflicts: list[Conflict] = field(default_factory=list)  # named in reports only if `auth.has_names`
     client_certificate: Validity | None = None
     authorities: dict[str, Validity] = field(default_factory=dict)  # the CAs that signed the certificates, by name
     archive: ArchiveListing | None = None  # set by a caller that knows the archive's URL

@@ -11,7 +11,8 @@ from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
 from quorate.cli.quorate.shared.reports import as_json, fetch_reports, sort_order, warn_of_failures
-from quorate.ops.probe.clients import ORDERS, fetch_clients, merged, range_text, user_text
+from quorate.client.ranges import range_text
+from quorate.ops.probe.clients import ORDERS, fetch_clients, merged, user_text
 from quorate.proto.clients_pb2 import ClientActivity, ClientsResponse
 
 LIMIT_MAX = 1000

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Iterable, Sequence
 
-from quorate.base.gotext import encode, quote
+from quorate.base.gotext import quote
+from quorate.base.shell import shell_word
 from quorate.cli.etcdctl.context import Context
 
 KEY_LENGTH_MAX = 200
@@ -39,7 +39,7 @@ def command_line(
     """
     given, start = list(flags), []
     if endpoints and os.environ.get("ETCDCTL_ENDPOINTS"):
-        start = [f"ETCDCTL_ENDPOINTS={_shell_word(','.join(endpoints))}"]
+        start = [f"ETCDCTL_ENDPOINTS={shell_word(','.join(endpoints))}"]
     elif endpoints:
         given.append(("endpoints", ",".join(endpoints)))
     for flag in context.path[0].flags:
@@ -49,12 +49,5 @@ def command_line(
             value = context.value(flag.name)
             text = ",".join(value) if isinstance(value, list) else flag.show(value)
             given.append((flag.name, text.partition(":")[0] if flag.name == "user" else text))
-    words = [f"--{name}" if text is None else f"--{name}={_shell_word(text)}" for name, text in given]
-    return " ".join([*start, "quorate", *map(_shell_word, args), *words])
-
-
-def _shell_word(text: str) -> str:
-    if text.isprintable():
-        return shlex.quote(text)
-    escaped = [chr(byte) if 32 <= byte < 127 and byte not in b"'\\!" else f"\\x{byte:02x}" for byte in encode(text)]
-    return f"$'{''.join(escaped)}'"
+    words = [f"--{name}" if text is None else f"--{name}={shell_word(text)}" for name, text in given]
+    return " ".join([*start, "quorate", *map(shell_word, args), *words])

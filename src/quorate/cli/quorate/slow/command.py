@@ -13,7 +13,8 @@ from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
 from quorate.cli.quorate.shared.reports import as_json, fetch_reports, sort_order, warn_of_failures
-from quorate.ops.probe.clients import fetch_slow, range_text, user_text
+from quorate.client.ranges import range_text
+from quorate.ops.probe.clients import fetch_slow, user_text
 from quorate.proto.clients_pb2 import SlowCall, SlowResponse
 
 PHASES = ("queue", "consensus", "fsync", "apply", "send")

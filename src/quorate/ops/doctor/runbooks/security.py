@@ -1,4 +1,4 @@
-"""Runbooks for expiring certificates and unauthenticated ports."""
+"""Runbooks for expiring certificates, unauthenticated ports and conflicting permissions."""
 
 from __future__ import annotations
 
@@ -147,5 +147,24 @@ RUNBOOKS = {
               $ etcdctl member update MEMBER_ID --peer-urls=http://etcd1:2380
         """,
         procedures=(ENABLE_PEER_TLS,),
+    ),
+    "role-conflicts": runbook(
+        "A role has conflicting permissions for one range",
+        meaning="""
+            A role has entries with different types of access for the same key or range. If another of its permissions
+            starts at the same key, a grant can add an entry instead of changing the existing one. This is a warning.
+            Doctor checks it when authentication is enabled, and needs a user with the root role.
+        """,
+        impact="The role has the access of all entries. If a grant was meant to take access away, it had no effect.",
+        confirm="""
+            - List the role's entries. The range appears more than once, with different values of `PermType`.
+              $ etcdctl role get ROLE -w fields
+        """,
+        fix="""
+            - Revoke the range, which removes all its entries. Then grant the access that the role should have. The
+              role's users cannot access the range in between. The finding has these commands for its role and range.
+              $ etcdctl role revoke-permission ROLE KEY --prefix
+              $ etcdctl role grant-permission ROLE read KEY --prefix
+        """,
     ),
 }

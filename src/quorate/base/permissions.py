@@ -1,0 +1,57 @@
+"""What a grant does to a role's permissions, for the clients that must make it take effect.
+
+A member compares a grant only with the role's first permission that starts at the same key, as upstream etcd does. If
+that one has another range, the grant adds a second entry, and the role keeps the access of both. A revoke removes all
+entries of a range. So such a permission can be lowered only by revoking it and granting it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+ACCESS_NAMES: Final = {0: "read", 1: "write", 2: "readwrite"}
+READWRITE: Final = 2
+
+
+class Grant(NamedTuple):
+    """A permission of a role."""
+
+    access: int
+    key: bytes
+    range_end: bytes
+
+
+def access_name(access: int) -> str:
+    """Return the name that etcdctl has for a permission type."""
+    return ACCESS_NAMES.get(access, f"type {access}")
+
+
+def needs_revoke(held: Sequence[Grant], wanted: Grant) -> bool:
+    """Return whether granting `wanted` would leave an entry for the same range that gives other access."""
+    same_key = [each for each in held if each.key == wanted.key]
+    return any(each.range_end == wanted.range_end and _exceeds(each, wanted) for each in same_key[1:])
+
+
+def overriding(held: Sequence[Grant], wanted: Grant) -> list[Grant]:
+    """If `wanted` lowers a permission, return those of other ranges that still give more access to some of its keys."""
+    higher = [each for each in held if _exceeds(each, wanted) and _overlap(each, wanted)]
+    others = [each for each in higher if each.key != wanted.key or each.range_end != wanted.range_end]
+    return others if len(others) < len(higher) else []
+
+
+def conflicts(held: Sequence[Grant]) -> list[list[Grant]]:
+    """Return the distinct entries of each range that has more than one type of access, with the lowest type first."""
+    ranges: dict[tuple[bytes, bytes], list[Grant]] = {}
+    for each in sorted(set(held)):
+        ranges.setdefault((each.key, each.range_end), []).append(each)
+    return [entries for entries in ranges.values() if len(entries) > 1]
+
+
+def _exceeds(grant: Grant, wanted: Grant) -> bool:
+    return wanted.access != READWRITE and grant.access != wanted.access
+
+
+def _overlap(first: Grant, second: Grant) -> bool:
+    start = max(first.key, second.key)
+    return all(each.range_end == b"\0" or start < (each.range_end or each.key + b"\0") for each in (first, second))
