@@ -108,7 +108,7 @@ DISK_LOSS: Final = (
         "removal-forgotten",
         "A member that was removed on purpose runs Raft again after a restart.",
         _seeds(2, "remove"),
-        (Edit(_STARTUP, "elif self.state.removed:", "elif False:"),),
+        (Edit(_STARTUP, "elif self.file.state.removed:", "elif False:"),),
     ),
     Fault(
         "force-despite-quorum",
@@ -120,7 +120,7 @@ DISK_LOSS: Final = (
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
         _seeds(11, "force-flag,empty-others"),
-        (Edit(_STARTUP, "elif self._force_flag and self.state.force_flag_seen:", "elif False:"),),
+        (Edit(_STARTUP, "elif self._force_flag and self.file.state.force_flag_seen:", "elif False:"),),
     ),
     Fault(
         "other-history-followed",

@@ -34,7 +34,7 @@ VOLUMES: Final = (
     _fault(
         "damaged-counts-as-empty", "Empty members found a cluster although a damaged member has data.",
         _test("never_found"),
-        _STARTUP, "self._begin_without_raft(DAMAGED)", "self._save(State()); self._begin_empty()",
+        _STARTUP, "self._begin_without_raft(DAMAGED)", "self.file.save(State()); self._begin_empty()",
     ),
     _fault(
         "files-moved-before-removal", "A damaged member moves its files aside before a quorum has removed its ID.",
@@ -49,7 +49,7 @@ VOLUMES: Final = (
     _fault(
         "interrupted-move-forgotten", "A member that has moved half of its files does not continue after a crash.",
         _test("power_cut"),
-        _STARTUP, "if self._files.is_moving(self.state.replacing):", "if False:",
+        _STARTUP, "if self._files.is_moving(self.file.state.replacing):", "if False:",
     ),
     _fault(
         "revert-forgotten", "A reverted member exits at every start.",
@@ -124,7 +124,7 @@ VOLUMES: Final = (
     _fault(
         "update-by-hand-undone", "The leader reverts a `member update` that precedes the move.",
         _test("by_hand"),
-        _PRESENCE, "urls != self._startup.state.peer_urls and ", "",
+        _PRESENCE, "urls != self._file.state.peer_urls and ", "",
     ),
     _fault(
         "moved-majority-dials-originals", "After a restart, a moved majority dials a member at its old address.",

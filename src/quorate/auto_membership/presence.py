@@ -7,6 +7,7 @@ and those who hear of it dial the new addresses and, as the leader, correct the 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -14,6 +15,7 @@ from typing import Final
 from quorate.auto_membership.admission import Admission
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import (
+    Moves,
     Reports,
     decide_moves,
     is_at_home,
@@ -23,7 +25,7 @@ from quorate.auto_membership.decisions import (
     sift_settings,
 )
 from quorate.auto_membership.report import RUNNING, Report
-from quorate.auto_membership.startup import Startup
+from quorate.auto_membership.state import StateFile
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member, format_initial_cluster, hex_id
@@ -73,20 +75,20 @@ class Presence(HttpHandler):
         components: ServerComponents,
         gate: Gate,
         options: BootstrapOptions,
-        startup: Startup | None,
+        file: StateFile | None,
         others: HttpHandler,
     ) -> None:
-        """`gate` is the dialer of the server's network. `startup` is None without --auto-membership."""
+        """`gate` is the dialer of the server's network. `file` is None without --auto-membership."""
         network = components.transport
         assert isinstance(network, Network)
         self._server = server
         self._network = network
         self._gate = gate
         self._listed = options.initial_cluster
-        self._startup = startup
+        self._file = file
         self._others = others
         self._quarantine = Quarantine(components.disk, server.config.snap_dir)
-        self._admission = None if startup is None else Admission(server, network, gate.dialer)
+        self._admission = None if file is None else Admission(server, network, gate.dialer)
         self._own = Report(RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id)
         self._own.token = server.loop.random_bits(63) + 1
         self._movers = Contacts(server.loop)
@@ -95,12 +97,15 @@ class Presence(HttpHandler):
         self._updating = False
         # A sole member has no peer to harm, so it may leave its old URLs to its original, as in a recovery drill.
         self._left_behind = self._registered() if len(server.cluster.members) == 1 and self._is_moving() else []
-        if startup is not None:
-            self._sift_settings(startup)
-            network.redirect(redirects(server.cluster.member_list(), startup.state.outdated, self._listed))
+        self._followed: list[Member] | None = None  # the member list of the previous round, if it had no reports
+        self._shuns = False  # whether a restart would not dial the outdated entries either
+        if file is not None:
+            self._sift_settings(file)
+            self._shuns = bool(file.state.outdated)
+            network.redirect(redirects(server.cluster.member_list(), file.state.outdated, self._listed))
         if self._registered() == self._own.peer_urls:
             server.loop.later(GATE_NS, gate.open)
-        self._step()
+        self._when_stored(self._step)
 
     # -- The peer port
 
@@ -126,7 +131,7 @@ class Presence(HttpHandler):
             leading=server.raft.leading,
             ready=server.members.published,
             caller_removed=caller.member_id in server.cluster.removed,
-            shuns=bool(self._startup and self._startup.state.outdated),
+            shuns=self._shuns,
             database_bytes=server.backend.size(),
         )
 
@@ -140,15 +145,21 @@ class Presence(HttpHandler):
     def _is_moving(self) -> bool:
         """Return whether its settings have changed, as opposed to its entry, which `member update` changes first."""
         urls = self._own.peer_urls
-        return self._startup is not None and urls != self._startup.state.peer_urls and urls != self._registered()
+        return self._file is not None and urls != self._file.state.peer_urls and urls != self._registered()
 
     def _shunned(self) -> set[str]:
         """Return the old URLs at which the originals of this member and its peers may run."""
-        outdated = [] if self._startup is None else self._startup.state.outdated
+        outdated = [] if self._file is None else self._file.state.outdated
         old = set(self._left_behind).union(*(member.peer_urls for member in outdated))
         return old.difference(self._own.peer_urls, *self._listed.values())
 
     # -- One round
+
+    def _when_stored(self, then: Callable[[], None]) -> None:
+        if self._file is None:
+            then()
+        else:
+            self._file.flush(then)
 
     def _step(self) -> None:
         server, registered = self._server, self._registered()
@@ -177,10 +188,18 @@ class Presence(HttpHandler):
             if reports:
                 self._checked = registered
                 self._due_ns = server.loop.monotonic_ns() + (CONFIRMED_NS if at_home else UNCONFIRMED_NS)
-            if self._startup is not None and (at_home or registered == own.peer_urls):
-                self._startup.remember(peer_urls=own.peer_urls)
-        if self._startup is not None:
-            self._follow_moves(self._startup, reports if searching else {})
+            if self._file is not None and (at_home or registered == own.peer_urls):
+                self._file.remember(peer_urls=own.peer_urls)
+        moves = None if self._file is None else self._decide_moves(self._file, reports if searching else {})
+        self._when_stored(partial(self._act, moves))
+
+    def _act(self, moves: Moves | None) -> None:
+        """End a round. Its decisions are durable, so a restart cannot lead a moved majority back to the originals."""
+        server = self._server
+        if server.raft.stopping or server.raft.dead:
+            return
+        if moves is not None:
+            self._follow(moves)
         self._gate.open()
         server.loop.later(STEP_NS, self._step)
 
@@ -195,19 +214,27 @@ class Presence(HttpHandler):
 
     # -- Moves
 
-    def _sift_settings(self, startup: Startup) -> None:
-        members, matched = self._server.cluster.member_list(), parse_listed(startup.state.initial_cluster)
+    def _sift_settings(self, file: StateFile) -> None:
+        members, matched = self._server.cluster.member_list(), parse_listed(file.state.initial_cluster)
         reported, matched = sift_settings(members, self._listed, matched)
         self._own.initial_cluster = format_initial_cluster(dict(reported))
-        startup.remember(initial_cluster=format_initial_cluster(dict(matched)))
+        file.remember(initial_cluster=format_initial_cluster(dict(matched)))
 
-    def _follow_moves(self, startup: Startup, reports: Reports) -> None:
+    def _decide_moves(self, file: StateFile, reports: Reports) -> Moves | None:
+        """Return None if nothing has changed since the previous round."""
+        members = self._server.cluster.member_list()
+        if not reports and members == self._followed:
+            return None
+        self._followed = None if reports else [member.clone() for member in members]
+        self._sift_settings(file)
+        moves = decide_moves(self._report(), members, file.state.outdated, reports)
+        file.remember(outdated=moves.outdated)
+        return moves
+
+    def _follow(self, moves: Moves) -> None:
         server = self._server
-        self._sift_settings(startup)
-        members = server.cluster.member_list()
-        moves = decide_moves(self._report(), members, startup.state.outdated, reports)
-        startup.remember(outdated=moves.outdated)
-        wanted = {**redirects(members, moves.outdated, self._listed), **moves.found}
+        self._shuns = bool(moves.outdated)
+        wanted = {**redirects(server.cluster.member_list(), moves.outdated, self._listed), **moves.found}
         for member_id, urls in wanted.items():
             if urls != self._network.redirects.get(member_id):
                 text = "dialing a member at the address in --initial-cluster, instead of its registered one"

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
 from quorate.auto_membership.damaged_files import DamagedFiles
@@ -25,19 +25,18 @@ from quorate.auto_membership.decisions import (
     successor,
 )
 from quorate.auto_membership.report import COPY, DAMAGED, EMPTY, REMOVED, STARTING, Report, check_urls
-from quorate.auto_membership.state import State, load_state, save_state
+from quorate.auto_membership.state import State, StateFile
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import CorruptError, LostEntriesError
-from quorate.interfaces import DISK_FULL, Disk, Log, Loop
+from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import format_initial_cluster, hex_id
 from quorate.peer.exchange import Dialer
 from quorate.peer.versions import PEER_URLS, value_of
 from quorate.server.boot import damage
 from quorate.server.boot.bootstrap import BootstrapOptions
-from quorate.server.boot.dirs import MEMBERSHIP_STATE
 from quorate.server.boot.has_data import has_data
 from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.history import quarantine
@@ -51,7 +50,6 @@ LISTEN_NS: Final = 3 * SECOND  # before it promises anything, a member lets unli
 FORCE_WAIT_NS: Final = 10 * SECOND  # how long --force-new-cluster looks for a quorum
 REMOVED_ROUND_NS: Final = 2 * SECOND
 ARCHIVE_RETRY_NS: Final = 10 * SECOND
-SAVE_RETRY_NS: Final = 10 * SECOND
 LOG_MIN_NS: Final = 1 * SECOND
 LOG_REPEAT_NS: Final = 30 * SECOND
 CALLER: Final = "auto_membership/startup.py"
@@ -91,55 +89,43 @@ class Startup(HttpHandler):
         self._quarantine = quarantine.Quarantine(disk, config.snap_dir)
         self._diagnosis = ""  # of a damaged member
         self._stopped = False
-        self._closed = False
         self._began_ns = loop.monotonic_ns()
         self._logged = ("", self._began_ns)
         self._archive_due_ns = 0
         self._force_flag = options.force_new_cluster
         self._token = loop.random_bits(63) + 1
         self._fingerprint: list[object] = []  # of the files because of which the member waits
-        self.state = State()
-        """Other classes only read this."""
-
+        self.file = StateFile(loop, disk, log, config.data_dir)
         self._begin()
 
     def _begin(self) -> None:
         config, options = self._config, self._options
         self._own = Report(STARTING, config.name, sorted(options.peer_urls), token=self._token)
-        self._load_state()
-        if self._files.is_moving(self.state.replacing):
+        self.file.load(lambda: has_data(self._loop, self._disk, config))
+        if self._files.is_moving(self.file.state.replacing):
             self._move_aside()
         elif has_data(self._loop, self._disk, config):
             self._begin_with_data()
         else:
             options.force_new_cluster = False
-            if not self.state.is_decided:
+            if not self.file.state.is_decided:
                 self._begin_empty()
-
-    def _load_state(self) -> None:
-        try:
-            self.state = load_state(self._disk, self._config.data_dir)
-        except StartError as error:
-            if not has_data(self._loop, self._disk, self._config):
-                raise  # the file may be the last trace of a cluster
-            self._log.warn(CALLER, "ignoring a damaged file", error=str(error.__context__), file=MEMBERSHIP_STATE)
-            self.state = State(force_flag_seen=True)
 
     def _begin_with_data(self) -> None:
         config, (finding, reason) = self._config, self._quarantine.read()
         if finding == quarantine.COPY:
             self._fingerprint = self._files.fingerprint()
             self._own.phase, self.reason = COPY, self._quarantine.copy_advice(reason)
-        elif self.state.removed:
+        elif self.file.state.removed:
             self._begin_without_raft(REMOVED)
             files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
             self.reason = f"it was removed from its cluster; to join again, stop it and move {files} aside"
-            if self.state.replacing:
+            if self.file.state.replacing:
                 self._begin_damaged(_REVERTED_TO_OLD_ID)
         elif finding == quarantine.REVERTED:
             undo = f"deleting {self._quarantine.path} lets it vote again, which can lose acknowledged writes"
             self._begin_damaged(f"its volume was reverted to an earlier state ({reason}); {undo}")
-        elif self._force_flag and self.state.force_flag_seen:
+        elif self._force_flag and self.file.state.force_flag_seen:
             self._ignore_force("the previous start had it too; to use it again, start once without it")
 
     def _begin_without_raft(self, phase: str) -> None:
@@ -157,8 +143,8 @@ class Startup(HttpHandler):
     def _begin_empty(self) -> None:
         own, listed = self._own, self._options.initial_cluster
         check_initial(own.name, listed, None)
-        if not self.state.member_id:
-            self._save(State(self._random_id(), self.state.cluster_id))
+        if not self.file.state.member_id:
+            self.file.save(State(self._random_id(), self.file.state.cluster_id))
         own.phase, own.member_id, own.cluster_id, own.history = EMPTY, 0, 0, ""
         if own.peer_urls != sorted(listed[own.name]):  # not an error, because both may resolve to one address
             text = "--initial-cluster and --initial-advertise-peer-urls differ for this member; using the former"
@@ -170,11 +156,6 @@ class Startup(HttpHandler):
 
     def _random_id(self) -> int:
         return with_promotion_mark(self._loop.random_bits(64), True)
-
-    def _save(self, state: State) -> None:
-        if state != self.state:
-            save_state(self._disk, self._config.data_dir, state)
-            self.state = state
 
     # -- The steps of a start
 
@@ -211,7 +192,7 @@ class Startup(HttpHandler):
 
     def configure(self) -> None:
         """Put the decided first start, if there is one, into the bootstrap options."""
-        state, options = self.state, self._options
+        state, options = self.file.state, self._options
         options.new_cluster = state.founding
         if state.is_decided:
             options.assigned = Cluster(self._log, self._config.max_learners)
@@ -222,42 +203,15 @@ class Startup(HttpHandler):
         """Record that the WAL now holds the member's ID. This must precede its first Raft message."""
         cluster = components.cluster
         # Until its own log lists it, a member may know no peer that could tell it of its removal.
-        peers = [] if components.member_id in cluster.members else self.state.members
+        peers = [] if components.member_id in cluster.members else self.file.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
-        old = self.state
+        old = self.file.state
         state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag, peer_urls=old.peer_urls)
         state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
         if old.member_id or (self._force_flag and not old.force_flag_seen):
-            self._save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
+            self.file.save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
         else:
-            self.remember(**vars(state))
-
-    def remember(self, **fields: Any) -> None:
-        """Change fields of the state that Raft need not wait for. While the disk is full, retry storing them."""
-        state = replace(self.state, **fields)
-        if state != self.state:
-            self.state = state
-            self._save_when_possible(first=True)
-
-    def _save_when_possible(self, first: bool = False) -> None:
-        if self._closed or self.state.removed:
-            return
-        try:
-            save_state(self._disk, self._config.data_dir, self.state)
-        except OSError as error:
-            if error.errno not in DISK_FULL:
-                raise
-            if first:
-                self._log.warn(CALLER, "failed to update member/auto-membership; retrying", error=str(error))
-            self._loop.later(SAVE_RETRY_NS, self._save_when_possible)
-
-    def close(self) -> None:
-        """Stop writing to the data directory."""
-        self._closed = True
-
-    def removed(self) -> None:
-        """Record that the cluster has removed this member."""
-        self._save(replace(self.state, removed=True))
+            self.file.remember(**vars(state))
 
     # -- The peer port
 
@@ -277,7 +231,7 @@ class Startup(HttpHandler):
         return self._report()
 
     def _report(self) -> Report:
-        own, state = self._own, self.state
+        own, state = self._own, self.file.state
         member_id = state.replacing or own.member_id or state.member_id
         return replace(own, member_id=member_id, cluster_id=own.cluster_id or state.cluster_id)
 
@@ -333,15 +287,16 @@ class Startup(HttpHandler):
             self._check_archive(decision.reason)
         else:
             if action is not Action.WAIT:
-                member_id = self._random_id() if action is Action.NEW_ID else self.state.member_id
-                self._save(State(member_id, decision.cluster_id))
+                member_id = self._random_id() if action is Action.NEW_ID else self.file.state.member_id
+                if (state := State(member_id, decision.cluster_id)) != self.file.state:
+                    self.file.save(state)
                 own.archive_checked = self._backups is None  # a running cluster changes the archive
             self._wait(decision.reason)
 
     def _start(self, decision: Decision) -> None:
         founding = decision.action is Action.FOUND
         members = [replace(member, client_urls=[]) for member in decision.members]  # as in every founder's entries
-        self._save(State(decision.member_id, decision.cluster_id, members, founding, self._force_flag))
+        self.file.save(State(decision.member_id, decision.cluster_id, members, founding, self._force_flag))
         self._own.phase = STARTING
         text = "forming a new cluster, because all members were empty" if founding else "joining the cluster"
         self._log.info(CALLER, text, cluster_id=hex_id(decision.cluster_id), local_member_id=hex_id(decision.member_id))
@@ -378,23 +333,24 @@ class Startup(HttpHandler):
 
     def _repair(self, reports: Reports) -> None:
         advice = damage.advice(self._config.data_dir, self._config.dedicated_wal_dir)
-        decision = decide_damaged(self._report(), bool(self.state.replacing), self._obstacle, reports, advice)
+        decision = decide_damaged(self._report(), bool(self.file.state.replacing), self._obstacle, reports, advice)
         self._own.joining = decision.action is Action.ASK
         if decision.action is Action.MOVE_ASIDE:
             self._move_aside()
             self._ask()
             return
-        if decision.action is Action.ASK:
-            self._save(replace(self.state, cluster_id=decision.cluster_id, replacing=decision.member_id))
+        state = replace(self.file.state, cluster_id=decision.cluster_id, replacing=decision.member_id)
+        if decision.action is Action.ASK and state != self.file.state:
+            self.file.save(state)
         self._wait(f"{self._diagnosis}; {decision.reason}")
 
     def _move_aside(self) -> None:
-        member_id = self.state.replacing
+        member_id = self.file.state.replacing
         assert member_id, "only an ID that the cluster has removed at this member's request gives up its files"
         suffix = self._files.move_aside(member_id, self._loop.time_ns())
         text = "moved the damaged files aside; delete them when the cluster is healthy"
         self._log.warn(CALLER, text, directory=self._config.member_dir, suffix=suffix)
-        self._save(State(self._random_id(), self.state.cluster_id))
+        self.file.save(State(self._random_id(), self.file.state.cluster_id))
         self._options.force_new_cluster = False
         self._begin_empty()
 
@@ -422,7 +378,7 @@ class Startup(HttpHandler):
             if has_data(self._loop, self._disk, self._config):
                 self._then()
             else:
-                save_state(self._disk, self._config.data_dir, self.state)  # a restore replaces the directory
+                self.file.save(self.file.state)  # a restore replaces the directory
                 self._own.phase = EMPTY
                 self._archive_failed(f"failed to restore the backup: {error}")
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, Final
 
 from quorate.auto_membership.report import decode, encode
 from quorate.base.start_error import StartError
-from quorate.interfaces import Disk
+from quorate.interfaces import DISK_FULL, Disk, Log, Loop
 from quorate.membership.member import Member
 from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
+
+CALLER: Final = "auto_membership/state.py"
 
 
 @dataclass
@@ -65,3 +70,62 @@ def save_state(disk: Disk, data_dir: str, state: State) -> None:
         file.sync()
     disk.rename(f"{path}.tmp", path)
     make_path_durable(disk, path)
+
+
+class StateFile:
+    """One member's state. Before Raft runs, `save` blocks. After that, only the storage thread writes the file."""
+
+    def __init__(self, loop: Loop, disk: Disk, log: Log, data_dir: str) -> None:
+        self._loop = loop
+        self._log = log
+        self._read = partial(load_state, disk, data_dir)
+        self._write = partial(save_state, disk, data_dir)
+        self._is_behind = False  # whether the file lacks a change
+        self._is_full = False
+        self.state = State()
+        """Other classes only read this."""
+
+    def load(self, has_data: Callable[[], bool]) -> None:
+        """Read the file. A member with data ignores a damaged one. Raises StartError or OSError."""
+        try:
+            self.state = self._read()
+        except StartError as error:
+            if not has_data():
+                raise  # the file may be the last trace of a cluster
+            self._log.warn(CALLER, "ignoring a damaged file", error=str(error.__context__), file=MEMBERSHIP_STATE)
+            self.state = State(force_flag_seen=True)
+
+    def save(self, state: State) -> None:
+        """Store a state before it takes effect. Raises OSError."""
+        self._write(state)
+        self.state, self._is_behind = state, False
+
+    def remember(self, **fields: Any) -> None:
+        """Change fields in memory. `flush` stores them."""
+        state = replace(self.state, **fields)
+        if state != self.state:
+            self.state, self._is_behind = state, True
+
+    def flush(self, then: Callable[[], None]) -> None:
+        """Call back once the changes are durable. If a full disk prevents that, the next call tries again."""
+        if self._is_behind:
+            self._is_behind = False
+            self._loop.work(partial(self._write, self.state), partial(self._flushed, then))
+        else:
+            then()
+
+    def _flushed(self, then: Callable[[], None], _result: object, error: BaseException | None) -> None:
+        if isinstance(error, OSError) and error.errno in DISK_FULL and not self.state.removed:
+            if not self._is_full:
+                self._log.warn(CALLER, "failed to update member/auto-membership; retrying", error=str(error))
+            self._is_behind = True
+        elif error is not None:
+            self._loop.fatal(error)
+            return
+        self._is_full = error is not None
+        then()
+
+    def removed(self, then: Callable[[], None]) -> None:
+        """Record that the cluster has removed this member, and call back. Here, a full disk is fatal too."""
+        self.remember(removed=True)
+        self.flush(then)

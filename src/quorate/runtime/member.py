@@ -133,7 +133,6 @@ class Member:
             archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
             self._open.callback(archive.close)
         startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
-        self._open.callback(startup.close)
         self.loop.on_fatal = startup.failed
         self._start_when_allowed(startup, options, startup.must_wait())
 
@@ -198,7 +197,7 @@ class Member:
         self._time_calls()
         network.start(server)
         server.start()
-        presence = partial(Presence, server, components, gate, options, self._startup)
+        presence = partial(Presence, server, components, gate, options, self._startup.file if self._startup else None)
         self.listeners.serve_peers(handlers.for_peers(network, self._disk, presence))
         self.listeners.serve_metrics(handlers.for_metrics())
         text = "now serving peer/client/metrics"
@@ -294,10 +293,11 @@ class Member:
         self.log.warn("etcdserver/server.go", "server error", error=reason)
         self.log.warn("etcdserver/server.go", "data-dir used by this member must be removed")
         server.leave()
-        if self._startup is not None:
-            self._startup.removed()
-        if self.on_removed is not None:
-            self.on_removed()
+        then = self.on_removed or (lambda: None)
+        if self._startup is None:
+            then()
+        else:
+            self._startup.file.removed(then)
 
     # -- Stop
 

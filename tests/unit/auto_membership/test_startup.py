@@ -1,7 +1,6 @@
 """On a full disk, a start waits only for those changes of member/auto-membership that Raft's safety depends on."""
 
 import errno
-from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
@@ -11,11 +10,12 @@ from quorate.auto_membership.state import State, load_state, save_state
 from quorate.interfaces import NullLog
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.shared.config import ServerConfig
+from quorate.sim.clock import Done, Job
 from quorate.sim.disk import SimDisk
 
 
 class FullDiskStart:
-    """The start of a member with data. The test runs its `timers`."""
+    """The start of a member with data. The test runs the storage thread's `jobs`."""
 
     def __init__(self, stored: State, force: bool = False) -> None:
         self.disk, config = SimDisk(), ServerConfig(name="a", data_dir="/d")
@@ -23,30 +23,55 @@ class FullDiskStart:
         self.disk.write(f"{config.wal_dir}/0000000000000000-0000000000000000.wal", b"")
         save_state(self.disk, "/d", stored)
         self.disk.fail("write", errno.ENOSPC, times=1000)
-        self.timers: list[Callable[[], None]] = []
-        loop = SimpleNamespace(monotonic_ns=int, random_bits=int, later=lambda _, call: self.timers.append(call))
+        self.jobs: list[tuple[Job, Done]] = []
+        self.events: list[object] = []
+        loop = SimpleNamespace(monotonic_ns=int, random_bits=int, fatal=self.events.append)
+        loop.work = lambda job, done: self.jobs.append((job, done))
         options = BootstrapOptions(force_new_cluster=force)
         self.startup = Startup(loop, self.disk, NullLog(), config, options, None)  # type: ignore[arg-type]
         cluster = SimpleNamespace(cluster_id=7, members={1: None}, member=lambda _: None)
         self.startup.started(SimpleNamespace(cluster=cluster, member_id=1, first_peers={}))  # type: ignore[arg-type]
 
+    def report(self) -> None:
+        self.events.append(load_state(self.disk, "/d"))
+
+    def work(self) -> None:
+        while self.jobs:
+            job, done = self.jobs.pop(0)
+            try:
+                job()
+            except OSError as error:
+                done(None, error)
+            else:
+                done(None, None)
+
 
 def test_cluster_id_is_stored_once_the_disk_has_space() -> None:
     start = FullDiskStart(State())
-    start.timers.pop()()
-    assert load_state(start.disk, "/d") == State()
+    start.startup.file.flush(start.report)
+    start.work()
     start.disk.no_faults()
-    start.timers.pop()()
-    assert (load_state(start.disk, "/d"), start.timers) == (State(cluster_id=7), [])
+    start.startup.file.flush(start.report)
+    assert (start.events, load_state(start.disk, "/d")) == ([State()], State())
+    start.work()
+    start.startup.file.flush(start.report)
+    assert (start.events, start.jobs) == ([State(), State(cluster_id=7), State(cluster_id=7)], [])
 
 
-@pytest.mark.parametrize("event", [Startup.removed, Startup.close])
-def test_retry_writes_nothing_after_a_removal_or_a_stop(event: Callable[[Startup], None]) -> None:
+def test_write_in_flight_does_not_undo_a_removal() -> None:
     start = FullDiskStart(State())
     start.disk.no_faults()
-    event(start.startup)
-    start.timers.pop()()
-    assert load_state(start.disk, "/d") == (State(cluster_id=7, removed=True) if event is Startup.removed else State())
+    start.startup.file.flush(start.report)
+    start.startup.file.removed(start.report)
+    start.work()
+    assert start.events == [State(cluster_id=7), State(cluster_id=7, removed=True)]
+
+
+def test_removal_that_cannot_be_recorded_is_fatal() -> None:
+    start = FullDiskStart(State())
+    start.startup.file.removed(start.report)
+    start.work()
+    assert [getattr(event, "errno", None) for event in start.events] == [errno.ENOSPC]
 
 
 @pytest.mark.parametrize(("stored", "force"), [(State(member_id=1), False), (State(), True)], ids=["id", "force"])

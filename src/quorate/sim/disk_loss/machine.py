@@ -241,18 +241,23 @@ class Machine(Node):
         server.on_removed = self.removed
         network.start(server)
         server.start()
-        presence = Presence(server, components, gate, self.options, self.startup, FunctionHandler(answer_probe))
+        file = None if self.startup is None else self.startup.file
+        presence = Presence(server, components, gate, self.options, file, FunctionHandler(answer_probe))
         web = PeerWeb(self.loop, identity, server, presence)
         self._handler = PeerHandler(self.loop, self.disk, self.lines, network, self._config.snap_dir, web)
 
     def removed(self) -> None:
         if self.volume.member_id not in self.site.ledger.dismissed and not (self._original or self.volume).lost:
             raise Violation(f"the healthy member {self.volume.name} was told that it is removed")
-        self.loop.later(SECOND, self._exit_removed)
+        self.loop.later(SECOND, self._record_removal)
+
+    def _record_removal(self) -> None:
+        if self.startup is None:
+            self._exit_removed()
+        else:
+            self.startup.file.removed(self._exit_removed)
 
     def _exit_removed(self) -> None:
-        if self.startup is not None:
-            self.startup.removed()
         self.left = True
         self.site.reach("exits after removal")
         self.kill()
