@@ -40,19 +40,18 @@ class NoQuorumMode:
         self._restricted: list[_Restricted] = []
         self._waiting = True
         server.contact.on_leaderless.append(self._begin)
-        server.refusals.on_change.append(self._begin_if_left_out)
         server.loop.later(server.config.election_ns, self._watch_refusals)
 
     def _lacks_auth(self) -> bool:
         return self._needs_auth and not self._server.auth.enabled
 
-    def _begin_if_left_out(self) -> None:
-        if self._server.refusals.cause in (OTHER_HISTORY, DIVERGED):
-            self._begin()
+    def _is_left_out(self) -> bool:
+        return self._server.refusals.cause in (OTHER_HISTORY, DIVERGED)
 
     def _watch_refusals(self) -> None:
-        """Open the ports of a diverged member that needs a snapshot. It has a leader, but cannot publish itself."""
-        self._begin_if_left_out()
+        """Open the ports of a member that cannot publish itself, such as a diverged one that needs a snapshot."""
+        if self._is_left_out():
+            self._begin()
         if self._waiting and not self._server.raft.stopping:
             self._server.loop.later(self._server.config.election_ns, self._watch_refusals)
 
@@ -70,7 +69,7 @@ class NoQuorumMode:
         self._restricted = [
             _Restricted(server, method, self._lacks_auth) for method in methods if not method.path.startswith(_LOCAL)
         ]
-        if server.refusals.cause not in (OTHER_HISTORY, DIVERGED):
+        if not self._is_left_out():
             text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"
             server.log.warn("api/no_quorum.py", text, advice="start the other members, or see `quorate recover --help`")
         self._serve()
@@ -103,7 +102,7 @@ class _Restricted:
 
     def _is_lifted(self) -> bool:
         """Return whether the method's own handler gets all calls: to serve them, or to explain its refusal."""
-        return self._server.raft.leader != 0 or self._server.history.refusal is not None
+        return self._server.raft.leader != 0 or self._server.refusals.cause == OTHER_HISTORY
 
     def _allows(self, raw: bytes) -> bool:
         return not self._lacks_auth() and (self._is_lifted() or is_serializable_read(self._method.path, raw))

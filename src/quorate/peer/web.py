@@ -31,6 +31,7 @@ from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
 from quorate.server.cluster.members import MEMBERSHIP_TEXTS
 from quorate.server.core import Server
+from quorate.server.shared import refusals
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
@@ -167,7 +168,7 @@ class PeerWeb(HttpHandler):
         if cluster and cluster != self._identity.cluster_text:
             reply.error(412, MISMATCH)
             return
-        if self._server.history.refusal is not None:  # a different hash would stop a healthy member that is starting
+        if self._server.refusals.cause == refusals.OTHER_HISTORY:  # its hash would stop a healthy starting member
             reply.error(503, OTHER_HISTORY)
             return
         try:

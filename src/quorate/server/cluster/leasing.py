@@ -239,7 +239,7 @@ class Leasing:
     def renew(self, lease_id: int, then: RenewCallback) -> None:
         """Renew a lease, locally or at the leader. Calls `then(0, None)` if the lease does not exist."""
         if self._raft.stopping:
-            then(0, self._raft.refusal)
+            then(0, self._raft.stop_error)
             return
 
         renewal = _Renewal(lease_id, then, self._loop.monotonic_ns())

@@ -95,7 +95,7 @@ class Proposer:
         """Queue or refuse a client's request. `kind` is from `shared.entry`. The caller has validated the request."""
         info = NOBODY
         if self._raft.stopping:
-            done.fail(self._raft.refusal)
+            done.fail(self._raft.stop_error)
         elif self._overloaded(kind):
             done.fail(errors.TOO_MANY_REQUESTS)
         else:

@@ -179,7 +179,7 @@ class RaftLoop(SnapshotEvents):
         self.fsyncs = durable_log.fsyncs
         self.apply_backlogs = Periods()  # when committed entries were waiting to be applied
         self.stopping = False  # new requests are refused; set by the server
-        self.refusal = STOPPED  # the error for those requests
+        self.stop_error = STOPPED  # the error for those requests
         self.detached_ns = 0  # when `detach` was called
         self.heartbeat_ns = 0  # when a leader's latest heartbeat arrived since then
         self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
@@ -666,7 +666,7 @@ class RaftLoop(SnapshotEvents):
     def detach(self) -> None:
         """Take no further part in Raft, and refuse the requests that need it. Entries that are being applied finish."""
         self.stopping = self.halted = True
-        self.refusal = FILES_GONE
+        self.stop_error = FILES_GONE
         self.detached_ns = self._loop.monotonic_ns()
         self._note_leader(0)
 

@@ -55,14 +55,13 @@ class HistoryGuard:
         self._file = IdFile(components.disk, components.config.snap_dir, cluster_id, components.member_id)
         self.id = self._file.read()
         self.foreign: dict[int, str] = {}  # the peers of another history, each with the proof
-        self.refusal: RpcError | None = None  # the response to all calls, while this member does not serve
         self.snapshot_id = ""  # of the sender of the latest snapshot
         self.on_id: Callable[[], None] | None = None  # called when `id` has changed
         self._waiting: list[Callable[[], None]] | None = None  # for the latest write of the file, while it runs
         self._peer_ids: dict[int, str] = {}
         self._heartbeat_ticks = 0  # ticks until the last heartbeat of a foreign leader no longer counts
         self._leading_ticks = 0  # for how long such heartbeats have kept arriving
-        self._refusing_ticks = 0
+        self._refusing_ticks = 0  # 0 while this member serves
         self._unanimous_since = (0, 0)  # the tick, and the commit index then, since which no member has had an ID
         self._searched = self._raft.log.first_index() - 1
         self.searching = self._raft.log.term(self._searched) <= BOOTSTRAP_TERM  # the log will provide the ID
@@ -156,7 +155,7 @@ class HistoryGuard:
 
     def reconnected(self, peer_id: int) -> None:
         """Forget what a peer's log has proved, because the peer may have restarted with other data."""
-        if self.refusal is None:
+        if not self._refusing_ticks:
             self._compare(peer_id)
 
     def _may_track(self, peer_id: int) -> bool:
@@ -213,17 +212,15 @@ class HistoryGuard:
         if self._raft.lead in self.foreign:
             components.node.forget_leader()
         if not self.foreign or not self._is_left_out():
-            if self.refusal is not None:
+            if self._refusing_ticks:
                 self._log.info(_CALLER, "serving again; peers of another history no longer prevent a quorum")
-                self.refusal = None
                 components.refusals.set(OTHER_HISTORY, None)
             self._refusing_ticks = 0
             return
         if self._refusing_ticks % (LOG_AGAIN_ELECTIONS * components.config.election_ticks) == 0:
             reason = self._explanation()
-            self.refusal = RpcError(UNAVAILABLE, WAITING + reason)
             self._log.error(_CALLER, "not serving, because the cluster has another history", reason=reason)
-            components.refusals.set(OTHER_HISTORY, self.refusal)
+            components.refusals.set(OTHER_HISTORY, RpcError(UNAVAILABLE, WAITING + reason))
         self._refusing_ticks += 1
 
     def _is_left_out(self) -> bool:

@@ -113,7 +113,7 @@ class Reads:
         if done is not None:
             done.waits(read.arrived_ns)
         if self._raft.stopping:
-            read.fail(self._raft.refusal)
+            read.fail(self._raft.stop_error)
             return
         self._waiting.gathered.append(read)
         self._raft.schedule()
