@@ -1,20 +1,13 @@
-"""Reads the WAL and .snap files of a stopped member without locking or changing them, and writes a new WAL."""
+"""Reads the .snap files of a stopped member without locking or changing them, and writes a new WAL."""
 
 from __future__ import annotations
 
-from quorate.interfaces import Disk, File, Log
+from quorate.interfaces import Disk, Log
 from quorate.ops.offline.files import Paths
 from quorate.raft.types import Snapshot
 from quorate.storage.snapfile import decode_snap
 from quorate.storage.wal import Wal
-from quorate.storage.wal_reader import (
-    RecordReader,
-    WalContents,
-    list_segments,
-    read_log,
-    select_segments,
-    valid_snapshots,
-)
+from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
 
 
@@ -49,15 +42,3 @@ def newest_snap(disk: Disk, paths: Paths, log: Log) -> Snapshot | None:
         if (snapshot.term, snapshot.index) in known:
             return snapshot
     return None
-
-
-def read_wal(disk: Disk, directory: str, start: WalSnapshot, log: Log) -> WalContents:
-    """Return the WAL's contents after the snapshot `start`. Raises CorruptError, OSError."""
-    files: list[File] = []
-    try:
-        for name in select_segments(list_segments(disk, directory, log), directory, start.index):
-            files.append(disk.open(f"{directory}/{name}", read_only=True))
-        return read_log(RecordReader(files), directory, start)[0]
-    finally:
-        for file in files:
-            file.close()

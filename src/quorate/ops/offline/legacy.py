@@ -18,9 +18,10 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log
 from quorate.membership.member import Member, member_json
 from quorate.membership.v2store import Membership, decode_v2store, encode_v2store
-from quorate.ops.offline.contents import newest_snap, read_wal, write_wal
+from quorate.ops.offline.contents import newest_snap, write_wal
 from quorate.ops.offline.files import BackupError, Paths, change, reading, require_file
 from quorate.raft.types import ENTRY_CONF_CHANGE, ConfState, Entry, Snapshot
+from quorate.server.boot.wal import read_wal
 from quorate.server.shared.entry import CLUSTER_MEMBER_ATTR_SET, V2, parse_entry
 from quorate.storage import schema
 from quorate.storage.bolt.tx import WriteTx

@@ -13,9 +13,9 @@ from typing import Final
 from quorate.errors import CorruptError
 from quorate.interfaces import Disk, Log
 from quorate.membership.version import V3_5, V3_6, Version, parse_version, storage_steps
-from quorate.ops.offline.contents import read_wal
 from quorate.ops.offline.files import BackupError, Paths, change, explain, meta_value, reading, require_file
 from quorate.raft.types import ENTRY_NORMAL
+from quorate.server.boot.wal import read_wal
 from quorate.server.shared.entry import DOWNGRADE_VERSION_TEST, parse_entry
 from quorate.storage.bolt.tx import WriteTx
 from quorate.storage.schema import META, STORAGE_VERSION, TERM, decode_u64

@@ -28,12 +28,12 @@ from quorate.mvcc.revision import main_of, revision_key
 from quorate.ops.offline.contents import write_wal
 from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, join, leaves, raise_if_corrupt, reading
 from quorate.ops.offline.records import RecordCheck
-from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import ORIGIN, RESTORING
 from quorate.server.boot.initial_cluster import check_initial
 from quorate.server.boot.initial_entries import first_entries
 from quorate.server.boot.url_compare import Resolve, no_address
+from quorate.server.boot.wal import encode_metadata
 from quorate.storage import schema
 from quorate.storage.bolt.freelist import all_free
 from quorate.storage.bolt.tx import ReadTx, WriteTx
@@ -287,7 +287,7 @@ def _write_wal_and_snap(disk: Disk, paths: Paths, cluster: Cluster, member_id: i
     ids = sorted(cluster.members)
     index = len(entries)
     conf_state = ConfState(list(ids))
-    metadata = Metadata(NodeID=member_id, ClusterID=cluster.cluster_id).SerializeToString(deterministic=True)
+    metadata = encode_metadata(member_id, cluster.cluster_id)
     bare = {member.id: Member(member.id, member.peer_urls) for member in cluster.member_list()}
     data = encode_v2store(Membership(bare, set(), None))
     save_snap(disk, paths.snap, Snapshot(data, index, _TERM, conf_state), log)

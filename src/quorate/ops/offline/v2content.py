@@ -12,9 +12,10 @@ from typing import Final
 
 from quorate.interfaces import Disk, Log
 from quorate.membership.v2store import decode_v2store
-from quorate.ops.offline.contents import newest_snap, read_wal
+from quorate.ops.offline.contents import newest_snap
 from quorate.ops.offline.files import BackupError, Paths
 from quorate.raft.types import ENTRY_NORMAL, Entry
+from quorate.server.boot.wal import read_wal
 from quorate.server.shared.entry import V2, parse_entry
 from quorate.storage.wal_record import WalSnapshot
 

@@ -17,7 +17,7 @@ from quorate.errors import CorruptError
 from quorate.interfaces import Disk, File, NullLog
 from quorate.membership.member import parse_member_json
 from quorate.membership.v2store import decode_v2store
-from quorate.ops.offline.contents import read_snap, read_wal
+from quorate.ops.offline.contents import read_snap
 from quorate.ops.offline.database import check_database
 from quorate.ops.offline.files import BackupError, Paths, leaves, reading
 from quorate.ops.offline.findings import BAD, NOTE, Report
@@ -26,7 +26,7 @@ from quorate.raft.codec import decode_hard_state
 from quorate.server.boot import damage
 from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import DATA_BUCKETS, REMEDY, is_old_wal
-from quorate.server.boot.wal import check_commit, read_metadata
+from quorate.server.boot.wal import check_commit, read_metadata, read_wal
 from quorate.storage.schema import MEMBERS
 from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_reader import TORN, RecordReader, WalContents, list_segments

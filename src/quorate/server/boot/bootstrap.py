@@ -42,7 +42,6 @@ from quorate.membership.v2store import Membership, decode_v2store
 from quorate.membership.version import SERVER_VERSION, V3_5, V3_6, Version, parse_version, storage_steps
 from quorate.mvcc.store import Store, StoreOptions
 from quorate.mvcc.watch.hub import WatchHub
-from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.core import Config
 from quorate.raft.logger import ERROR, INFO, WARN, Logger
 from quorate.raft.node import RawNode
@@ -71,7 +70,7 @@ from quorate.server.boot.join import (
 from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
-from quorate.server.boot.wal import check_commit, newest_recorded, raise_commit, read_metadata
+from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
@@ -199,7 +198,7 @@ class Bootstrap:
             )
         initial = self._initial_cluster()
         local_id = self._local_id(initial)
-        metadata = Metadata(NodeID=local_id, ClusterID=initial.cluster_id).SerializeToString(deterministic=True)
+        metadata = encode_metadata(local_id, initial.cluster_id)
         touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         self.wal = Wal.create(self.disk, config.wal_dir, metadata, self.log, self._wal_options())
         self._opened.callback(self.wal.close)

@@ -17,7 +17,7 @@ A database names neither its cluster nor its member, so `mismatch` compares its 
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from itertools import pairwise
 from typing import Final
 
@@ -30,12 +30,13 @@ from quorate.raft.storage import UnloadedEntry
 from quorate.raft.types import ENTRY_CONF_CHANGE, ENTRY_NORMAL, Entry
 from quorate.server.boot.restored_db import DATA_BUCKETS, is_old_wal
 from quorate.server.boot.stored_state import read_state, view_of
+from quorate.server.boot.wal import read_wal
 from quorate.server.shared import entry as kinds
 from quorate.storage import schema
 from quorate.storage.bolt.tx import ReadTx
 from quorate.storage.snapfile import decode_snap, snap_name
 from quorate.storage.view import ReadView
-from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
+from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
 
 # After these requests, the database no longer shows whether an earlier put succeeded.
@@ -96,9 +97,7 @@ def _has_snap_file(disk: Disk, snap_dir: str, record: WalSnapshot) -> bool:
 def _read(disk: Disk, wal_dir: str, start: WalSnapshot, opened: ExitStack) -> WalContents | None:
     """Return the log after `start` if it is contiguous. The entries' data stays in the files, which `opened` closes."""
     try:
-        names = select_segments(list_segments(disk, wal_dir, NullLog()), wal_dir, start.index)
-        files = [opened.enter_context(closing(disk.open(f"{wal_dir}/{name}", read_only=True))) for name in names]
-        return read_log(RecordReader(files), wal_dir, start, load_bytes=0)[0]
+        return read_wal(disk, wal_dir, start, NullLog(), opened)
     except CorruptError:
         return None
 

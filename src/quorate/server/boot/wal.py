@@ -1,15 +1,30 @@
-"""Interprets and validates the contents of the WAL at a restart. `etcdutl verify` uses the same checks."""
+"""Reads, interprets and validates the contents of the WAL, for a restart and for the offline tools."""
 
 from __future__ import annotations
+
+from contextlib import ExitStack, closing
 
 from google.protobuf.message import DecodeError
 
 from quorate.errors import CorruptError
+from quorate.interfaces import Disk, Log
 from quorate.proto.etcdserver_pb2 import Metadata
-from quorate.raft.types import HardState, Snapshot
+from quorate.raft.types import NO_LIMIT, HardState, Snapshot
 from quorate.storage.snapfile import snap_name
-from quorate.storage.wal_reader import WalContents
+from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, read_log, select_segments
 from quorate.storage.wal_record import WalSnapshot
+
+
+def read_wal(disk: Disk, directory: str, start: WalSnapshot, log: Log, opened: ExitStack | None = None) -> WalContents:
+    """Return the WAL's contents after the snapshot `start`, without locking it. Raises CorruptError, OSError.
+
+    With `opened`, the entries' data stays in the files, which `opened` closes.
+    """
+    with ExitStack() as own:
+        names = select_segments(list_segments(disk, directory, log), directory, start.index)
+        keep = (opened or own).enter_context
+        files = [keep(closing(disk.open(f"{directory}/{name}", read_only=True))) for name in names]
+        return read_log(RecordReader(files), directory, start, 0 if opened else NO_LIMIT)[0]
 
 
 def newest_recorded(records: list[WalSnapshot], names: list[str], index: int) -> Snapshot | None:
@@ -22,6 +37,11 @@ def newest_recorded(records: list[WalSnapshot], names: list[str], index: int) ->
     if not found and records and records[0].index > 0:
         found = [record for record in records if record.index <= index]
     return Snapshot(None, found[-1].index, found[-1].term, found[-1].conf_state) if found else None
+
+
+def encode_metadata(member_id: int, cluster_id: int) -> bytes:
+    """Return the metadata of a member's WAL."""
+    return Metadata(NodeID=member_id, ClusterID=cluster_id).SerializeToString(deterministic=True)
 
 
 def read_metadata(metadata: bytes, path: str) -> tuple[int, int]:

@@ -31,10 +31,11 @@ from quorate.ops.offline.files import COPY_BYTES, BackupError, Paths, change, ra
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.replay import replay
 from quorate.ops.offline.recover.salvage import rebuild
-from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect, metadata_of
+from quorate.ops.offline.recover.survivor import Survivor, in_use_error, inspect
 from quorate.ops.offline.restore import bump_revision
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
+from quorate.server.boot.wal import encode_metadata
 from quorate.storage import schema, snapfile
 from quorate.storage.bolt.tx import WriteTx
 from quorate.storage.wal_reader import RecordReader
@@ -103,7 +104,7 @@ def recover(disk: Disk, plan: Plan, options: Options) -> int:
     survivor = plan.best
     with _scratch_copy(disk, survivor, options) as scratch:
         if _is_salvaged(survivor):
-            rebuild(disk, scratch, metadata_of(survivor.member_id, survivor.cluster_id))
+            rebuild(disk, scratch, encode_metadata(survivor.member_id, survivor.cluster_id))
         snapshot, revision = _build(disk, plan, options, scratch)
         _install(disk, survivor, scratch, snapshot, options.set_owner)
     return revision
@@ -273,7 +274,7 @@ def _commit(
 ) -> None:
     """Add the WAL segment that makes the snapshot take effect. A damaged segment is never cut."""
     wal, crc = survivor.paths.wal, 0
-    metadata = metadata_of(survivor.member_id, survivor.cluster_id)
+    metadata = encode_metadata(survivor.member_id, survivor.cluster_id)
     if not _is_salvaged(survivor):
         with closing(disk.open(f"{wal}/{segments[-1]}")) as tail:
             reader = RecordReader([tail])

@@ -11,16 +11,14 @@ from quorate.interfaces import LOCK_FLOCK_SHARED, LOCK_OFD, Disk, NullLog
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, hex_id
 from quorate.membership.v2store import Membership
-from quorate.ops.offline.contents import read_wal
 from quorate.ops.offline.files import BackupError, Paths, reading
 from quorate.ops.offline.recover import salvage
 from quorate.ops.offline.recover.contents import Contents, read_contents, sample_log
-from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.codec import decode_conf_change
 from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
-from quorate.server.boot.wal import check_commit, newest_recorded, read_metadata
+from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, read_metadata, read_wal
 from quorate.storage.snapfile import QUARANTINE_FILE, snap_db_name
 from quorate.storage.wal import has_segments
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, valid_snapshots
@@ -171,7 +169,7 @@ def _inspect_damaged(disk: Disk, host: str, paths: Paths, diagnosis: str, peer_u
         with suppress(CorruptError):
             _check_wal_dir(disk, paths, saved.stored.membership, set())
     ids = salvage.identify(disk, paths, scan, saved, peer_urls)
-    contents = WalContents(metadata_of(*ids), HardState(scan.term, 0, scan.commit), saved.entries)
+    contents = WalContents(encode_metadata(*ids), HardState(scan.term, 0, scan.commit), saved.entries)
     start = WalSnapshot(saved.stored.index, saved.stored.term)
     found = _survivor(disk, host, paths, saved.base and f"{paths.snap}/{saved.base}", saved.stored, start, contents)
     missing = salvage.missing_writes(disk, paths, scan, saved)
@@ -186,11 +184,6 @@ def _nothing_left(paths: Paths, diagnosis: str) -> BackupError:
         "reach back to the cluster's beginning. Nothing was changed. Use another survivor, or restore a backup "
         "(see `quorate restore --help`)"
     )
-
-
-def metadata_of(member_id: int, cluster_id: int) -> bytes:
-    """Return the metadata of a member's WAL."""
-    return Metadata(NodeID=member_id, ClusterID=cluster_id).SerializeToString(deterministic=True)
 
 
 def _survivor(
