@@ -59,7 +59,7 @@ VOLUMES: Final = (
     _fault(
         "successor-ignored", "A volume that is reverted to a replaced ID stays out.",
         _test("replaced_id"),
-        _STARTUP, "elif phase == REMOVED and successor(self._report(), reports):", "elif False:",
+        _STARTUP, "elif phase == REMOVED and has_successor(self._report(), reports):", "elif False:",
     ),
     _fault(
         "replaced-without-room", "A damaged member is replaced although its disk cannot hold a second copy.",

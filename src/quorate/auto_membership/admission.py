@@ -25,6 +25,8 @@ REJOIN_NS: Final = 10 * SECOND  # after a removal, the member has this long to b
 JOINERS_MAX: Final = 32
 CALLER: Final = "auto_membership/admission.py"
 
+_NEVER: Final = 1 << 62
+
 
 class Admission:
     """Works until the server stops."""
@@ -35,7 +37,7 @@ class Admission:
         self._dialer = dialer
         self._joiners: dict[int, Report] = {}  # in order of arrival, so that one who is refused delays no other
         self._refusals: dict[int, str] = {}
-        self._heard: dict[int, tuple[int, int]] = {}  # by member: the bytes received from it, and when they last grew
+        self._leading_ns = _NEVER  # since when it leads; before that, the other members had no reason to send to it
         self._removed_ns = -REJOIN_NS
         self._busy = False
         server.autopilot.admits_members = True
@@ -56,24 +58,14 @@ class Admission:
             return
         server.loop.later(STEP_NS, self._step)
         if not self._leads():
-            self._joiners, self._heard = {}, {}
+            self._joiners, self._leading_ns = {}, _NEVER
             return
-        self._listen()
+        self._leading_ns = min(self._leading_ns, server.loop.monotonic_ns())
         if self._joiners and not self._busy:
             self._busy = True
             joiner = self._joiners.pop(next(iter(self._joiners)))
             # A linearizable read shows that there is a quorum, and that the member list is current.
             server.reads.when_current(partial(self._confirm, joiner), lambda error: self._end(joiner, error.text))
-
-    def _listen(self) -> None:
-        now_ns, earlier = self._server.loop.monotonic_ns(), self._heard
-        counts = {member_id: peer.stats.received_bytes for member_id, peer in self._network.peers.items()}
-        self._heard = {
-            member_id: earlier[member_id]
-            if member_id in earlier and earlier[member_id][0] == count
-            else (count, now_ns)
-            for member_id, count in counts.items()
-        }
 
     def _confirm(self, joiner: Report) -> None:
         urls = urls_to_confirm(joiner, self._server.cluster.member_list())
@@ -89,9 +81,9 @@ class Admission:
         if not self._leads():
             self._end(joiner, "")
             return
-        self._listen()
         silent_ns = server.loop.monotonic_ns() - server.config.election_ns
-        heard = [server.member_id, *(each for each, (_, heard_ns) in self._heard.items() if heard_ns > silent_ns)]
+        peers = self._network.peers.values()
+        heard = [server.member_id, *(peer.id for peer in peers if max(peer.heard_ns, self._leading_ns) > silent_ns)]
         members, max_learners = server.cluster.member_list(), server.config.max_learners
         decision = decide_admission(joiner, members, max_learners, reports, heard, self._objection)
 

@@ -238,13 +238,10 @@ def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], rep
     return Decision(Action.ASK, reason, leader.cluster_id, listed.id)
 
 
-def successor(own: Report, reports: Reports) -> int:
-    """Return the ID under which a removed member's name and URL have served since its removal, or 0."""
-    for report in _same_cluster(own, reports).values():
-        listed = _entry_of(own, report)
-        if report.leading and report.caller_removed and listed is not None and listed.client_urls:
-            return listed.id
-    return 0
+def has_successor(own: Report, reports: Reports) -> bool:
+    """Return whether a removed member's name and URL have served under another ID since its removal."""
+    leaders = [report for report in _same_cluster(own, reports).values() if report.leading and report.caller_removed]
+    return any(listed.client_urls for report in leaders if (listed := _entry_of(own, report)) is not None)
 
 
 def _same_cluster(own: Report, reports: Reports) -> dict[str, Report]:

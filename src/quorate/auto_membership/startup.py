@@ -22,7 +22,7 @@ from quorate.auto_membership.decisions import (
     decide_damaged,
     decide_empty,
     has_quorum,
-    successor,
+    has_successor,
 )
 from quorate.auto_membership.report import COPY, DAMAGED, EMPTY, REMOVED, STARTING, Report, check_urls
 from quorate.auto_membership.state import State, StateFile
@@ -257,7 +257,7 @@ class Startup(HttpHandler):
             self._carry_out(decide_empty(self._report(), listed, reports))
         elif phase == DAMAGED:
             self._repair(reports)
-        elif phase == REMOVED and successor(self._report(), reports):
+        elif phase == REMOVED and has_successor(self._report(), reports):
             self._begin_damaged(_REVERTED_TO_OLD_ID)
             self._wait(self.reason)
         elif phase != STARTING:

@@ -157,7 +157,7 @@ class PeerHandler(HttpHandler):
             return
         peer = self._network.peers.get(message.frm)
         if peer is not None:
-            peer.stats.received_bytes += len(request.body)
+            peer.heard(len(request.body))
         inbox = Inbox(self._network, self._log, history_of(request.headers))
         status, text = inbox.process(message, False)
         inbox.respond(reply, status, "error processing raft message" if status == 500 else text)

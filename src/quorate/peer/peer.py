@@ -105,6 +105,7 @@ class Peer(Owner):
         self.stats = stats
         self.version: Version | None = None  # as last reported on a stream
         self.active_since_ns = 0
+        self.heard_ns = owner.loop.monotonic_ns()  # when its latest message arrived, or else when it was added
         self.history_header = b""  # of its last stream request; upstream etcd sends none
         self._loop = loop = owner.loop
         self._log = owner.log
@@ -246,8 +247,13 @@ class Peer(Owner):
         if url == self.url():
             self._picked += 1
 
-    def received(self, messages: list[Message], size: int) -> None:
+    def heard(self, size: int) -> None:
+        """Note that messages of `size` bytes have arrived."""
         self.stats.received_bytes += size
+        self.heard_ns = self._loop.monotonic_ns()
+
+    def received(self, messages: list[Message], size: int) -> None:
+        self.heard(size)
         self._owner.received(self.id, messages)
 
     def reported_history(self, history: str) -> None:

@@ -4,7 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.auto_membership.decisions import Action, decide_admission, decide_damaged, decide_moves, is_copy, successor
+from quorate.auto_membership.decisions import (
+    Action,
+    decide_admission,
+    decide_damaged,
+    decide_moves,
+    has_successor,
+    is_copy,
+)
 from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, Report
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.membership.member import Member
@@ -53,9 +60,9 @@ def test_files_are_moved_only_when_the_members_own_cluster_has_removed_the_id():
 
 def test_removed_member_has_a_successor_only_if_the_leader_lists_one_that_has_started():
     own, leader = replace(OWN, phase=REMOVED, member_id=7), replace(LEADER, caller_removed=True)
-    assert successor(own, {B: leader}) == 1
-    assert successor(own, {B: replace(leader, leading=False)}) == 0
-    assert successor(own, {B: replace(leader, members=[Member(1, [A], "a")])}) == 0
+    assert has_successor(own, {B: leader})
+    assert not has_successor(own, {B: replace(leader, leading=False)})
+    assert not has_successor(own, {B: replace(leader, members=[Member(1, [A], "a")])})
 
 
 LEARNER = Member(with_promotion_mark(4, True), [X], "x", is_learner=True)
