@@ -249,6 +249,7 @@ def test_member_of_three_without_a_wal_is_identified_by_its_peer_url() -> None:
     plan = make_plan([inspect(disk, "host", "/a", peer_urls=three.URLS["a"])])
     assert plan.best.cluster_id == before.cluster_id
     assert "Do not continue unless quorum is lost" in three.shown_plan(plan)
+    assert "`quorate recover" not in " ".join(three.shown_plan(plan).split())
     recover(disk, plan, Options(0, three.URLS["a"]))
     assert three.keys_of_sole_member(disk) == [b"1"]
 

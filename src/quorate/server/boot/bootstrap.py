@@ -320,7 +320,7 @@ class Bootstrap:
         if start.index > 0 and complete:
             found = Snapshot(None, start.index, start.term, start.conf_state)
         elif start.index > 0 and (found := load_newest(self.disk, self.config.snap_dir, [start], self.log)) is None:
-            raise old_database_error(self.db_path, index, newest.index, False)
+            raise old_database_error(self.db_path, index, newest.index)
         fields: dict[str, object] = {"consistent-index": index, "snapshot-index": newest.index}
         self.log.warn(_CALLER, "the database is older than the newest snapshot; replaying the WAL", **fields)
         return found

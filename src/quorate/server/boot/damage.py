@@ -1,6 +1,6 @@
 """Tells damage to a member's own files from other fatal errors, and names the next step.
 
-The log, `etcdutl verify`, `quorate doctor` and `quorate recover` all give this advice.
+The log, `etcdutl verify` and `quorate doctor` all give this advice.
 """
 
 from __future__ import annotations
@@ -28,6 +28,6 @@ def recover_command(data_dir: str, wal_dir: str) -> str:
 def advice(data_dir: str, wal_dir: str) -> str:
     """Return what to do about damaged files."""
     return (
-        "if the other members have a quorum, replace this member (`quorate member replace`); otherwise "
+        "if the cluster has quorum without this member, replace it (`quorate member replace`); otherwise "
         f"`{recover_command(data_dir, wal_dir)}` saves what its files still hold"
     )

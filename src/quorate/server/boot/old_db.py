@@ -44,13 +44,13 @@ _HIDING: Final = (kinds.COMPACTION, kinds.ALARM, kinds.AUTH_DISABLE)
 _SNAP_NAME: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
-def old_database_error(path: str, index: int, snapshot_index: int, is_replayable: bool) -> CorruptError:
+def old_database_error(path: str, index: int, snapshot_index: int, suggest_replay: bool = False) -> CorruptError:
     """Return the error for a database that is older than the newest snapshot. It begins with etcd's text."""
     text = (
         f"database file ({path} index {index}) does not match with snapshot (index {snapshot_index}): "
         "failed to find database snapshot file (snap: snapshot file doesn't exist)"
     )
-    if is_replayable:
+    if suggest_replay:
         text += (
             "; the WAL has all missing entries, so `quorate recover` or a start with --auto-membership repairs the "
             "database without loss"

@@ -10,7 +10,6 @@ from quorate.membership.member import Member, hex_id
 from quorate.ops.offline.recover.install import Options
 from quorate.ops.offline.recover.plan import Plan
 from quorate.ops.offline.recover.survivor import Survivor
-from quorate.server.boot.damage import advice
 from quorate.storage.snapfile import QUARANTINE_FILE
 
 
@@ -161,7 +160,8 @@ def _data_warnings(plan: Plan) -> list[str]:
         )
     if best.damage and not plan.is_alone:
         found.append(
-            f"{_name(best)} is damaged. Do not continue unless quorum is lost: {advice(best.data_dir, best.wal_dir)}."
+            f"{_name(best)} is damaged. Do not continue unless quorum is lost. If the other members have quorum, "
+            "replace it with `quorate member replace`."
         )
     if best in plan.corrupt and not best.missing_writes and not best.is_quarantined:
         found.append(
@@ -230,8 +230,9 @@ def _next_steps(plan: Plan) -> str:
     text = "Next:\n" + _wrapped(f"Start {_name(plan.best)} with its usual flags. {use}", "  1. ")
     if plan.best.damage and plan.is_alone and not plan.former_members:
         return text
+    others = "the other members" if plan.former_members else "any members that you want to add"
     text += _wrapped(
-        "With --auto-membership, start the other members on empty data directories. Without it, add them one at a time "
+        f"With --auto-membership, start {others} on empty data directories. Without it, add them one at a time "
         "with the commands below and your usual TLS and user flags. Each adds a learner, prints the settings with "
         "which to start it on an empty data directory, and promotes it.",
         "  2. ",

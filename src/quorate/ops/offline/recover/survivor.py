@@ -145,7 +145,7 @@ def _inspect(disk: Disk, host: str, paths: Paths) -> Survivor:
         if stored.index < start.index or (stored.index == 0 and any(each.index for each in snapshots)):
             is_own = db_path == paths.db and newest is not None
             earlier = replay_start(disk, paths.snap, paths.wal, tx, snapshots) if is_own else None
-            error = old_database_error(db_path, stored.index, snapshots[-1].index, earlier is not None)
+            error = old_database_error(db_path, stored.index, snapshots[-1].index)
             if earlier is None:
                 raise error
             start, damage = earlier, Damage(str(error), is_replayable=True)
