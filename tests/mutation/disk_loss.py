@@ -8,6 +8,7 @@ from tests.mutation.fault import Edit, Fault, Seeds, Suite
 
 _DECISIONS: Final = "auto_membership/decisions.py"
 _STARTUP: Final = "auto_membership/startup.py"
+_EMPTY: Final = "auto_membership/empty.py"
 _EVIDENCE: Final = "server/history/evidence.py"
 
 
@@ -33,7 +34,7 @@ DISK_LOSS: Final = (
         "member-id-from-name",
         "An emptied member gets the ID of its lost disk.",
         _seeds(1, "empty-one"),
-        (Edit(_STARTUP, "self._loop.random_bits(64)", "int.from_bytes(self._config.name.encode() * 4)"),),
+        (Edit(_EMPTY, "self._loop.random_bits(64)", "int.from_bytes(self._config.name.encode() * 4)"),),
     ),
     Fault(
         "cluster-id-from-list",
@@ -51,7 +52,7 @@ DISK_LOSS: Final = (
         "archive-ignored",
         "Empty members found an empty cluster although the archive has a history.",
         _seeds(8, "empty-all"),
-        (Edit(_STARTUP, "= backup, True", '= "", True'),),
+        (Edit(_EMPTY, "= backup, True", '= "", True'),),
     ),
     Fault(
         "restore-not-allowed",
@@ -65,7 +66,7 @@ DISK_LOSS: Final = (
         _seeds(1, "empty-all,repair --members 3"),
         (
             Edit(_DECISIONS, "Action.RESTORE if newest is own else Action.WAIT", "Action.RESTORE"),
-            Edit(_STARTUP, "self._own.phase = STARTING\n        self.reason", "self.reason"),
+            Edit(_EMPTY, "self._rounds.own.phase = STARTING\n        self._rounds.reason", "self._rounds.reason"),
         ),
     ),
     Fault(
@@ -108,7 +109,7 @@ DISK_LOSS: Final = (
         "removal-forgotten",
         "A member that was removed on purpose runs Raft again after a restart.",
         _seeds(2, "remove"),
-        (Edit(_STARTUP, "elif self.file.state.removed:", "elif False:"),),
+        (Edit("auto_membership/repair.py", "elif self._file.state.removed:", "elif False:"),),
     ),
     Fault(
         "force-despite-quorum",
@@ -120,7 +121,7 @@ DISK_LOSS: Final = (
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
         _seeds(11, "force-flag,empty-others"),
-        (Edit(_STARTUP, "elif self._force_flag and self.file.state.force_flag_seen:", "elif False:"),),
+        (Edit(_STARTUP, "self._force_flag and self.file.state.force_flag_seen:", "False:"),),
     ),
     Fault(
         "other-history-followed",

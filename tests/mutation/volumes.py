@@ -8,6 +8,7 @@ from tests.mutation.fault import Edit, Fault, Seeds, Suite
 
 _DECISIONS: Final = "auto_membership/decisions.py"
 _STARTUP: Final = "auto_membership/startup.py"
+_REPAIR: Final = "auto_membership/repair.py"
 _PRESENCE: Final = "auto_membership/presence.py"
 _FILES: Final = "auto_membership/damaged_files.py"
 _COMPARISON: Final = "server/autopilot/comparison.py"
@@ -34,7 +35,7 @@ VOLUMES: Final = (
     _fault(
         "damaged-counts-as-empty", "Empty members found a cluster although a damaged member has data.",
         _test("never_found"),
-        _STARTUP, "self._begin_without_raft(DAMAGED)", "self.file.save(State()); self._begin_empty()",
+        _REPAIR, "self._begin_without_raft(DAMAGED)", "self._file.save(State()); self._empty.begin()",
     ),
     _fault(
         "files-moved-before-removal", "A damaged member moves its files aside before a quorum has removed its ID.",
@@ -49,17 +50,17 @@ VOLUMES: Final = (
     _fault(
         "interrupted-move-forgotten", "A member that has moved half of its files does not continue after a crash.",
         _test("power_cut"),
-        _STARTUP, "if self._files.is_moving(self.file.state.replacing):", "if False:",
+        _REPAIR, "if not self._files.is_moving(self._file.state.replacing):", "if True:",
     ),
     _fault(
         "revert-forgotten", "A reverted member exits at every start.",
         _seeds(11, "revert"),
-        _STARTUP, "elif finding == quarantine.REVERTED:", "elif False:",
+        _REPAIR, "elif finding == quarantine.REVERTED:", "elif False:",
     ),
     _fault(
         "successor-ignored", "A volume that is reverted to a replaced ID stays out.",
         _test("replaced_id"),
-        _STARTUP, "elif phase == REMOVED and has_successor(self._report(), reports):", "elif False:",
+        _REPAIR, "elif phase == REMOVED and has_successor(self._rounds.report(), reports):", "elif False:",
     ),
     _fault(
         "replaced-without-room", "A damaged member is replaced although its disk cannot hold a second copy.",
@@ -91,7 +92,7 @@ VOLUMES: Final = (
     _fault(
         "diverged-member-replaced", "A diverged member is replaced automatically once its files are damaged.",
         _test("keeps_its_data"),
-        _STARTUP, "if finding == quarantine.DIVERGED:", "if False:",
+        _REPAIR, "if finding == quarantine.DIVERGED:", "if False:",
     ),
     # -- Copies
     _fault(
@@ -102,7 +103,7 @@ VOLUMES: Final = (
     _fault(
         "copy-forgotten", "A copy takes its original's place when that is down.",
         _test("copy_stays_out"),
-        _STARTUP, "if finding == quarantine.COPY:", "if False:",
+        _REPAIR, "if finding == quarantine.COPY:", "if False:",
     ),
     _fault(
         "own-answer-taken-for-original", "A member does not recognize its own response.",

@@ -53,7 +53,7 @@ def standing_of(machine):
 
 
 def waits_because(run, machine, text):
-    eventually(run, lambda: machine.activity() == "damaged" and text in machine.startup.reason)
+    eventually(run, lambda: machine.activity() == "damaged" and text in machine.startup.rounds.reason)
     machine.check_files_kept()
 
 

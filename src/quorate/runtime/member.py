@@ -133,7 +133,7 @@ class Member:
             archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
             self._open.callback(archive.close)
         startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
-        self.loop.on_fatal = startup.failed
+        self.loop.on_fatal = startup.repair.failed
         self._start_when_allowed(startup, options, startup.must_wait())
 
     def _start_when_allowed(self, startup: Startup, options: BootstrapOptions, must_wait: bool) -> None:
@@ -141,15 +141,15 @@ class Member:
             try:
                 self._start_server(options)
             except CorruptError as error:
-                if self.server is not None or not startup.damaged(error):
+                if self.server is not None or not startup.repair.damaged(error):
                     raise
             else:
                 return
-        self._probes.answer(lambda: startup.reason)
-        answers = Waiting(lambda: startup.reason)
+        self._probes.answer(lambda: startup.rounds.reason)
+        answers = Waiting(lambda: startup.rounds.reason)
         waiting = self._open.enter_context(ExitStack())
-        waiting.callback(self.listeners.serve_while_waiting(startup, answers.router, answers))
-        waiting.callback(startup.stop)
+        waiting.callback(self.listeners.serve_while_waiting(startup.rounds, answers.router, answers))
+        waiting.callback(startup.rounds.stop)
 
         def start() -> None:
             waiting.close()
@@ -158,7 +158,7 @@ class Member:
             except (StartError, CorruptError, OSError) as error:
                 self.loop.fatal(error)
 
-        startup.run(self._dialer, start)
+        startup.rounds.run(self._dialer, start)
 
     def _start_server(self, options: BootstrapOptions) -> None:
         self._probes.answer(lambda: "loading its data, or looking for its cluster; see its log")

@@ -65,7 +65,7 @@ def read_result(process: subprocess.Popen[bytes], log_line: Callable[[bytes], ob
 
 
 class ArchiveProcess:
-    """Implements `auto_membership.startup.Backups` without blocking the loop."""
+    """Implements `auto_membership.empty.Backups` without blocking the loop."""
 
     def __init__(self, settings: MemberSettings, loop: UvLoop, log: Log, peer_urls: list[str]) -> None:
         self.may_restore = settings.backup_restore_if_empty

@@ -29,7 +29,7 @@ def back_up(site: Site, server: Server) -> None:
 
 
 class Archive:
-    """Implements `auto_membership.startup.Backups` for one process. Its calls take time, and sometimes fail."""
+    """Implements `auto_membership.empty.Backups` for one process. Its calls take time, and sometimes fail."""
 
     def __init__(self, site: Site, node: Node) -> None:
         self.may_restore = site.may_restore

@@ -143,8 +143,8 @@ class Machine(Node):
         """Return what the member is doing."""
         if not self.alive:
             return "down"
-        if self.server is None and self.startup is not None and self.startup.phase in (DAMAGED, COPY):
-            return self.startup.phase
+        if self.server is None and self.startup is not None and self.startup.rounds.own.phase in (DAMAGED, COPY):
+            return self.startup.rounds.own.phase
         if self.server is None:
             return "restoring" if self._archive is not None and self._archive.restoring else "waiting"
         own = self.server.cluster.member(self.server.member_id)
@@ -171,8 +171,8 @@ class Machine(Node):
         self._start_server()
 
     def _wait(self, startup: Startup) -> None:
-        self._handler = startup
-        startup.run(self._port, self._start_server)
+        self._handler = startup.rounds
+        startup.rounds.run(self._port, self._start_server)
 
     def _close(self, silently: bool) -> None:
         self.site.ports.pop(self.url).die(silently)
@@ -181,7 +181,7 @@ class Machine(Node):
     def _start_server(self) -> None:
         site, startup, options = self.site, self.startup, self.options
         if startup is not None:
-            startup.stop()
+            startup.rounds.stop()
             for end in list(self._port.ends):
                 end.cut()
             startup.configure()
@@ -194,7 +194,7 @@ class Machine(Node):
         try:
             components = bootstrap.run()
         except CorruptError as error:
-            if startup is None or not startup.damaged(error):
+            if startup is None or not startup.repair.damaged(error):
                 raise
             self._wait(startup)
             return
@@ -273,7 +273,7 @@ class Machine(Node):
         elif self.startup is not None and self.volume.lost and isinstance(error, LostEntriesError):
             self.site.reach("reverts detected")
             self.disk.no_faults()
-            self.startup.failed(error)
+            self.startup.repair.failed(error)
             self.kill()
         elif reuses_id and "tocommit" in str(error):
             # As in etcd, the leader still counts the entries that the lost disk had acknowledged under this ID.

@@ -129,4 +129,4 @@ def describe_machine(machine: Machine) -> str:
     text, server = f"{machine.name} is {machine.activity()} as {machine.disk_id():x}", machine.server
     if server is not None:
         return f"{text} (voters {','.join(f'{member.id:x}' for member in server.cluster.voters())})"
-    return f"{text} ({machine.startup.reason})" if machine.startup is not None else text
+    return f"{text} ({machine.startup.rounds.reason})" if machine.startup is not None else text

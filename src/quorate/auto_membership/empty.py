@@ -1,0 +1,149 @@
+"""Carries out the decisions of an empty member: it founds a cluster, joins one, or restores a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final, Protocol
+
+from quorate.auto_membership.decisions import Action, Decision, Reports, decide_empty
+from quorate.auto_membership.report import EMPTY, STARTING
+from quorate.auto_membership.rounds import Rounds
+from quorate.auto_membership.state import State
+from quorate.base.promotion_mark import with_promotion_mark
+from quorate.base.units import SECOND
+from quorate.interfaces import Disk, Log, Loop
+from quorate.membership.member import format_initial_cluster, hex_id
+from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.boot.has_data import has_data
+from quorate.server.boot.initial_cluster import check_initial
+from quorate.server.shared.config import ServerConfig
+
+LISTEN_NS: Final = 3 * SECOND  # before it promises anything, a member lets unlisted peers dial in for this long
+ARCHIVE_RETRY_NS: Final = 10 * SECOND
+CALLER: Final = "auto_membership/empty.py"
+
+
+class Backups(Protocol):
+    """The archive of --backup-url. Both calls report later, with an error text or ""."""
+
+    may_restore: bool
+
+    def find(self, then: Callable[[str, str], None]) -> None:
+        """Call `then(backup, error)`, with `backup` as in `Report`."""
+
+    def restore(self, token: str, then: Callable[[str], None]) -> None:
+        """Restore the data directory as a cluster of this member alone, with IDs that derive from `token`."""
+
+
+class Empty:
+    """The phase EMPTY. Its methods block, and raise OSError."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        disk: Disk,
+        log: Log,
+        config: ServerConfig,
+        options: BootstrapOptions,
+        rounds: Rounds,
+        backups: Backups | None,
+    ) -> None:
+        self._loop = loop
+        self._disk = disk
+        self._log = log
+        self._config = config
+        self._options = options
+        self._rounds = rounds
+        self._file = rounds.file
+        self._backups = backups
+        self._archive_due_ns = 0
+        self._force_flag = options.force_new_cluster
+
+    def begin(self) -> None:
+        """Enter the phase. Raises StartError if --initial-cluster does not fit the member."""
+        own, listed = self._rounds.own, self._options.initial_cluster
+        check_initial(own.name, listed, None)
+        if not self._file.state.member_id:
+            self._file.save(State(self.random_id(), self._file.state.cluster_id))
+        own.phase, own.member_id, own.cluster_id, own.history = EMPTY, 0, 0, ""
+        if own.peer_urls != sorted(listed[own.name]):  # not an error, because both may resolve to one address
+            text = "--initial-cluster and --initial-advertise-peer-urls differ for this member; using the former"
+            self._log.warn(CALLER, text, name=own.name, listed=listed[own.name], advertised=own.peer_urls)
+        own.peer_urls = sorted(listed[own.name])
+        own.initial_cluster = format_initial_cluster(listed)
+        own.archive_checked = self._backups is None
+        own.may_restore = self._backups is not None and self._backups.may_restore
+
+    def random_id(self) -> int:
+        """Return a new member ID."""
+        return with_promotion_mark(self._loop.random_bits(64), True)
+
+    def decide(self, reports: Reports) -> None:
+        """Take the next step."""
+        decision = decide_empty(self._rounds.report(), self._options.initial_cluster, reports)
+        action, own = decision.action, self._rounds.own
+        own.joining = action is Action.ASK
+        if decision.plan and self._loop.monotonic_ns() >= self._rounds.began_ns + LISTEN_NS:
+            own.plan = decision.plan
+        if action in (Action.FOUND, Action.JOIN):
+            self._start(decision)
+        elif action is Action.RESTORE:
+            self._restore(decision)
+        elif action is Action.CHECK_ARCHIVE:
+            self._check_archive(decision.reason)
+        else:
+            if action is not Action.WAIT:
+                member_id = self.random_id() if action is Action.NEW_ID else self._file.state.member_id
+                if (state := State(member_id, decision.cluster_id)) != self._file.state:
+                    self._file.save(state)
+                own.archive_checked = self._backups is None  # a running cluster changes the archive
+            self._rounds.wait(decision.reason)
+
+    def _start(self, decision: Decision) -> None:
+        founding = decision.action is Action.FOUND
+        members = [replace(member, client_urls=[]) for member in decision.members]  # as in every founder's entries
+        self._file.save(State(decision.member_id, decision.cluster_id, members, founding, self._force_flag))
+        self._rounds.own.phase = STARTING
+        text = "forming a new cluster, because all members were empty" if founding else "joining the cluster"
+        self._log.info(CALLER, text, cluster_id=hex_id(decision.cluster_id), local_member_id=hex_id(decision.member_id))
+        self._rounds.then()
+
+    # -- The archive
+
+    def _check_archive(self, reason: str) -> None:
+        def found(backup: str, error: str) -> None:
+            if error:
+                self._archive_failed(f"cannot read --backup-url: {error}")
+            else:
+                self._rounds.own.backup, self._rounds.own.archive_checked, self._rounds.own.note = backup, True, ""
+                self._rounds.ask()
+
+        assert self._backups is not None
+        if self._loop.monotonic_ns() < self._archive_due_ns:
+            self._rounds.wait(self._rounds.own.note)
+        else:
+            self._rounds.reason = reason
+            self._backups.find(found)
+
+    def _restore(self, decision: Decision) -> None:
+        def restored(error: str) -> None:
+            if self._rounds.stopped:
+                return
+            if has_data(self._loop, self._disk, self._config):
+                self._rounds.then()
+            else:
+                self._file.save(self._file.state)  # a restore replaces the directory
+                self._rounds.own.phase = EMPTY
+                self._archive_failed(f"failed to restore the backup: {error}")
+
+        assert self._backups is not None
+        self._rounds.own.phase = STARTING
+        self._rounds.reason = self._rounds.own.note = decision.reason
+        self._backups.restore(hex_id(self.random_id()), restored)
+
+    def _archive_failed(self, error: str) -> None:
+        self._rounds.own.archive_checked = False
+        self._rounds.own.note = f"all members are empty, and {self._rounds.own.name} {error}"
+        self._archive_due_ns = self._loop.monotonic_ns() + ARCHIVE_RETRY_NS
+        self._rounds.wait(self._rounds.own.note)

@@ -1,0 +1,150 @@
+"""Keeps a damaged, reverted, removed or copied member out of Raft, and has the first two replaced."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from quorate.auto_membership.damaged_files import DamagedFiles
+from quorate.auto_membership.decisions import Action, Reports, decide_damaged, has_successor
+from quorate.auto_membership.empty import Empty
+from quorate.auto_membership.report import COPY, DAMAGED, REMOVED
+from quorate.auto_membership.rounds import Rounds
+from quorate.auto_membership.state import State
+from quorate.base.units import SECOND
+from quorate.errors import LostEntriesError
+from quorate.interfaces import Disk, Log, Loop
+from quorate.server.boot import damage
+from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.history import quarantine
+from quorate.server.history.id_file import read_owner
+from quorate.server.shared.config import ServerConfig
+
+REMOVED_ROUND_NS: Final = 2 * SECOND
+CALLER: Final = "auto_membership/repair.py"
+
+_REVERTED_TO_OLD_ID: Final = "its volume was reverted to the time of an earlier member ID"
+
+
+class Repair:
+    """The phases DAMAGED, REMOVED and COPY. Its methods block, and raise OSError."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        disk: Disk,
+        log: Log,
+        config: ServerConfig,
+        options: BootstrapOptions,
+        rounds: Rounds,
+        empty: Empty,
+    ) -> None:
+        self._loop = loop
+        self._disk = disk
+        self._log = log
+        self._config = config
+        self._options = options
+        self._rounds = rounds
+        self._file = rounds.file
+        self._empty = empty
+        self._files = DamagedFiles(disk, config)
+        self._quarantine = quarantine.Quarantine(disk, config.snap_dir)
+        self._diagnosis = ""  # of a damaged member
+        self._fingerprint: list[object] = []  # of the files because of which the member waits
+
+    def resume_move(self) -> bool:
+        """Finish moving the files aside, and return whether an earlier start had begun that."""
+        if not self._files.is_moving(self._file.state.replacing):
+            return False
+        self._move_aside()
+        return True
+
+    def begin(self) -> None:
+        """Enter one of the phases, if an earlier run has recorded a reason for that."""
+        config, (finding, reason) = self._config, self._quarantine.read()
+        if finding == quarantine.COPY:
+            self._fingerprint = self._files.fingerprint()
+            self._rounds.own.phase, self._rounds.reason = COPY, self._quarantine.copy_advice(reason)
+        elif self._file.state.removed:
+            self._begin_without_raft(REMOVED)
+            files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
+            self._rounds.reason = f"it was removed from its cluster; to join again, stop it and move {files} aside"
+            if self._file.state.replacing:
+                self._begin_damaged(_REVERTED_TO_OLD_ID)
+        elif finding == quarantine.REVERTED:
+            undo = f"deleting {self._quarantine.path} lets it vote again, which can lose acknowledged writes"
+            self._begin_damaged(f"its volume was reverted to an earlier state ({reason}); {undo}")
+
+    def _begin_without_raft(self, phase: str) -> None:
+        own = self._rounds.own
+        own.phase = phase
+        own.peer_urls = sorted(self._options.initial_cluster.get(own.name, []))
+        own.cluster_id, own.member_id, own.history = read_owner(self._disk, self._config.snap_dir)
+
+    def _begin_damaged(self, diagnosis: str) -> None:
+        self._begin_without_raft(DAMAGED)
+        self._options.force_new_cluster = False
+        self._rounds.reason = self._diagnosis = diagnosis
+        self._fingerprint = self._files.fingerprint()
+
+    def damaged(self, error: BaseException) -> bool:
+        """Take the error of a failed start. Return whether it proves damage, so that the member should wait again."""
+        if damage.is_damage(error):
+            self._begin_damaged(f"its files are damaged ({error})")
+        return damage.is_damage(error)
+
+    def failed(self, error: BaseException) -> None:
+        """Record a running member's fatal error, if it proves a revert. The next start could not detect that."""
+        if isinstance(error, LostEntriesError) and self._quarantine.read()[0] != quarantine.DIVERGED:
+            self._quarantine.write(quarantine.REVERTED, error.text)
+
+    # -- One round
+
+    def have_files_changed(self) -> bool:
+        """Return whether a person has changed the files because of which the member waits."""
+        return self._rounds.own.phase in (DAMAGED, COPY) and self._files.fingerprint() != self._fingerprint
+
+    def decide(self, reports: Reports) -> None:
+        """Take the next step."""
+        phase = self._rounds.own.phase
+        if phase == DAMAGED:
+            self._repair(reports)
+        elif phase == REMOVED and has_successor(self._rounds.report(), reports):
+            self._begin_damaged(_REVERTED_TO_OLD_ID)
+            self._rounds.wait(self._rounds.reason)
+        else:
+            self._rounds.wait(self._rounds.reason, REMOVED_ROUND_NS)
+
+    def _obstacle(self, database_bytes: int) -> str:
+        finding, reason = self._quarantine.read()
+        if finding == quarantine.DIVERGED:
+            return reason
+        try:
+            return self._files.obstacle(self._loop.time_ns(), database_bytes)
+        except OSError as error:
+            return str(error)
+
+    def _repair(self, reports: Reports) -> None:
+        advice = damage.advice(self._config.data_dir, self._config.dedicated_wal_dir)
+        decision = decide_damaged(
+            self._rounds.report(), bool(self._file.state.replacing), self._obstacle, reports, advice
+        )
+        self._rounds.own.joining = decision.action is Action.ASK
+        if decision.action is Action.MOVE_ASIDE:
+            self._move_aside()
+            self._rounds.ask()
+            return
+        state = replace(self._file.state, cluster_id=decision.cluster_id, replacing=decision.member_id)
+        if decision.action is Action.ASK and state != self._file.state:
+            self._file.save(state)
+        self._rounds.wait(f"{self._diagnosis}; {decision.reason}")
+
+    def _move_aside(self) -> None:
+        member_id = self._file.state.replacing
+        assert member_id, "only an ID that the cluster has removed at this member's request gives up its files"
+        suffix = self._files.move_aside(member_id, self._loop.time_ns())
+        text = "moved the damaged files aside; delete them when the cluster is healthy"
+        self._log.warn(CALLER, text, directory=self._config.member_dir, suffix=suffix)
+        self._file.save(State(self._empty.random_id(), self._file.state.cluster_id))
+        self._options.force_new_cluster = False
+        self._empty.begin()

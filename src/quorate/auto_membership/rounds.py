@@ -1,0 +1,109 @@
+"""A member that waits before Raft runs: it asks its peers in rounds, and answers them on the peer port."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
+from quorate.auto_membership.decisions import Reports
+from quorate.auto_membership.report import COPY, REMOVED, Report, check_urls
+from quorate.auto_membership.state import StateFile
+from quorate.base.units import MILLISECOND, SECOND
+from quorate.interfaces import Log, Loop
+from quorate.peer.exchange import Dialer
+from quorate.peer.versions import PEER_URLS, value_of
+from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
+
+ROUND_NS: Final = 250 * MILLISECOND
+LOG_MIN_NS: Final = 1 * SECOND
+LOG_REPEAT_NS: Final = 30 * SECOND
+CALLER: Final = "auto_membership/rounds.py"
+
+
+class Rounds(HttpHandler):
+    """Each round passes the peers' reports to `decide`, which must go on to call `wait`, `ask` or `then`."""
+
+    def __init__(
+        self, loop: Loop, log: Log, file: StateFile, options: BootstrapOptions, decide: Callable[[Reports], None]
+    ) -> None:
+        self._loop = loop
+        self._log = log
+        self.file = file
+        self._options = options
+        self._decide = decide
+        self._contacts = Contacts(loop)
+        self.own = Report()
+        """The member's report, without the IDs that only its state has."""
+
+        self.reason = "contacting the other members"
+        """Why the member has not started yet."""
+
+        self.stopped = False
+        self.began_ns = loop.monotonic_ns()
+        self._logged = ("", self.began_ns)
+
+    def run(self, dialer: Dialer, then: Callable[[], None]) -> None:
+        """Call `then` once the member may start. For a copy, or a member that was removed on purpose, that is never."""
+        self._dialer = dialer
+        self.then = then
+        self.stopped = False
+        self._loop.soon(self.ask)
+
+    def stop(self) -> None:
+        """Make no more decisions."""
+        self.stopped = True
+
+    # -- The peer port
+
+    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
+        """Answer a request on the peer port."""
+        if request.path() == PATH.encode():
+            serve_report(request, reply, self._answer)
+            return
+        with suppress(ValueError):
+            urls = value_of(request.headers, PEER_URLS).decode().split(",")
+            check_urls(urls)
+            self._contacts.add(urls)
+        reply.error(503, "member has not started")
+
+    def _answer(self, caller: Report) -> Report:
+        self._contacts.add(caller.peer_urls)
+        return self.report()
+
+    def report(self) -> Report:
+        """Return what the member tells its peers."""
+        own, state = self.own, self.file.state
+        member_id = state.replacing or own.member_id or state.member_id
+        return replace(own, member_id=member_id, cluster_id=own.cluster_id or state.cluster_id)
+
+    # -- One round
+
+    def ask(self) -> None:
+        """Begin the next round now."""
+        if self.stopped:
+            return
+        own = self.report()
+        urls = set(self._contacts.urls()).union(*self._options.initial_cluster.values()) - set(own.peer_urls)
+        if own.phase == REMOVED:
+            own.peer_urls = []  # or empty members would count it among their peers
+        ask_all(self._loop, self._dialer, [] if own.phase == COPY else urls, own, self._answered)
+
+    def _answered(self, reports: Reports) -> None:
+        if self.stopped:
+            return
+        self._contacts.add([url for each in reports.values() for member in each.members for url in member.peer_urls])
+        self._decide(reports)
+
+    def wait(self, reason: str, pause_ns: int = ROUND_NS) -> None:
+        """Begin the next round after a pause."""
+        self.reason = reason
+        now_ns = self._loop.monotonic_ns()
+        logged, logged_ns = self._logged
+        if now_ns >= logged_ns + (LOG_REPEAT_NS if reason == logged else LOG_MIN_NS):
+            self._logged = (reason, now_ns)
+            self._log.warn(CALLER, "member is waiting", reason=reason)
+        self._loop.later(pause_ns, self.ask)
