@@ -208,11 +208,14 @@ def test_copy_stays_out_after_its_original_has_stopped():
 
 
 def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
-    run, leader, mover, _ = whole_cluster()
+    run, leader, mover, other = whole_cluster()
     member_id, urls = mover.volume.member_id, ["http://later:2380"]
     leader.loop.call(lambda: leader.server.members.update(member_id, urls, lambda _: None))
     sleep(run, 3)
-    mover.kill()
+    for machine in (leader, other):  # without its file, a member cannot know that its settings are outdated
+        machine.kill()
+        machine.disk.remove("d/member/auto-membership")
+        machine.start()
     sleep(run, 15)
     assert leader.server.cluster.members[member_id].peer_urls == urls
 
