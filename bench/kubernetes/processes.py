@@ -85,12 +85,12 @@ def workspace() -> Iterator[Path]:
             signal.signal(number, handler)
 
 
-def go_build(executable: Path, *sources: Path) -> Path:
-    """Build the given files, or else the load generator, with the module that pins etcd's client and gRPC."""
+def go_build(executable: Path, *sources: Path, module: Path = SOURCE) -> Path:
+    """Build the given files, or else the load generator, with a module that pins etcd's client and gRPC."""
     if shutil.which("go") is None:
         raise BenchmarkError("cannot build the load generator: install Go 1.26 or later")
     environment = {**os.environ, "CGO_ENABLED": "0", "GOTMPDIR": str(executable.parent)}
-    if subprocess.call(["go", "build", "-C", SOURCE, "-trimpath", "-o", executable, *sources], env=environment):
+    if subprocess.call(["go", "build", "-C", module, "-trimpath", "-o", executable, *sources], env=environment):
         raise BenchmarkError(f"failed to build the load generator in {sources[0].parent if sources else SOURCE}")
     return executable
 
