@@ -209,7 +209,8 @@ class Upstream:
                 return await self._ask(link, path, fields, request, local)
             except (Unprocessed, RpcError) as failure:
                 error, step = retry.decide(failure, link.target)
-            if step != FAIL_OVER or retry.failures >= ATTEMPTS:
+            attempts = len(self.channel.targets) if error.text == errors.NO_LEADER.text else ATTEMPTS
+            if step != FAIL_OVER or retry.failures >= attempts:
                 raise once(error)
             self.leave(link)
             if retry.failures > 1:
