@@ -30,7 +30,7 @@ LONG = (
 # These files take the longest. They start first, so that no worker is left running one of them alone at the end.
 FIRST = (
     "e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/backup/test_restore.py",
-    "e2e/cluster/test_auto_membership.py", "e2e/cluster/test_histories.py",
+    "e2e/cluster/test_auto_membership.py", "e2e/cluster/test_histories.py", "e2e/proxy/test_go_client.py",
 )  # fmt: skip
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
