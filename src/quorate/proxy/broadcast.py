@@ -32,7 +32,7 @@ from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse
 from quorate.proxy.namespace import Namespace
 from quorate.proxy.partitions import Partitions
-from quorate.proxy.receiver import NO_ID, Receiver, Update
+from quorate.proxy.receiver import NO_ID, Receiver, Update, updates_of
 from quorate.proxy.upstream import Reader, Upstream, requires_leader
 
 WATCH: Final = methods.WATCH.path
@@ -46,6 +46,9 @@ STEP_BYTES: Final = 1 << 20
 
 SEND_BYTES: Final = 10 << 10  # the fixed cost of one message, expressed in bytes
 
+LAG_BYTES: Final = 32 << 20
+"""The slow clients of one broadcast share this much buffer. It lets them keep their places during a burst."""
+
 STALLED_S: Final = 2.0
 """A client that stays backpressured for this long loses its upstream watch until it reads again."""
 
@@ -53,6 +56,9 @@ QUIET_S: Final = 1.0
 """A watch that may be replaying history is taken to be done after this long without events. It then requests progress,
 so that it can be merged. Until then progress reports are not trusted: etcd before 3.5.8 sends them ahead of events.
 """
+
+REFRESH_S: Final = 60.0
+"""The interval of progress requests, which keep a quiet watch's revision ahead of routine compactions."""
 
 PROGRESS_S: Final = 1.0  # how long a watch waits for a progress report before it leaves a partitioned member
 
@@ -72,9 +78,11 @@ class Broadcast:
         self._fields = first.fields
         self._header: ResponseHeader | None = None  # the latest on the current stream
         self._stream: Stream | None = None
+        self._start_revision = 0  # of the current stream
         self._awaiting_progress: dict[Receiver, None] = {}
         self._replaying: asyncio.TimerHandle | None = None  # see QUIET_S
         self._blocked = False  # waiting for its only client to read
+        self._refreshing = asyncio.get_running_loop().call_later(REFRESH_S, self._refresh)
         self.adopt(receivers)
         self._task = hub.upstream.spawn(self._run())
 
@@ -97,13 +105,17 @@ class Broadcast:
             receiver.next_revision = max(receiver.next_revision, self.next_revision)
         if released and not self.receivers:
             self._hub.forget(self)
+            self._refreshing.cancel()
             self._task.cancel()
         return released
 
-    def leads_to(self, revision: int) -> bool:
-        """Tell whether a watch from `revision` can be served here, without waiting for older history to replay."""
+    def can_serve(self, other: Broadcast) -> bool:
+        """Tell whether another broadcast's clients would miss no events here, nor wait for older history to replay."""
         if self._header is None or self._blocked or (self._stream is not None and self._stream.ended):
             return False
+        if self._start_revision > max(self._header.revision, other._start_revision):
+            return False  # a member reports no progress for a watch from a future revision
+        revision = other.next_revision
         return self.next_revision == revision or self._header.revision < self.next_revision < revision
 
     def request_progress(self, receiver: Receiver) -> None:
@@ -125,6 +137,10 @@ class Broadcast:
     def _replayed(self) -> None:
         self._replaying = None
         self._ask()
+
+    def _refresh(self) -> None:
+        self._ask()
+        self._refreshing = asyncio.get_running_loop().call_later(REFRESH_S, self._refresh)
 
     def uses(self, target: Target) -> bool:
         return self._stream is not None and not self._stream.ended and self._stream.link.target.name == target.name
@@ -148,7 +164,7 @@ class Broadcast:
                 receiver.client.call.abort(error)
 
     def _begin(self, stream: Stream) -> None:
-        self._stream, self._header = stream, None
+        self._stream, self._header, self._start_revision = stream, None, self.next_revision
         self._hub.start(self.release([each for each in self.receivers if each.fields != self._fields]))
         if not self.receivers:
             return
@@ -165,7 +181,6 @@ class Broadcast:
             self._hub.partitions.monitor(stream.link.target)
 
     async def _received(self, raw: bytes) -> None:
-        await self._apply_backpressure()
         parts = await self._parts(raw)
         response = parts[0]
         if response.canceled:
@@ -176,7 +191,9 @@ class Broadcast:
         if response.created:
             self._created(response)
         elif response.events:
-            await self._fan_out(Update(parts))
+            for update in updates_of(parts):
+                await self._apply_backpressure()
+                await self._fan_out(update)
         else:
             self._progressed(self._header, response.watch_id == NO_ID)
         self._hub.merge(self)
@@ -192,8 +209,8 @@ class Broadcast:
             self._ask()
 
     def _canceled(self, response: WatchResponse) -> None:
-        if not response.compact_revision and any(each.created for each in self.receivers):
-            self._fail(RpcError(errors.UNAVAILABLE, f"proxy: cannot resume the watch: {response.cancel_reason}"))
+        if not response.compact_revision and any(each.must_reconnect(response) for each in self.receivers):
+            self._fail(RpcError(errors.UNAVAILABLE, f"proxy: reconnect to resume: {response.cancel_reason}"))
             return
         needed = max(response.compact_revision, self.next_revision + 1)
         receivers = self.release(self.receivers)
@@ -255,11 +272,12 @@ class Broadcast:
         A sole client that stalls for STALLED_S moves too, and has no upstream watch until it reads again. Otherwise its
         unread upstream data would eventually block the connection that all clients share.
         """
-        for receiver in list(self.receivers):
-            if not receiver.client.is_full():
-                continue
-            if len(self.receivers) == 1 and await self._wait_for_client(receiver.client):
-                continue
+        slow = [each for each in self.receivers if each.client.is_full()]
+        if len(self.receivers) > 1:
+            slow = [each for each in slow if each.client.call.queued_bytes() * len(slow) > LAG_BYTES]
+        elif slow and await self._wait_for_client(slow[0].client):
+            return
+        for receiver in slow:
             self._hub.start(self.release([receiver]))
 
     async def _wait_for_client(self, client: Reader) -> bool:
@@ -311,7 +329,7 @@ class WatchHub:
     def merge(self, broadcast: Broadcast) -> None:
         """Move a broadcast's clients to another broadcast that is not ahead of it, if there is one."""
         for other in self._broadcasts.get(broadcast.kind, ()):
-            if other is not broadcast and other.leads_to(broadcast.next_revision):
+            if other is not broadcast and other.can_serve(broadcast):
                 other.adopt(broadcast.release(broadcast.receivers))
                 return
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from quorate.client.policy import stale_reason
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchResponse
 from quorate.proxy.upstream import Reader
@@ -20,10 +21,10 @@ _EVENT_OF: Final = {WatchCreateRequest.NOPUT: Event.PUT, WatchCreateRequest.NODE
 
 
 class Update:
-    """The events of one upstream response, in chunks. They are encoded once for all clients with the same filters."""
+    """The events of whole revisions, in chunks. They are encoded once for all clients with the same filters."""
 
-    def __init__(self, parts: Sequence[WatchResponse]) -> None:
-        self.header = parts[0].header
+    def __init__(self, header: ResponseHeader, parts: Sequence[WatchResponse]) -> None:
+        self.header = header
         self.next_revision = parts[-1].events[-1].kv.mod_revision + 1
         self._parts = parts
         self._encoded: dict[tuple[int, frozenset[int], bool], list[bytes]] = {}
@@ -49,6 +50,15 @@ class Update:
         return self._encoded[wanted]
 
 
+def updates_of(parts: Sequence[WatchResponse]) -> Iterator[Update]:
+    """Divide the chunks of a response where a revision ends. A member's catch-up may exceed a client's size limit."""
+    begin = 0
+    for end, part in enumerate(parts, 1):
+        if end == len(parts) or part.events[-1].kv.mod_revision < parts[end].events[0].kv.mod_revision:
+            yield Update(parts[0].header, parts[begin:end])
+            begin = end
+
+
 class Receiver:
     """A client's watch. `on_progress` is called when a progress report that it awaits has arrived."""
 
@@ -70,6 +80,7 @@ class Receiver:
         self.progress = ResponseHeader()  # of the last progress report
         self.awaits_progress = False
         self.created = False
+        self.accepted_by = 0  # the member that accepted the previous watch of the client's stream
         self.answered = asyncio.Event()  # it was created or refused
         self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
 
@@ -84,6 +95,14 @@ class Receiver:
             self.next_revision = response.header.revision + 1
         self._send(mine)
         self.answered.set()
+
+    def must_reconnect(self, refusal: WatchResponse) -> bool:
+        """Tell whether the client would not have got this refusal if it had stayed on one member.
+
+        A simple token stays valid only on the members on which it is used.
+        """
+        is_other_member = self.accepted_by not in (0, refusal.header.member_id)
+        return self.created or (is_other_member and stale_reason(refusal.cancel_reason))
 
     async def wanted(self, update: Update) -> list[bytes]:
         """Return the chunks of events that this client should get."""

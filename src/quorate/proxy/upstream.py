@@ -26,6 +26,7 @@ from quorate.wire.rpc import ServerCall, StreamHandler, UnaryHandler
 
 Work = Callable[[ServerCall, bytes], Coroutine[object, object, bytes]]
 
+_CALLER: Final = "etcdmain/grpc_proxy.go"
 CONNECT_S: Final = 5.0
 ENDPOINT_S: Final = 1.5
 """The connection timeout for one endpoint. It is short, to leave time for the others."""
@@ -122,6 +123,7 @@ class Upstream:
         self._max_send_bytes = max_send_bytes
         self._waiting_bytes = 0
         self._silence = Silence()
+        self._endpoint: str | None = None  # the last one that was logged
         self._tasks: set[asyncio.Task[None]] = set()
 
     def spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
@@ -135,7 +137,7 @@ class Upstream:
         self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            self.log.error("etcdmain/grpc_proxy.go", "gRPC proxy task failed unexpectedly", error=repr(error))
+            self.log.error(_CALLER, "gRPC proxy task failed unexpectedly", error=repr(error))
 
     def answer(self, call: ServerCall, work: Callable[[], Coroutine[object, object, None]]) -> asyncio.Task[None]:
         """Serve a call in a task. Canceling the call cancels the task, and an error in the task fails the call."""
@@ -176,11 +178,23 @@ class Upstream:
             return present
         try:
             async with asyncio.timeout(CONNECT_S):
-                return await self.channel.link(long_lived)
+                link = await self.channel.link(long_lived)
         except TimeoutError:
+            self._log_connection("")
             raise once(UNREACHABLE) from None
         except EtcdError as error:
             raise RpcError(error.code, error.text) from None
+        self._log_connection(link.target.name)
+        return link
+
+    def _log_connection(self, endpoint: str) -> None:
+        """Log a change of the endpoint in use. "" means that none is reachable."""
+        if endpoint != self._endpoint:
+            self._endpoint = endpoint
+            if endpoint:
+                self.log.info(_CALLER, "connected to endpoint", endpoint=endpoint)
+            else:
+                self.log.warn(_CALLER, "no endpoint is reachable", error=self.channel.unreachable().text)
 
     async def unary(self, path: bytes, fields: list[Field], request: bytes, read: bool, local: bool = False) -> bytes:
         """Make a call and return its response. Raises RpcError. `local`: a member can serve it without quorum."""

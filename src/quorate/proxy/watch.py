@@ -41,6 +41,7 @@ class WatchStream:
         self._fields = fields_of(call)
         self._receivers: dict[int, Receiver] = {}
         self._next_id = 0
+        self._accepted_by = 0  # see `Receiver`
         self._requests: asyncio.Queue[bytes] = asyncio.Queue()
         self._waiting_bytes = 0
         self._task = hub.upstream.spawn(self._run())
@@ -99,11 +100,14 @@ class WatchStream:
             self._next_id += 1
         watch_id = request.watch_id or self._next_id
         receiver = self._receivers[watch_id] = Receiver(self._client, watch_id, request, self._fields, self._progressed)
+        receiver.accepted_by = self._accepted_by
         self._hub.start([receiver])
         await receiver.answered.wait()
         if not receiver.created:
             del self._receivers[watch_id]
-        elif not request.watch_id:
+            return
+        self._accepted_by = receiver.header.member_id
+        if not request.watch_id:
             self._next_id += 1
 
     def _cancel(self, watch_id: int) -> None:

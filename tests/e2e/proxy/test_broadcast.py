@@ -160,8 +160,9 @@ def test_watch_does_not_join_shared_watch_that_starts_at_later_revision(cluster:
 def test_stalled_client_delays_no_other_client_and_misses_no_events(cluster: Cluster) -> None:
     slow, quick = cluster.watch(9, 2), cluster.watch(9, 2)
     (shared,) = cluster.streams
+    slow.unread = broadcast.LAG_BYTES
     cluster.deliver(shared, response(9, 2, 3))
-    slow.unread = 1 << 30
+    slow.unread += 1
     cluster.deliver(shared, response(9, 4, 9))
     assert (slow.seen, quick.seen) == ([2, 3], [2, 3, 4, 9])
     slow.unread = 0
@@ -289,16 +290,54 @@ def test_proxy_fragments_large_responses_for_clients_that_allow_it(cluster: Clus
     allowing, other = cluster.watch(1, fragment=True), cluster.watch(1)
     (shared,) = cluster.streams
     assert not shared.requests[0].create_request.fragment
-    cluster.deliver(shared, response(3, 2, 3, value=b"v" * (FRAGMENT_BYTES // 4)))
+    cluster.deliver(shared, response(3, 3, 3, value=b"v" * (FRAGMENT_BYTES // 4)))
     cluster.deliver(shared, response(4, 4, 4, 4, value=b"v" * (FRAGMENT_BYTES // 2)))
-    assert allowing.seen == other.seen == [2, 3, 4, 4, 4]
+    assert allowing.seen == other.seen == [3, 3, 4, 4, 4]
     assert [each.fragment for each in allowing.responses[1:]] == [False, True, True, False]
     assert [each.fragment for each in other.responses[1:]] == [False, False]
 
 
+def test_large_response_is_divided_only_between_revisions(cluster: Cluster) -> None:
+    client = cluster.watch(9, 2)
+    cluster.deliver(cluster.streams[0], response(9, 2, 3, 3, 4, value=b"v" * broadcast.PART_BYTES))
+    assert [[event.kv.mod_revision for event in each.events] for each in client.responses] == [[], [2], [3, 3], [4]]
+
+
+def test_watch_does_not_join_one_that_gets_no_progress_reports(cluster: Cluster) -> None:
+    """A member reports none while the start revision is in the future."""
+    cluster.watch(9, 10)
+    cluster.watch(9)
+    assert [each.start_revision for each in cluster.streams] == [10, 0]
+    for stream in list(cluster.streams):
+        cluster.deliver(stream, response(10, 10))
+    assert len(cluster.streams) == 1
+
+
+def test_quiet_watch_requests_progress_regularly(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(broadcast, "REFRESH_S", 0)
+    client = cluster.watch(9)
+    assert cluster.streams[0].requests[-1].HasField("progress_request")
+    cluster.deliver(cluster.streams[0], response(20, watch_id=-1))
+    cluster.deliver(cluster.streams[0], None)
+    assert (cluster.streams[0].start_revision, client.progress) == (21, [])
+
+
+@pytest.mark.parametrize(("member_id", "ends"), [(1, False), (2, True)])
+def test_stream_ends_if_only_a_new_member_refuses_its_token(cluster: Cluster, member_id: int, ends: bool) -> None:
+    client = cluster.connect(token=b"simple")
+    cluster.request(client, create_request=WatchCreateRequest(key=b"first"))
+    created = WatchResponse(header=ResponseHeader(member_id=1, revision=9), created=True)
+    cluster.deliver(cluster.streams[0], created.SerializeToString())
+    cluster.request(client, create_request=WatchCreateRequest(key=b"second"))
+    refusal = WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason=EXPIRED)
+    refusal.header.member_id = member_id
+    cluster.deliver(cluster.streams[1], refusal.SerializeToString())
+    assert (client.ended, client.responses) == (ends, [created] if ends else [created, refusal])
+
+
 def test_events_are_encoded_once_for_clients_with_same_options() -> None:
     events = [Event(kv=KeyValue(mod_revision=revision), prev_kv=KeyValue(value=b"v")) for revision in (5, 6)]
-    update = Update([WatchResponse(events=events)])
+    update = Update(ResponseHeader(), [WatchResponse(events=events)])
 
     def encoded(since: int, prev_kv: bool) -> bytes:
         return asyncio.run(update.events(since, frozenset(), prev_kv))[0]
@@ -311,7 +350,7 @@ def test_events_are_encoded_once_for_clients_with_same_options() -> None:
 def test_large_watch_response_does_not_block_event_loop(cluster: Cluster) -> None:
     """The proxy decodes and encodes a large watch response in chunks, and yields to the event loop after each chunk."""
     client = cluster.watch(9, 2)
-    revisions = [revision for revision in range(2, 9) for _ in range(20_000)]
+    revisions = [9] * 140_000
     raw = response(9, *revisions)
     cluster.streams[0].responses.put_nowait(raw)
     for _ in range(2 * len(raw) // broadcast.PART_BYTES - 1):
