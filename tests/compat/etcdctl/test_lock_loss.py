@@ -1,16 +1,20 @@
-"""`etcdctl lock` and `elect` notice when they lose the lock, and only then."""
+"""`etcdctl lock` and `elect` notice when they lose the lock, and only then. They release it despite failures."""
 
 from __future__ import annotations
 
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import psutil
 import pytest
 
-from quorate.cli.etcdctl.lock import DELETED, NOT_RENEWED
+from quorate import errors
+from quorate.cli.etcdctl.lock import DELETED, NOT_RENEWED, QueueEntry
+from quorate.cli.etcdctl.session import CallError, Session
 from quorate.client import BlockingClient
+from quorate.client.policy import client_limits
 from tests.compat.etcdctl.comparison import LIMIT_S, Job, Setup
 from tests.compat.etcdctl.test_reconnect import invalidate_tokens, member_with_auth
 from tests.compat.members import restart_with_open_streams, running_single
@@ -152,6 +156,38 @@ def test_restart_compaction_and_invalid_token_are_no_loss_and_hide_no_loss(start
         assert DELETED in jobs[1].errors()
         kept = jobs[0].end(signal.SIGTERM)
         assert (kept.code, "Lost" in kept.stderr) == (0, False)
+
+
+def test_release_outlasts_an_outage_unless_it_is_interrupted(start: Start, tmp_path: Path) -> None:
+    with running_single("upstream") as member:
+        jobs = [start(member, "lock", name, LONG_TTL, *script("echo; work", tmp_path)) for name in "ab"]
+        member.kill()
+        (tmp_path / "done").touch()
+        until(lambda: all("Still releasing" in job.errors() for job in jobs))
+        interrupted = jobs[0].end(signal.SIGINT)
+        assert interrupted.code == 1
+        assert 'the command succeeded, but the lock "a" could not be released' in interrupted.stderr
+        member.start()
+        assert jobs[1].process.wait(LIMIT_S) == 0
+        with BlockingClient(member.endpoint, timeout_s=LIMIT_S) as client:
+            assert client.range("b/", prefix=True).count == 0
+
+
+def test_release_fails_over_and_a_lost_response_is_no_loss(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(Session([member.endpoint] * 2, None, False, LIMIT_S, client_limits())) as session:
+        entry = QueueEntry(session, "retried", 3600, "expired")
+        entry.take(b"")
+        call, first = session.call, session.connection(None)
+
+        def lose_response(method, request, *_, **__):
+            answer = call(method, request)
+            if session.connection(None) is first:
+                raise CallError(errors.TIMEOUT)
+            return answer
+
+        monkeypatch.setattr(session, "call", lose_response)
+        assert entry.leave(LIMIT_S)
+        assert not entry.leave(LIMIT_S)
 
 
 @pytest.mark.long

@@ -6,7 +6,6 @@ that a blocked connection attempt or DNS lookup cannot keep the main thread from
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -19,12 +18,13 @@ from types import FrameType
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.lease import Renewal
-from quorate.cli.etcdctl.process_tree import ProcessTree
+from quorate.cli.etcdctl.process_tree import ProcessTree, start_command
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.etcdctl.session_watch import Watch
 from quorate.cli.framework.process import STOP_SIGNALS, end_text, hold_signals, start_text
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods, ops
+from quorate.client.policy import GRACE_S, backoff_s
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import prefix_end
 from quorate.proto import rpc_pb2 as pb
@@ -36,7 +36,8 @@ POLL_INTERVAL_S = 0.1
 HOLD_POLL_S = 0.02
 LOSS_MARGIN_S = 0.2  # a holder gives up this long before its lease can expire
 RECHECK_S = 1.0  # timeout for reading the holder's key, and the interval between attempts
-LEAVE_TIMEOUT_S = 5  # timeout for deleting the key; if that fails, the key expires with its lease
+LEAVE_TIMEOUT_S = 5.0  # for one attempt to delete the key, and for all attempts after a signal
+FIRST_LEAVE_S = 1.0  # the first attempt is short, so that a hung member leaves time for the others
 NOT_RENEWED = "its lease could not be renewed in time"
 DELETED = "its key was deleted, or its lease has ended"
 
@@ -111,9 +112,23 @@ class QueueEntry:
                 watch.close()
                 return events
 
-    def leave(self) -> bool:
-        """Delete this entry's key, and return whether it still existed. Raises CallError."""
-        return self.session.call(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), LEAVE_TIMEOUT_S).deleted > 0
+    def leave(self, limit_s: float = LEAVE_TIMEOUT_S) -> bool:
+        """Delete this entry's key, with retries and failover. Return False if it was lost before. Raises CallError."""
+        request = pb.DeleteRangeRequest(key=self.key)
+        until_s = time.monotonic() + limit_s
+        attempt = 0
+        while True:
+            attempt_s = min(LEAVE_TIMEOUT_S if attempt else FIRST_LEAVE_S, until_s - time.monotonic())
+            try:
+                deleted = self.session.call(methods.DELETE_RANGE, request, attempt_s, quiet=True).deleted
+            except CallError as error:
+                if not error.is_transient or time.monotonic() + backoff_s(attempt) >= until_s:
+                    raise
+            else:  # an earlier attempt may have deleted the key, or its lease may have expired since the first one
+                return deleted > 0 or attempt > 0 or self.renewal.left_s <= 0
+            self.session.leave()
+            time.sleep(backoff_s(attempt))
+            attempt += 1
 
 
 def _oldest(prefix: bytes) -> pb.RangeRequest:
@@ -147,12 +162,36 @@ class Holder:
             self._stopping = True
             self._thread.join(2 * HOLD_POLL_S)  # it takes longer only if it is trying to reconnect
 
-    def release(self) -> bool:
-        """After `hold`, delete the key, and return whether it still existed. Raises CallError."""
-        self._thread.join(LEAVE_TIMEOUT_S)
-        if self._thread.is_alive():
-            raise CallError(grpc.DEADLINE)
-        return self._entry.leave()
+    def release(self, signals: list[int]) -> bool:
+        """After `hold`, delete the key. Return False if it was lost before. Raises CallError.
+
+        This tries for as long as the lease can last. A signal, which a handler appends to `signals`, shortens that.
+        """
+        started_s, seen = time.monotonic(), len(signals)
+        limit_s = LEAVE_TIMEOUT_S if signals else max(self._entry.renewal.left_s, LEAVE_TIMEOUT_S)
+        outcome: list[bool | CallError] = []
+
+        def leave() -> None:
+            self._thread.join()
+            try:
+                outcome.append(self._entry.leave(limit_s))
+            except CallError as error:
+                outcome.append(error)
+
+        thread = threading.Thread(target=leave, daemon=True)
+        thread.start()
+        notified = False
+        while thread.is_alive() and len(signals) == seen and (waited_s := time.monotonic() - started_s) < limit_s:
+            if waited_s > LEAVE_TIMEOUT_S and not notified:
+                notified = True
+                _report(f"Still releasing the lock {quote(self._entry.name)}; retrying until its lease expires")
+            thread.join(HOLD_POLL_S)
+        interrupted = len(signals) > seen
+        thread.join(GRACE_S if interrupted else 0)
+        result = outcome[0] if outcome else CallError(grpc.CANCELED if interrupted else grpc.DEADLINE)
+        if isinstance(result, CallError):
+            raise result
+        return result
 
     def _run(self) -> None:
         entry, seen = self._entry, self._entry.header_revision
@@ -183,9 +222,20 @@ class Holder:
         return False
 
 
+def _report(text: str) -> None:
+    with suppress(BrokenPipeError):  # this must not end etcdctl while its command runs or its key exists
+        sys.stderr.write(f"{text}\n")
+
+
 def _report_loss(what: str, entry: QueueEntry, reason: str) -> None:
-    with suppress(BrokenPipeError):  # this must not end etcdctl while its command runs
-        sys.stderr.write(f"Lost the {what} {quote(entry.name)}: {reason}\n")
+    _report(f"Lost the {what} {quote(entry.name)}: {reason}")
+
+
+def _record_signals() -> list[int]:
+    """Return a list to which SIGINT and SIGTERM are appended from now on."""
+    signals: list[int] = []
+    _on_signals(lambda number, _: signals.append(number))
+    return signals
 
 
 def lock(context: Context) -> None:
@@ -224,23 +274,21 @@ def _hold(context: Context, entry: QueueEntry, what: str, expired: str) -> None:
     found = entry.session.call(methods.RANGE, pb.RangeRequest(key=entry.key))
     if not found.kvs:
         raise ExitError(ERROR, "lock lost on init")
-    signals: list[int] = []
-    _on_signals(lambda number, _: signals.append(number))
+    signals = _record_signals()
     context.printer.show("get", found)
     holder = Holder(entry)
     if reason := holder.hold(lambda: bool(signals)):
         _report_loss(what, entry, reason)
         raise ExitError(ERROR, expired)
-    holder.release()
+    holder.release(signals)
 
 
 def _locked_command(entry: QueueEntry, command: list[str], stop_on_loss: bool) -> None:
-    _on_signals(lambda *_: None)  # the child gets the signals too; its exit releases the lock
-    env = {**os.environ, "ETCD_LOCK_REV": str(entry.header_revision)}
-    env["ETCD_LOCK_KEY"] = entry.key.decode("utf-8", "surrogateescape")
+    signals = _record_signals()  # the child gets the signals too; its exit releases the lock
+    variables = {b"ETCD_LOCK_REV": b"%d" % entry.header_revision, b"ETCD_LOCK_KEY": entry.key}
     tree = ProcessTree() if stop_on_loss else None
     try:
-        process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL)
+        process = start_command(command, variables, subprocess.DEVNULL)
     except OSError as error:
         entry.leave()
         raise ExitError(ERROR, start_text(command[0], error)) from None
@@ -248,10 +296,12 @@ def _locked_command(entry: QueueEntry, command: list[str], stop_on_loss: bool) -
     reason = holder.hold(lambda: (process.poll() if tree is None else tree.poll(process)) is not None)
     if not reason:
         try:
-            reason = "" if holder.release() else DELETED
-        except CallError:
-            if process.returncode == 0:  # otherwise the command's failure is the more important error
-                raise
+            reason = "" if holder.release(signals) else DELETED
+        except CallError as error:
+            text = f"the lock {quote(entry.name)} could not be released, and expires with its lease: {error.text}"
+            if process.returncode == 0:
+                raise ExitError(ERROR, f"the command succeeded, but {text}") from None
+            _report(f"Warning: {text}")  # the command's failure is the more important error
     if reason and tree is not None:
         tree.terminate(process)
         _report_loss("lock", entry, reason)

@@ -1,4 +1,4 @@
-"""Stops a command and all processes that it has started, for `lock --stop-on-loss`.
+"""Starts the command of `lock` or `watch`, and stops it with all its processes for `lock --stop-on-loss`.
 
 The command stays in etcdctl's process group. In a group of its own, it could not prompt on the terminal, and would miss
 Ctrl-C and a supervisor's signals to the group. So its descendants are found in /proc, and etcdctl adopts those whose
@@ -17,6 +17,23 @@ from contextlib import suppress
 GRACE_S = 2.0  # between SIGTERM and SIGKILL; short, because the next holder may already be running
 POLL_INTERVAL_S = 0.02
 PR_SET_CHILD_SUBREAPER = 36
+
+
+def start_command(
+    command: list[str], variables: dict[bytes, bytes], stdin: int | None = None
+) -> subprocess.Popen[bytes]:
+    """Start a command with the descriptors and environment that etcdctl was given, plus `variables`. Raises OSError.
+
+    etcdctl's own sockets and files are not inherited, because Python opens them with close-on-exec.
+    """
+    env = os.environb.copy()
+    # In the C locale, Python overwrites LC_CTYPE as it starts. Only Linux keeps the original value.
+    with suppress(OSError), open("/proc/self/environ", "rb") as file:
+        given = dict(each.partition(b"=")[::2] for each in file.read().split(b"\0"))
+        env.pop(b"LC_CTYPE", None)
+        if b"LC_CTYPE" in given:
+            env[b"LC_CTYPE"] = given[b"LC_CTYPE"]
+    return subprocess.Popen(command, env=env | variables, stdin=stdin, close_fds=False)
 
 
 class ProcessTree:

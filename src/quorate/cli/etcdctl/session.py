@@ -16,7 +16,7 @@ from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
-from quorate.client.errors import GreetingError, Unprocessed
+from quorate.client.errors import GreetingError, Unprocessed, public
 from quorate.client.policy import FAIL, FAIL_OVER, LOG_IN, Picker, Retry, backoff_s, clock_s, stale_credentials
 from quorate.client.target import TlsOptions, parse_listed_target, uses_tls
 from quorate.errors import RpcError
@@ -40,6 +40,12 @@ class CallError(ExitError):
     def __init__(self, error: RpcError) -> None:
         super().__init__(ERROR, public_text(error))
         self.code = error.code
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether an idempotent call may succeed if it is repeated."""
+        is_busy = self.text in (errors.TOO_MANY_REQUESTS.text, errors.AUTH_OLD_REVISION.text)
+        return is_busy or public(RpcError(self.code, self.text), write=True).maybe_applied
 
 
 def public_text(error: RpcError) -> str:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 import time
 
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.flags import WATCH_FLAGS
+from quorate.cli.etcdctl.process_tree import start_command
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.flags import FlagSet, UsageError
@@ -89,17 +89,17 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
             b"ETCD_WATCH_KEY": encode(quote(event.kv.key)),
             b"ETCD_WATCH_VALUE": encode(quote(event.kv.value)),
         }
-        failed = _run_command(command, {**os.environb, **extra})
+        failed = _run_command(command, extra)
         if failed:
             shown = "[" + " ".join([quote(word) for word in command]) + "]"
             sys.stderr.write(f"command {shown} error ({failed})\n")
             raise ExitError(ERROR)
 
 
-def _run_command(command: list[str], env: dict[bytes, bytes]) -> str:
+def _run_command(command: list[str], variables: dict[bytes, bytes]) -> str:
     """Run a command, and return its error text, or "" on success."""
     try:
-        return end_text(subprocess.run(command, env=env, check=False).returncode)
+        return end_text(start_command(command, variables).wait())
     except OSError as error:
         return start_text(command[0], error)
 
