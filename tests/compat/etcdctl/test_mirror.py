@@ -74,8 +74,9 @@ def target(members: list[Member]) -> Cluster:
 
 
 @contextmanager
-def mirroring(source: Cluster, target: Cluster, *flags: str) -> Iterator[Job]:
-    words = ["make-mirror", "--user=root:toor", "--dest-user=root:toor", *flags, target.member.endpoint]
+def mirroring(source: Cluster, target: Cluster, *flags: str, destination: str = "") -> Iterator[Job]:
+    destination = destination or target.member.endpoint
+    words = ["make-mirror", "--user=root:toor", "--dest-user=root:toor", *flags, destination]
     job = Job(Setup("quorate", source.member), words, False, None)
     try:
         yield job
@@ -169,6 +170,39 @@ def test_unsafe_prune_is_refused(source: Cluster, flag: str, reason: str) -> Non
     with mirroring(source, source, "--prefix=app/", "--prune", flag) as job:
         code, error = error_of(job)
     assert (code, reason in error, source.contents()) == (128, True, {"app/a": "1"})
+
+
+def test_mirror_of_its_own_writes_is_refused_or_warned_of(source: Cluster) -> None:
+    with mirroring(source, source, "--prefix=app/", "--dest-prefix=app/copy/") as job:
+        code, error = error_of(job)
+    assert (code, "its own writes" in error) == (128, True)
+    with mirroring(source, source, destination=source.member.endpoint.replace("127.0.0.1", "localhost")) as job:
+        until(lambda: "same cluster ID" in job.errors(), why=job.errors)
+
+
+def test_future_revision_is_warned_of(source: Cluster, target: Cluster) -> None:
+    revision = source.write({"app/a": "1"})
+    with mirroring(source, target, f"--rev={revision + 2}") as job:
+        until(lambda: f"only at revision {revision}." in job.errors(), why=job.errors)
+
+
+def test_outages_are_reported_with_a_list_of_destinations(source: Cluster, target: Cluster) -> None:
+    source.write({"app/a": "1"})
+    listed = ",".join([target.member.endpoint] * 2)
+    with (
+        mirroring(source, target, "--prefix=app/", destination=listed) as forward,
+        mirroring(target, source, "--prefix=app/", "--dest-prefix=back/") as backward,
+    ):
+        source.expect({"app/a": "1", "back/a": "1"})
+        jobs = {"destination": forward, "source": backward}
+        target.member.kill()
+        try:
+            source.write({"app/a": "2"})
+            until(lambda: all(f"Warning: the {side}" in job.errors() for side, job in jobs.items()))
+        finally:
+            target.member.start()
+        until(lambda: all(f"continues: the {side}" in job.errors() for side, job in jobs.items()))
+        source.expect({"app/a": "2", "back/a": "2"})
 
 
 def test_destination_user_needs_no_read_permission(source: Cluster, target: Cluster) -> None:

@@ -8,10 +8,14 @@ continues from there. Progress notifications cannot replace this check: none arr
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
+import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import count
 from typing import TypeVar
 
@@ -19,11 +23,12 @@ from quorate import errors
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.connect import open_session
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.session import CallError, Session
+from quorate.cli.etcdctl.session import CallError, Session, handshake_text
 from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
-from quorate.client.errors import RestoredError, public
+from quorate.client.errors import RestoredError
+from quorate.client.method import Message, Method
 from quorate.client.policy import backoff_s
 from quorate.client.ranges import span
 from quorate.client.scan import Pages
@@ -36,21 +41,10 @@ Answer = TypeVar("Answer")
 PAGE_KEYS = 1000
 RECENT_KEYS = 1000
 REPORT_S = 30.0
+OUTAGE_S = 5.0  # a call that takes longer is reported
+MONITOR_POLL_S = 0.25
 NAMED_KEYS = 3  # in the warning about keys that only the destination has
 COPY_AGAIN = "Run make-mirror without --rev to copy all keys again, and add --prune to also remove deleted keys"
-
-
-def _retried(call: Callable[[], Answer]) -> Answer:
-    """Repeat a call until it succeeds or is rejected. The mirror's writes are idempotent. Raises CallError."""
-    attempts = count()
-    while True:
-        try:
-            return call()
-        except CallError as error:
-            is_busy = error.text in (errors.TOO_MANY_REQUESTS.text, errors.AUTH_OLD_REVISION.text)
-            if not is_busy and not public(errors.RpcError(error.code, error.text), write=True).maybe_applied:
-                raise
-        time.sleep(backoff_s(next(attempts)))
 
 
 def _warn(text: str) -> None:
@@ -94,16 +88,35 @@ class Side:
     """The keys under one prefix of one cluster."""
 
     def __init__(self, session: Session, prefix: bytes) -> None:
+        self.waiting_s: float | None = None  # when the call in flight began
+        self.responses = 0  # to unary calls
         self.session = session
         self.prefix = prefix
         self.start, self.end = span(prefix, None, prefix=True)
 
-    def read(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        return _retried(lambda: self.session.call(methods.RANGE, request))
+    def retried(self, call: Callable[[], Answer]) -> Answer:
+        """Repeat a call until it succeeds or is rejected. The mirror's writes are idempotent. Raises CallError."""
+        attempts = count()
+        self.waiting_s = time.monotonic()
+        try:
+            while True:
+                try:
+                    return call()
+                except CallError as error:
+                    if not error.is_transient:
+                        raise
+                time.sleep(backoff_s(next(attempts)))
+        finally:
+            self.waiting_s = None
+
+    def call(self, method: Method[Answer], request: Message) -> Answer:
+        answer = self.retried(lambda: self.session.call(method, request))
+        self.responses += 1
+        return answer
 
     def header(self) -> pb.ResponseHeader:
         """Return the header of a linearizable read."""
-        return self.read(pb.RangeRequest(key=self.start, count_only=True)).header
+        return self.call(methods.RANGE, pb.RangeRequest(key=self.start, count_only=True)).header
 
     def summary(self, revision: int) -> Summary | None:
         """Read the keys at a revision. Return None if it is compacted, or in the future."""
@@ -122,10 +135,31 @@ class Side:
         pages = Pages(pb.RangeRequest(key=self.start, range_end=self.end, limit=PAGE_KEYS, keys_only=keys_only))
         while pages.more:
             pages.request.revision = revision
-            yield from pages.take(self.read(pages.request))
+            yield from pages.take(self.call(methods.RANGE, pages.request))
 
     def write(self, ops: list[pb.RequestOp]) -> None:
-        _retried(lambda: self.session.call(methods.TXN, pb.TxnRequest(success=ops)))
+        self.call(methods.TXN, pb.TxnRequest(success=ops))
+
+
+class Outage:
+    """Reports once that one side does not respond, and once that it responds again."""
+
+    def __init__(self, name: str, side: Side) -> None:
+        self._name = f"the {name} {quote(','.join(side.session.endpoints))}"
+        self._side = side
+        self._warned_at: int | None = None  # the side's number of responses
+
+    def check(self) -> None:
+        responses, waiting_s = self._side.responses, self._side.waiting_s
+        if self._warned_at is not None:
+            if responses != self._warned_at:
+                self._warned_at = None
+                sys.stderr.write(f"The mirror continues: {self._name} responds again\n")
+        elif waiting_s is not None and time.monotonic() - waiting_s >= OUTAGE_S:
+            self._warned_at = responses
+            error = self._side.session.dial_error
+            cause = "" if error is None else f" ({handshake_text(error) or getattr(error, 'strerror', '') or error})"
+            _warn(f"{self._name} is unreachable or has no quorum{cause}. The mirror waits and retries")
 
 
 def _delete(key: bytes) -> pb.RequestOp:
@@ -189,12 +223,21 @@ class Mirror:
         self.revision = 0  # of the source; all changes up to it have been copied
         self.summary: Summary | None = None  # of the source at `revision`; None if that could not be read
         self.total = 0
-        self.report_s = time.monotonic() + REPORT_S
 
-    def report(self) -> None:
-        if time.monotonic() >= self.report_s:
-            self.report_s = time.monotonic() + REPORT_S
-            self.context.print(f"{self.total}\n")
+    def monitor(self) -> None:
+        """Print the count and report outages. This runs in its own thread, because calls block during an outage."""
+        outages = [Outage("source", self.source), Outage("destination", self.target)]
+        report_s = time.monotonic() + REPORT_S
+        try:
+            while True:
+                time.sleep(MONITOR_POLL_S)
+                for outage in outages:
+                    outage.check()
+                if time.monotonic() >= report_s:
+                    report_s = time.monotonic() + REPORT_S
+                    self.context.print(f"{self.total}\n")
+        except BrokenPipeError:
+            os._exit(128 + signal.SIGPIPE)
 
     def key(self, key: bytes) -> bytes:
         """Return a key's name at the destination. If it is empty, the key cannot be copied."""
@@ -227,7 +270,6 @@ class Mirror:
                     if key > last_copied or kv.mod_revision > first_revision:
                         self.put(key, kv.value)
                         last_copied = max(last_copied, key)
-                    self.report()
             except CallError as error:
                 if error.text != errors.COMPACTED.text:
                     raise
@@ -237,7 +279,7 @@ class Mirror:
                 return
 
     def put(self, key: bytes, value: bytes) -> None:
-        _retried(lambda: self.target.session.call(methods.PUT, pb.PutRequest(key=key, value=value)))
+        self.target.call(methods.PUT, pb.PutRequest(key=key, value=value))
         self.total += 1
 
     def follow(self) -> None:
@@ -261,14 +303,13 @@ class Mirror:
         watch = Watch(source.session, request)
         checked = 0
         while True:
-            response = _retried(lambda: watch.take(min(self.report_s, time.monotonic() + 1.0)))
+            response = source.retried(lambda: watch.take(time.monotonic() + 1.0))
             if response is not None and response.canceled:
                 watch.close()
                 return response
             if checked != watch.streams:  # a new stream may have reached a restored cluster
                 checked = watch.streams
                 self.source_revision()
-            self.report()
             self.target.session.pump(0)
             if response is None:
                 continue
@@ -310,18 +351,33 @@ class Mirror:
         self.revision = compacted
 
 
+def _have_same_cluster_id(source: Side, target: Side) -> bool:
+    """This is no proof of one cluster: clusters that were created with the same peer URLs and token share an ID."""
+    return target.call(methods.MEMBER_LIST, pb.MemberListRequest()).header.cluster_id == source.header().cluster_id
+
+
 def _refuse_to_prune_source(source: Side, target: Side) -> None:
     """Raise ExitError if the keys that only the destination has could be the source's own keys."""
     shorter, longer = sorted((source.prefix, target.prefix))
-    if shorter != longer and longer.startswith(shorter):
-        members = _retried(lambda: target.session.call(methods.MEMBER_LIST, pb.MemberListRequest()))
-        if members.header.cluster_id == source.header().cluster_id:
-            raise bad_args("--prune could delete source keys: both sides have the same cluster ID, and overlap")
+    if shorter != longer and longer.startswith(shorter) and _have_same_cluster_id(source, target):
+        raise bad_args("--prune could delete source keys: both sides have the same cluster ID, and overlap")
+
+
+def _check_for_loop(source: Side, target: Side) -> None:
+    """Raise ExitError if the mirror would copy its own writes, and warn if it might."""
+    if not target.prefix.startswith(source.prefix):
+        return
+    effect = "the mirror would copy its own writes endlessly. Choose a --dest-prefix outside --prefix"
+    if set(source.session.endpoints) & set(target.session.endpoints):
+        raise bad_args(f"the destination is also in --endpoints, so {effect}")
+    with suppress(CallError):  # the mirror does not need the permission to list members
+        if _have_same_cluster_id(source, target):
+            _warn(f"both sides have the same cluster ID. If they are one cluster, {effect}")
 
 
 def run(context: Context) -> None:
     context.expect(1, "make-mirror takes one destination argument")
-    destination = open_session(context, [context.args[0]], side="dest-")
+    destination = open_session(context, context.args[0].split(","), side="dest-")
     try:
         source = Side(context.session, encode(context.text("prefix")))
         prefix, no_prefix = encode(context.text("dest-prefix")), context.on("no-dest-prefix")
@@ -329,12 +385,16 @@ def run(context: Context) -> None:
             raise bad_args("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
         mirror = Mirror(context, source, Side(destination, b"" if no_prefix else prefix or source.prefix))
         mirror.revision = max(context.number("rev") - 1, 0)
+        threading.Thread(target=mirror.monitor, daemon=True).start()
         if context.on("prune"):
             if mirror.revision:
                 raise bad_args("`--prune` and `--rev` cannot be set at the same time, because --rev skips the copy")
             _refuse_to_prune_source(source, mirror.target)
+        _check_for_loop(source, mirror.target)
         if not mirror.revision:
             mirror.copy()
+        elif (current := mirror.source_revision()) < mirror.revision:
+            _warn(f"the source is only at revision {current}. Nothing is copied before it reaches --rev")
         mirror.follow()
     except RestoredError:
         raise ExitError(ERROR, f"a cluster was restored from a backup or replaced. {COPY_AGAIN}") from None
