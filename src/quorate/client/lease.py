@@ -5,12 +5,16 @@ clock decides whether the lease is alive, not the renewing task. The lease is lo
 when a full TTL has passed since the last acknowledged renewal was *sent*, which is never later than the server's own
 expiry. So `lost` is correct even after a blocked event loop, a paused process or a failed task. A lost lease stays
 lost.
+
+If a renewal gets no response for a third of the TTL, the next member is tried. When time runs short, each further
+member gets a tenth. A late response to any attempt still counts, so that short waits cannot harm a slow cluster.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+from contextlib import suppress
 from types import TracebackType
 from typing import Final
 
@@ -252,10 +256,16 @@ class Lease:
         while not self.lost:
             stream: Stream | None = None
             link: Link | None = None
+            sent_s = 0.0
             try:
                 async with asyncio.timeout(self.left_s):
                     link, stream = await self._channel.stream(LEASE_KEEP_ALIVE)
-                while await self._renew(stream):
+                while True:
+                    sent_s = clock_s()
+                    stream.send(pb.LeaseKeepAliveRequest(ID=self._id).SerializeToString())
+                    is_urgent = attempt > 0 and self.left_s < self._ttl_s / 2
+                    if not await self._receive(stream, sent_s, self._ttl_s / (10 if is_urgent else 3)):
+                        return
                     attempt = 0
                     await asyncio.sleep(self._ttl_s / 3)
             except ClosedError:
@@ -265,18 +275,25 @@ class Lease:
                     self._channel.forget_token(stream.headers)
                 elif link is not None:
                     self._channel.leave(link)
+                if stream is not None and isinstance(error, TimeoutError):
+                    self._channel.start_task(self._receive_late(stream, sent_s))
+                    stream = None
                 await asyncio.sleep(min(backoff_s(attempt), self._ttl_s / 10))
                 attempt += 1
             finally:
                 if stream is not None:
                     stream.cancel()
 
-    async def _renew(self, stream: Stream) -> bool:
-        """Renew once. Return False if the lease is lost."""
-        sent_s = clock_s()
-        stream.send(pb.LeaseKeepAliveRequest(ID=self._id).SerializeToString())
-        # Wait a third of the TTL at most, which leaves time to try another member.
-        async with asyncio.timeout(min(self.left_s, max(self._ttl_s / 3, 0.1))):
+    async def _receive_late(self, stream: Stream, sent_s: float) -> None:
+        try:
+            with suppress(TimeoutError, RpcError, EtcdError):
+                await self._receive(stream, sent_s, self._ttl_s)
+        finally:
+            stream.cancel()
+
+    async def _receive(self, stream: Stream, sent_s: float, limit_s: float) -> bool:
+        """Wait for the response to the renewal that was sent at `sent_s`. Return False if the lease is lost."""
+        async with asyncio.timeout(min(self.left_s, limit_s)):
             data = await stream.next()
         if data is None:
             raise EtcdError(errors.UNAVAILABLE, "keepalive stream ended")
@@ -287,7 +304,7 @@ class Lease:
             return False
         if self.lost:
             return False
-        self._until_s = sent_s + answer.TTL
+        self._until_s = max(self._until_s, sent_s + answer.TTL)
         for guard in self.guards:
             guard.extend(self._until_s - clock_s())
         return True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from quorate.client import LeaseLostError, lease
 from quorate.client.channel import Channel
 from quorate.client.lease import Guard, Lease
+from quorate.proto import rpc_pb2 as pb
 
 TTL_S = 10
 
@@ -116,4 +118,45 @@ def test_guarded_block_is_cancelled_when_lease_expires_during_system_suspend(clo
             async with Guard(held):
                 await asyncio.sleep(TTL_S / 2)
 
+    asyncio.run(run())
+
+
+def test_further_members_are_tried_in_time_and_a_late_response_counts(
+    clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No member responds before four have been tried. Then the first one does."""
+    responses: list[asyncio.Queue[bytes]] = []
+    tried = asyncio.Event()
+    receive = Lease._receive
+
+    class SlowChannel(HangingChannel):
+        async def stream(self, *_: object) -> Any:
+            responses.append(asyncio.Queue())
+            return "link", SimpleNamespace(send=lambda _: None, cancel=lambda: None, next=responses[-1].get)
+
+        def leave(self, _: object) -> None:
+            pass
+
+    async def time_out(held: Lease, stream: Any, sent_s: float, limit_s: float) -> bool:
+        if limit_s == TTL_S:  # the wait for a late response
+            return await receive(held, stream, sent_s, limit_s)
+        if len(responses) == 4:
+            tried.set()
+            await asyncio.Event().wait()
+        clock.sleep(limit_s)
+        raise TimeoutError
+
+    async def run() -> None:
+        held = Lease(cast(Channel, SlowChannel()), 7, TTL_S, clock() - TTL_S / 3)
+        async with asyncio.timeout(30):
+            await tried.wait()
+            left_s = held.left_s
+            responses[0].put_nowait(pb.LeaseKeepAliveResponse(ID=7, TTL=TTL_S).SerializeToString())
+            while held.left_s == left_s:
+                await asyncio.sleep(0.01)
+        assert held.left_s == pytest.approx(left_s + TTL_S / 3)
+        await held.close()
+
+    monkeypatch.setattr(Lease, "_receive", time_out)
+    monkeypatch.setattr(asyncio, "timeout", lambda _, real=asyncio.timeout: real(30))  # only the fake clock counts
     asyncio.run(run())
