@@ -15,7 +15,7 @@ from typing import Final, Generic, TypeVar
 T = TypeVar("T")
 
 # These are part of the result, not tuning parameters.
-_SHORT: Final = 12  # a span of at most this length is sorted by insertion
+STABLE_MAX: Final = 12  # a span of at most this length is sorted by insertion, which is stable
 _LONG: Final = 50  # from this length on, a pivot is chosen from nine samples, and nearly sorted spans are repaired
 _REPAIRS: Final = 5
 _MASK64: Final = (1 << 64) - 1
@@ -46,7 +46,7 @@ class _Sorter(Generic[T]):
     def sort(self, start: int, end: int, attempts: int) -> None:
         """Sort a span. After `attempts` lopsided splits, heapsort takes over, which bounds the time."""
         lopsided = moved = False  # describe the previous split
-        while end - start > _SHORT:
+        while end - start > STABLE_MAX:
             if attempts == 0:
                 self._heapsort(start, end)
                 return

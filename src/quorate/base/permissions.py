@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from quorate.base.gosort import STABLE_MAX
+
 ACCESS_NAMES: Final = {0: "read", 1: "write", 2: "readwrite"}
 READWRITE: Final = 2
 
@@ -41,11 +43,21 @@ def overriding(held: Sequence[Grant], wanted: Grant) -> list[Grant]:
 
 
 def conflicts(held: Sequence[Grant]) -> list[list[Grant]]:
-    """Return the distinct entries of each range that has more than one type of access, with the lowest type first."""
+    """Return the distinct entries of each range that has more than one type of access, with the lowest type first.
+
+    A range is left out if its last grant is known to be readwrite, because that grant took effect.
+    """
     ranges: dict[tuple[bytes, bytes], list[Grant]] = {}
     for each in sorted(set(held)):
         ranges.setdefault((each.key, each.range_end), []).append(each)
-    return [entries for entries in ranges.values() if len(entries) > 1]
+    return [entries for entries in ranges.values() if len(entries) > 1 and not _was_raised(held, entries[0])]
+
+
+def _was_raised(held: Sequence[Grant], grant: Grant) -> bool:
+    """The order proves nothing in a long role, or if the range is first at its key, where grants change it in place."""
+    same_key = [each for each in held if each.key == grant.key]
+    last = [each for each in same_key if each.range_end == grant.range_end][-1]
+    return len(held) <= STABLE_MAX and same_key[0].range_end != grant.range_end and last.access == READWRITE
 
 
 def _exceeds(grant: Grant, wanted: Grant) -> bool:

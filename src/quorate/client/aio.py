@@ -7,11 +7,12 @@ write whose outcome is unknown is never retried; its error has `maybe_applied` s
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Callable, Sequence
 from os import PathLike, fspath
 
-from quorate.base.permissions import Grant, needs_revoke
+from quorate.base.permissions import Grant, access_name, needs_revoke, overriding
 from quorate.client import methods
 from quorate.client.errors import REJECTED_CODES, EtcdError
 from quorate.client.keys import KeyClient
@@ -379,10 +380,10 @@ class Client(KeyClient):
     ) -> pb.AuthRoleGrantPermissionResponse:
         """Grant a role `"read"`, `"write"` or `"readwrite"` permission on a key, a range or a prefix.
 
-        This replaces the role's permission on exactly that range. Permissions on overlapping ranges still apply. If a
-        member would keep the old permission beside a lower one, the client revokes the old one first. After a failure
-        or a cancellation the role may then have neither, which the error says; repeat the call. `timeout_s` applies to
-        each request.
+        This replaces the role's permission on exactly that range. Permissions on overlapping ranges still apply: if
+        one keeps access that this call takes away, the logger `quorate.client` gets a warning. If a member would keep
+        the old permission beside a lower one, the client revokes the old one first. After a failure or a cancellation
+        the role may then have neither, which the error says; repeat the call. `timeout_s` applies to each request.
         """
         start, range_end = span(key, end, prefix)
         permission = auth_pb2.Permission(permType=_KINDS[kind], key=start, range_end=range_end)
@@ -396,8 +397,22 @@ class Client(KeyClient):
             if error.code not in REJECTED_CODES:
                 raise
             held = []  # the grant reports the error
-        if not needs_revoke(held, Grant(permission.permType, start, range_end)):
-            return await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
+        wanted = Grant(permission.permType, start, range_end)
+        if needs_revoke(held, wanted):
+            response = await self._replace_permission(request, timeout_s)
+        else:
+            response = await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
+        for each in overriding(held, wanted):
+            kept = access_name(each.access), range_text(each.key, each.range_end)
+            logging.getLogger("quorate.client").warning(
+                "role %r keeps %s access to %s through another permission", name, *kept
+            )
+        return response
+
+    async def _replace_permission(
+        self, request: pb.AuthRoleGrantPermissionRequest, timeout_s: float | None
+    ) -> pb.AuthRoleGrantPermissionResponse:
+        name, start, range_end = request.name, request.perm.key, request.perm.range_end
 
         async def replace() -> pb.AuthRoleGrantPermissionResponse:
             await self.role_revoke(name, start, range_end, timeout_s=timeout_s)

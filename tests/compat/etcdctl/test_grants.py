@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from itertools import count
@@ -11,6 +12,7 @@ from itertools import count
 import pytest
 
 from quorate import errors
+from quorate.base.permissions import Grant, conflicts
 from quorate.cli.etcdctl import main
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.client import BlockingClient, Client, EtcdError, methods
@@ -90,6 +92,14 @@ def test_etcdctl_warns_of_access_that_another_range_keeps(member: Member, root: 
     assert grant(member, role, "read", "app/new").stderr == ""
 
 
+def test_client_logs_access_that_another_range_keeps(
+    root: BlockingClient, role: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    root.role_grant(role, "read", "app/new")
+    root.role_grant(role, "read", "app/")
+    assert caplog.messages == [f"role '{role}' keeps readwrite access to prefix \"app/\" through another permission"]
+
+
 def test_etcdctl_reports_a_failure_after_the_revoke(
     member: Member, role: str, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -145,12 +155,32 @@ def test_canceled_client_call_still_grants_after_the_revoke(
     asyncio.run(cancel_halfway())
 
 
-def test_doctor_gives_the_commands_that_resolve_conflicts(member: Member, root: BlockingClient) -> None:
+def test_raised_permission_is_a_conflict_only_if_the_order_proves_nothing(root: BlockingClient, role: str) -> None:
+    def has_conflict() -> bool:
+        return bool(conflicts([Grant(each.permType, each.key, each.range_end) for each in root.role_get(role)]))
+
+    root.role_grant(role, "read", "app/", prefix=True)
+    root.role_grant(role, "readwrite", "app/", prefix=True)
+    assert not has_conflict()
+    others = [f"other{number}" for number in range(10)]
+    for key in others:
+        root.role_grant(role, "read", key)
+    assert has_conflict()
+    for key in [*others, "app/"]:
+        root.role_revoke(role, key)
+    assert has_conflict()  # another client's grant of read would now leave the entries as they are
+    root.role_delete(role)
+
+
+@pytest.mark.parametrize(("choice", "access"), [(0, READWRITE), (1, READ)])
+def test_doctor_gives_the_commands_that_resolve_conflicts(
+    member: Member, root: BlockingClient, choice: int, access: int
+) -> None:
     def advice() -> list[str]:
         findings = json.loads(doctor(member, ROOT, "-w", "json").stdout)["findings"]
         return [each["advice"] for each in findings if each["check"] == "role-conflicts"]
 
-    role, key = "-it's", "a `b`\x1b"
+    role, key = f"-it's{choice}", "a `b`\x1b"
     root.role_add(role)
     root.role_grant(role, "read", key)
     for flag in ("--prefix", "--from-key"):
@@ -159,7 +189,7 @@ def test_doctor_gives_the_commands_that_resolve_conflicts(member: Member, root: 
     found = advice()
     assert len(found) == 2
     script = [f'etcdctl() {{ {upstream_binary("etcdctl")} --endpoints={member.endpoint} {ROOT} "$@"; }}']
-    script += [each[each.index("`") + 1 : each.rindex("`")] for each in found]
+    script += [re.findall(r"run `(.*?)`\. ", each)[choice] for each in found]
     subprocess.run(["bash", "-ec", "\n".join(script)], env=environment(), check=True, capture_output=True)
-    assert [kind for kind, _ in entries(root, role)] == [READ] * 3
+    assert [kind for kind, _ in entries(root, role)] == [READ, access, access]
     assert advice() == []

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from quorate.base.addresses import parse_address
 from quorate.base.gotext import quote
-from quorate.base.permissions import Grant, access_name
+from quorate.base.permissions import READWRITE, Grant, access_name
 from quorate.base.shell import shell_word
 from quorate.client.ranges import prefix_end, range_text
 from quorate.ops.doctor.finding import ERROR, WARNING, Found
@@ -189,8 +189,9 @@ def role_conflicts(state: ClusterState) -> Found:
         keys = range_text(lowest.key, lowest.range_end)
         text = f"role {quote(role)} has {kinds} entries for {keys}, so its users can read and write there"
         advice = (
-            f"To leave only {access_name(lowest.access)} access, run `{_regrant_command(role, lowest)}`. To keep other "
-            "access, grant that type instead."
+            f"If they should, run `{_regrant_command(role, lowest._replace(access=READWRITE))}`. To leave only "
+            f"{access_name(lowest.access)} access, run `{_regrant_command(role, lowest)}`. With either choice, the "
+            "range is briefly inaccessible."
         )
         yield WARNING, text, advice
     if rest := len(state.conflicts) - len(named):

@@ -153,7 +153,8 @@ RUNBOOKS = {
         meaning="""
             A role has entries with different types of access for the same key or range. If another of its permissions
             starts at the same key, a grant can add an entry instead of changing the existing one. This is a warning.
-            Doctor checks it when authentication is enabled, and needs a user with the root role.
+            Doctor checks it when authentication is enabled, and needs a user with the root role. It skips a range if
+            the order of the entries shows that the last grant was `readwrite`.
         """,
         impact="The role has the access of all entries. If a grant was meant to take access away, it had no effect.",
         confirm="""
@@ -161,6 +162,7 @@ RUNBOOKS = {
               $ etcdctl role get ROLE -w fields
         """,
         fix="""
+            - If the role should read and write there, it already can, and the extra entry is harmless.
             - Revoke the range, which removes all its entries. Then grant the access that the role should have. The
               role's users cannot access the range in between. The finding has these commands for its role and range.
               $ etcdctl role revoke-permission ROLE KEY --prefix
