@@ -49,6 +49,9 @@ ELECTION_S: Final = 3.0
 OUTAGE_S: Final = 30.0
 """A stream that requires a leader ends if no member has accepted it for this long. A plain restart takes less."""
 
+SEARCH_S: Final = 1.0
+_LEADERLESS: Final = (errors.NO_LEADER.text, errors.NOT_READY.text, errors.NOT_READY_GO.text)
+
 ATTEMPTS: Final = 10
 FORWARDED_METADATA: Final = (b"token", b"authorization", b"hasleader", b"client-api-version")
 BROKEN: Final = RpcError(errors.INTERNAL, "internal error")
@@ -123,6 +126,7 @@ class Upstream:
         self._max_send_bytes = max_send_bytes
         self._waiting_bytes = 0
         self._silence = Silence()
+        self._searches_s: list[float] = []  # when members without a leader were left
         self._endpoint: str | None = None  # the last one that was logged
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -226,7 +230,7 @@ class Upstream:
             attempts = len(self.channel.targets) if error.text == errors.NO_LEADER.text else ATTEMPTS
             if step != FAIL_OVER or retry.failures >= attempts:
                 raise once(error)
-            self.leave(link)
+            self._fail_over(link, error)
             if retry.failures > 1:
                 await asyncio.sleep(backoff_s(retry.failures - 2))
 
@@ -249,6 +253,16 @@ class Upstream:
         """Fail over from `link` to the next endpoint."""
         self._silence = Silence()
         self.channel.leave(link)
+
+    def _fail_over(self, link: Link, error: RpcError) -> None:
+        """Leave a link after an error. While no member has a leader, each is dialed only once in SEARCH_S."""
+        if error.text in _LEADERLESS and link is self.channel.present():
+            now_s = asyncio.get_running_loop().time()
+            self._searches_s = [each for each in self._searches_s if each > now_s - SEARCH_S]
+            if len(self._searches_s) >= len(self.channel.targets):
+                return
+            self._searches_s.append(now_s)
+        self.leave(link)
 
     async def keep_stream(
         self,
@@ -289,9 +303,9 @@ class Upstream:
                 return error
             if requires_leader(fields) and outage.is_final(error, clock(), len(self.channel.targets)):
                 return error
-            await asyncio.sleep(backoff_s(outage.failures))  # first, so that many streams cannot force constant dialing
             if stream is not None:
-                self.leave(stream.link)
+                self._fail_over(stream.link, error)
+            await asyncio.sleep(backoff_s(outage.failures))
 
     # Methods that are forwarded unchanged
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from threading import Event
 from typing import cast
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -139,6 +140,21 @@ def test_keepalives_that_require_a_leader_end_when_no_member_has_one() -> None:
 
     with ExitStack() as stack:
         asyncio.run(work([stack.enter_context(member({KEEP_ALIVE: renew_with_leader})) for _ in range(2)]))
+
+
+def test_refused_clients_do_not_make_the_proxy_dial_constantly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upstream_module, "SEARCH_S", 3600)
+
+    async def work(endpoints: list[str]) -> None:
+        clients = Clients(endpoints)
+        with patch.object(clients.channel, "connect", wraps=clients.channel.connect) as connect:
+            for _ in range(8):
+                assert (await clients.send_keepalive(hasleader=b"true").next()).text == errors.NO_LEADER.text
+        assert connect.call_count <= 6  # three connections, each of which may have been raced against another
+        await clients.close()
+
+    with ExitStack() as stack:
+        asyncio.run(work([stack.enter_context(member({KEEP_ALIVE: refuse})) for _ in range(2)]))
 
 
 def test_each_stream_gets_the_error_for_its_own_token() -> None:
