@@ -56,13 +56,23 @@ FAMILIES = {
         "gauge",
         "When a client connection was last refused, or 0.",
     ),
+    "quorate_cpu_limit_ratio": (
+        "gauge",
+        "The share of its cgroup's CPU limit that the member has used in the last 5 minutes, or 0 without a limit.",
+    ),
     "quorate_log_dropped_lines_total": (
         "counter",
         "The total number of log lines dropped because a log output was blocked or failing.",
     ),
+    "quorate_loop_cpu_ratio": ("gauge", "The share of one core that the event loop has used in the last 5 minutes."),
+    "quorate_loop_cpu_seconds_total": ("counter", "The total CPU time of the event loop, which serves all requests."),
     "quorate_loop_step_seconds": (
         "histogram",
         "The duration of individual event-loop steps. A long step delays all requests on the member.",
+    ),
+    "quorate_loop_turn_cpu_seconds": (
+        "gauge",
+        "The event loop's CPU time in the last 5 minutes, per iteration that did Raft work. It grows with the batches.",
     ),
     "quorate_memory_budget_limit_bytes": ("gauge", "The limit of each memory budget (--max-client-memory-bytes)."),
     "quorate_memory_budget_used_bytes": ("gauge", "The memory in use in each budget."),

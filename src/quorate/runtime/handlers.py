@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -13,6 +14,7 @@ from quorate.http.debug import add_log_level, add_vars
 from quorate.http.front import ClientFront
 from quorate.http.health import Health
 from quorate.http.mux import AccessController, Mux
+from quorate.http.saturation import Saturation
 from quorate.http.version import Versions
 from quorate.interfaces import Disk
 from quorate.peer.handler import PeerHandler
@@ -53,6 +55,7 @@ class Handlers:
         )
         self.health = Health(log, server)
         self._versions = Versions(server)
+        saturation = Saturation(loop, time.thread_time_ns, lambda: server.stats.turns_total)
         self.metrics = Metrics(
             server,
             router,
@@ -61,6 +64,7 @@ class Handlers:
             settings.features,
             lambda: {
                 **process_usage(),
+                **saturation.values(),
                 **listeners.connection_metrics(),
                 "quorate_log_dropped_lines_total": log.dropped(),
             },

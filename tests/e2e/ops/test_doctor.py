@@ -287,6 +287,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),
     "slow-applies": (WARNING, with_metrics("etcd_server_slow_apply_total 5000\n")),
     "waiting": (WARNING, with_metrics("etcd_server_proposals_pending 4000\n")),
+    "saturation": (WARNING, with_metrics("quorate_loop_cpu_ratio 0.9\nquorate_loop_turn_cpu_seconds 0.004\n")),
     "descriptors": (WARNING, with_metrics("process_open_fds 850\n")),
     "audit-log": (WARNING, with_metrics("quorate_audit_failing 1\n")),
     "slow-watchers": (WARNING, with_metrics("etcd_debugging_mvcc_pending_events_total 1e+06\n")),

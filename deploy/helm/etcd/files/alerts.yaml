@@ -223,6 +223,30 @@ groups:
           runbook: >-
             Check the member's disk and CPU, and look for large transactions. See `quorate doctor --explain lagging` and
             `quorate doctor --explain slow-applies`.
+      - alert: etcdEventLoopNearSaturation
+        # Both gauges are averages over 5 minutes. A busy loop with short iterations can still serve larger batches.
+        expr: |
+          quorate_loop_cpu_ratio{job=~".*etcd.*"} > 0.8
+            and
+          quorate_loop_turn_cpu_seconds{job=~".*etcd.*"} > 0.001
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A member's event loop is close to saturation, so more load will raise latency.
+          description: "The event loop of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of a core."
+          runbook: >-
+            Reduce the load, use a faster core, or split the cluster (in the manual: Sizing > Splitting a cluster). More
+            cores do not help. See `quorate doctor --explain saturation`.
+      - alert: etcdCPULimitNearlyReached
+        expr: quorate_cpu_limit_ratio{job=~".*etcd.*"} > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A member uses more than 80% of its CPU limit.
+          description: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its CPU limit."
+          runbook: >-
+            Raise or remove the limit, because throttling delays requests and heartbeats. See
+            `quorate doctor --explain saturation`.
       - alert: etcdAlarmRaised
         expr: max by (job, alarm_type) (etcd_debugging_server_alarms{job=~".*etcd.*"}) > 0
         for: 1m

@@ -559,6 +559,25 @@ def waiting(state: ClusterState) -> Found:
             yield WARNING, text, "Reduce the write rate, or use faster disks."
 
 
+def saturation(state: ClusterState) -> Found:
+    """Members that have nearly used up their CPU limit, or their event loop's core. See `http.saturation`."""
+    for member, metrics in _metrics(state):
+        if (of_limit := metrics.value("quorate_cpu_limit_ratio")) > thresholds.CPU_SHARE:
+            text = f"{member.endpoint} has used {of_limit:.0%} of its CPU limit in the last 5 minutes"
+            yield WARNING, text, "Raise or remove the limit. Throttling delays requests and heartbeats."
+        of_core, turn_s = metrics.value("quorate_loop_cpu_ratio"), metrics.value("quorate_loop_turn_cpu_seconds")
+        if of_core > thresholds.CPU_SHARE and turn_s > thresholds.TURN_CPU_S:
+            text = (
+                f"the event loop of {member.endpoint} is close to saturation: it has used {of_core:.0%} of a core in "
+                f"the last 5 minutes, and {turn_s * 1000:.1f} ms per iteration"
+            )
+            advice = (
+                "Reduce the load (see `quorate clients`), use a faster core, or split the cluster (in the manual: "
+                "Sizing > Splitting a cluster). More cores do not help."
+            )
+            yield WARNING, text, advice
+
+
 def descriptors(state: ClusterState) -> Found:
     """Members that refuse clients, or are close to their limit of client connections or file descriptors."""
     advice = "Look for clients that leak connections, or raise the open-file limit (LimitNOFILE= in systemd)."
@@ -614,7 +633,7 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
     downgrade_open, corrupt, no_space, quota, filling, volume_space, fragmented, history, many_leases, hot_key,
     backups, continuous_backup, stalled_watchers, heavy_listers,
-    slow_sync, slow_commit, slow_peers, slow_applies, waiting, descriptors, audit_log, slow_watchers,
+    slow_sync, slow_commit, slow_peers, slow_applies, waiting, saturation, descriptors, audit_log, slow_watchers,
     member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
     role_conflicts, clocks,
 )  # fmt: skip

@@ -39,6 +39,9 @@ MIN_OBSERVATIONS = 100  # fewer samples do not give a meaningful p99
 SYNC_S, COMMIT_S, PEER_S = 0.1, 0.25, 0.25
 SLOW_APPLY_SHARE = 0.01
 PENDING_PROPOSALS = 1000
+# The alert rules in deploy/prometheus have the same two values. Below TURN_CPU_S, much of an iteration is fixed cost,
+# which larger batches would share.
+CPU_SHARE, TURN_CPU_S = 0.8, 0.001
 DESCRIPTOR_SHARE = 0.8
 RECENT_REFUSAL_S = 15 * 60  # as in the alert etcdClientConnectionsRefused
 PENDING_EVENTS = 100_000

@@ -101,6 +101,39 @@ RUNBOOKS = {
               $ quorate top
         """,
     ),
+    "saturation": runbook(
+        "A member's event loop or CPU limit is close to saturation",
+        meaning=f"""
+            In the last 5 minutes, a member has used more than {limit.CPU_SHARE:.0%} of its CPU limit. Or its event
+            loop has used more than {limit.CPU_SHARE:.0%} of a core, and more than {limit.TURN_CPU_S * 1000:.0f} ms
+            per iteration. A busy loop with shorter iterations is not reported, because it serves more load in larger
+            batches. This is a warning. Only Quorate members trigger it.
+        """,
+        impact="""
+            One thread serves all requests of a member. Larger batches may still add some throughput, but latency rises
+            with the load, until requests time out. At a CPU limit, the kernel also pauses the member, which delays
+            heartbeats.
+        """,
+        confirm="""
+            - On the member, check whether the values stay high. Compacting or hashing a very large database can raise
+              them for some minutes.
+              $ curl -s http://127.0.0.1:2381/metrics | grep -E '^quorate_(loop_.*cpu|cpu_limit)'
+            - Compare the members' load, and see which one is the leader.
+              $ quorate top
+        """,
+        fix="""
+            - If the member is at its CPU limit, raise the limit to two cores or remove it: `resources.limits.cpu` in
+              Kubernetes, or `CPUQuota=` in systemd.
+            - Find the clients that cause the load. Fix any `heavy-listers` or `hot-key` finding first.
+              $ quorate clients
+            - If only one member is busy, give the clients all endpoints, so that reads and watches are spread.
+            - Move the members to machines with faster cores. More cores do not help. More members do not help with
+              writes, because every member applies every write.
+            - Otherwise split the cluster: move a busy prefix and its clients to a second cluster. For Kubernetes, move
+              events first, with the API server's `--etcd-servers-overrides`. The manual has the steps in Sizing >
+              Splitting a cluster.
+        """,
+    ),
     "descriptors": runbook(
         "A member is running out of file descriptors",
         meaning=f"""
