@@ -6,7 +6,7 @@ insight.proto (Quorate's diagnostics API). `pool` holds the descriptor pool, and
 protobuf versions. `tools/gen_proto.py` regenerates the *_pb2 modules; `make lint` fails when they are stale.
 """
 
-from typing import Final
+from quorate._typing import Final
 
 TIMES_OF_MAX: Final = 10_000
 """Maximum number of revisions in a TimesOfRequest."""

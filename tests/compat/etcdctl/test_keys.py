@@ -204,7 +204,7 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 """
 
 
-@pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"]])
+@pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"], ["put", "a", "b", "-w", "json"]])
 def test_put_get_and_del_import_no_slow_modules(clients: ClientComparison, args: list[str]) -> None:
     """Scripts run these commands hundreds of times, and imports take longer than the request."""
     env = {**os.environ, "PYTHONPATH": quorate_path()}
