@@ -15,7 +15,8 @@ from quorate.base.gotext import SPACES, quote
 
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
 _ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # a host may escape only non-ASCII bytes
-_NOT_IN_HOST = re.compile(r"[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"\x80-\U0010ffff-]")
+# Any non-ASCII character is allowed. A range of them in the class would take milliseconds to compile.
+_NOT_IN_HOST = re.compile(r"(?=[\x00-\x7f])[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"-]")
 _USER = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
 _BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _IPV6_HOST = re.compile(r"\[([0-9A-Fa-f:.]+)(%25[^%\[\]]+)?\](:[0-9]*)?")

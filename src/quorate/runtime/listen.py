@@ -11,8 +11,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import socket
+import time
 from collections.abc import Callable
-from email.utils import formatdate
 from typing import Final, cast
 
 from quorate.base.units import SECOND
@@ -142,7 +142,7 @@ class Listener:
         now_s = self.loop.time_ns() // SECOND
         if now_s != self._date_s:
             self._date_s = now_s
-            self._date = formatdate(now_s, usegmt=True).encode()
+            self._date = http_date(now_s)
         return self._date
 
     def drain(self, limit_ns: int, done: Callable[[], None]) -> None:
@@ -227,3 +227,9 @@ def _end_streams(conn: ServerConnection) -> None:
         if not isinstance(stream, RpcStream) or stream.call is None or stream.method.kind != "bidi_stream":
             continue
         stream.call.abort(STOPPED)
+
+
+def http_date(seconds: int) -> bytes:
+    """Format a Unix time for the Date header, without `email.utils`, which is slow to import."""
+    weekday, month, day, clock, year = time.asctime(time.gmtime(seconds)).split()  # strftime depends on the locale
+    return f"{weekday}, {day:0>2} {month} {year} {clock} GMT".encode()

@@ -20,13 +20,12 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
 from importlib import import_module
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.api.callstats import CallStats
 from quorate.api.no_quorum import NoQuorumMode
 from quorate.api.services import Services
 from quorate.auto_membership.presence import Gate, Presence
-from quorate.auto_membership.startup import Startup
 from quorate.base.histogram import RPC_SECONDS, Histogram
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, MINUTE, SECOND
@@ -47,7 +46,6 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.peers import PeerDialer
 from quorate.runtime.security import Security
 from quorate.runtime.settings import MemberSettings
-from quorate.runtime.startup.archive import ArchiveProcess
 from quorate.runtime.startup.probes import Probes
 from quorate.runtime.startup.root_user import RootUser, read_password
 from quorate.runtime.startup.waiting import Waiting
@@ -58,6 +56,9 @@ from quorate.server.core import Server
 from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import Router
+
+if TYPE_CHECKING:
+    from quorate.auto_membership.startup import Startup
 
 PROGRESS_NS: Final = 10 * MINUTE
 UNARY_WARNING_NS: Final = 300 * MILLISECOND
@@ -128,8 +129,12 @@ class Member:
 
     def _start_automatically(self, options: BootstrapOptions) -> None:
         """Start the server once automatic membership allows it. An error after a wait is fatal."""
+        from quorate.auto_membership.startup import Startup
+
         config, archive = self.settings.server, None
         if self.settings.backup_url:
+            from quorate.runtime.startup.archive import ArchiveProcess
+
             archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
             self._open.callback(archive.close)
         startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)

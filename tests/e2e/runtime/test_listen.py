@@ -14,6 +14,7 @@ import subprocess
 import threading
 import time
 from concurrent import futures
+from email.utils import formatdate
 
 import grpc
 import grpc.aio
@@ -23,7 +24,7 @@ import trustme
 from quorate.base.units import SECOND
 from quorate.interfaces import NullLog
 from quorate.runtime.bind import listen_at
-from quorate.runtime.listen import Listener
+from quorate.runtime.listen import Listener, http_date
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket
 from quorate.runtime.tls.contexts import ServerContext
@@ -674,3 +675,8 @@ def request_and_disconnect(echo, secure, request):
         assert plain.recv(1000)
         echo.until(lambda: len(echo.listener.group.sockets) == 1)
     echo.until(lambda: not echo.listener.group.sockets)
+
+
+def test_http_date_equals_that_of_the_standard_library():
+    for seconds in range(0, 2**32, 9_999_991):
+        assert http_date(seconds).decode() == formatdate(seconds, usegmt=True)

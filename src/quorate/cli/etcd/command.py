@@ -66,6 +66,7 @@ def run(argv: Sequence[str]) -> int:
     if argv[1:] == ["--version"]:
         print_version()
         return 0
+    gc.set_threshold(_STARTUP_GC_THRESHOLD)
     from quorate.cli.etcd.flags import definitions
 
     flags = GoFlagSet(definitions())
@@ -105,7 +106,6 @@ def print_version() -> None:
 
 
 def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
-    gc.set_threshold(_STARTUP_GC_THRESHOLD)
     from quorate.base.gotext import FlagValueError
     from quorate.cli.etcd.logger import build_log
     from quorate.cli.etcd.settings import NO_ADVERTISED, resolve
@@ -173,12 +173,13 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
 
 def _values(flags: GoFlagSet, log: ZapLog) -> Values:
     """Return the settings of the file, or else of flags and environment."""
-    from quorate.cli.etcd.configfile import read_config_file
     from quorate.cli.etcd.values import SettingError, Values
     from quorate.cli.framework.program import ERROR, ExitError
 
     path = flags.values.get("config-file") or os.environ.get("ETCD_CONFIG_FILE", "")
     if path:
+        from quorate.cli.etcd.configfile import read_config_file
+
         assert isinstance(path, str), path
         given, keys = read_config_file(path)
         values = Values(given, keys | set(given), from_file=True)
