@@ -30,6 +30,7 @@ import grpc
 
 from bench.backup import ENVIRONMENT, QUORATE, agent
 from bench.kubernetes.processes import BenchmarkError, cpu_seconds, memory_of, pid_of, workspace
+from bench.settings import tuned
 from quorate.base.fsync import drop_cache
 from quorate.proto.rpc_pb2 import PutRequest
 from tests.support.oracle import KIND_NAMES, Member, upstream_binary
@@ -86,7 +87,7 @@ def measure_floors(path: Path, size: int) -> dict[str, float]:
 
 def call(member: Member, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
     """Call the JSON gateway. Raises OSError."""
-    with urllib.request.urlopen(f"{member.url}/v3/{path}", json.dumps(body).encode(), timeout_s) as response:
+    with urllib.request.urlopen(f"{member.http_url}/v3/{path}", json.dumps(body).encode(), timeout_s) as response:
         return json.load(response)
 
 
@@ -129,7 +130,7 @@ class Run:
     """The steps on one server."""
 
     def __init__(self, kind: str, size: int, folder: Path) -> None:
-        self.member = Member(kind, flags=[f"--quota-backend-bytes={3 * size}"])
+        self.member = tuned(Member(kind, flags=[f"--quota-backend-bytes={3 * size}"]))
         self.rows: dict[str, Row] = {}
         self.size = size
         self.folder = folder
@@ -219,7 +220,7 @@ class Run:
 
     def add_learner(self) -> None:
         member, last = self.member, revision(self.member)
-        with closing(Member(member.kind, flags=member.flags, name="learner")) as learner:
+        with closing(tuned(Member(member.kind, flags=member.flags, name="learner"))) as learner:
             added = call(member, "cluster/member/add", {"peerURLs": [learner.peer_url], "isLearner": True})
             learner.initial_cluster = ",".join(f"{each.name}={each.peer_url}" for each in (member, learner))
             learner.initial_cluster_state = "existing"

@@ -17,13 +17,13 @@ import grpc
 from bench.adverse.cgroups import Cgroup, cgroup, settings_of
 from bench.adverse.conditions import PAUSE_MS, Condition, UnavailableError
 from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, pid_of
+from bench.settings import tuned
 from quorate.proto.rpc_pb2 import StatusRequest, StatusResponse
 from tests.e2e.tls.members import TlsCluster, TlsMember
 from tests.support.oracle import Member, free_port, upstream_binary
 from tests.support.rpc import unary
 
 FLAGS = ("--auto-compaction-retention=1h", "--initial-cluster-state=existing")
-QUORATE_SETTINGS = {"ETCD_AUTOPILOT": "true", "ETCD_AUTO_MEMBERSHIP": "true"}
 SNAPSHOT_BYTES_PER_SECOND = 50_000_000  # stands for a larger database on a faster network
 
 
@@ -56,10 +56,7 @@ class AdverseMember(TlsMember):
         self.disk = f"{self.owned}/disk"  # the socket of generator/disk.go
         self.metrics_url = f"http://127.0.0.1:{free_port()}"
         self.flags.append(f"--listen-metrics-urls={self.metrics_url}")
-        if executable:
-            self.env |= QUORATE_SETTINGS
-        else:  # etcd serves gRPC over TLS much more slowly if the port also serves HTTP
-            self.flags.append(f"--listen-client-http-urls=https://127.0.0.1:{free_port()}")
+        tuned(self)
 
     def start(self, wait: bool = True) -> Member:
         with mock.patch.dict(os.environ, QUORATE_ETCD=self.executable, QUORATE_PATH=""):

@@ -6,8 +6,8 @@ import os
 from pathlib import Path
 from unittest import mock
 
-from bench.adverse.members import QUORATE_SETTINGS
 from bench.kubernetes.processes import BenchmarkError, Generator
+from bench.settings import tuned
 from quorate.proto.rpc_pb2 import MoveLeaderRequest, RangeRequest
 from tests.e2e.cluster.harness import Cluster
 from tests.e2e.tls.certs import Authority
@@ -48,11 +48,8 @@ class Deployment:
                 self.launch(member)
             self.cluster.wait_healthy()
         for member in self.members:
-            if member.kind == "quorate":
-                member.stop()
-                member.env |= QUORATE_SETTINGS
-            if member.process is None:
-                self.launch(member)
+            member.stop()
+            self.launch(tuned(member))
         self.cluster.wait_healthy()
         self.ids = {member: self.cluster.raft_status(member).header.member_id for member in self.members}
 

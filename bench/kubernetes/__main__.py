@@ -1,6 +1,7 @@
 """Run Kubernetes' workload on Quorate and on upstream etcd, and print both results and their ratios.
 
 The client is etcd's Go client with four connections, and it checks every response. Clients and peers use mutual TLS.
+Quorate has autopilot and automatic membership, as in deploy/, and etcd has --listen-client-http-urls.
 The servers alternate in each round. A cell is "median (min-max)" of the rounds, and a ratio above 1 favors Quorate.
 CPU time is summed over all members, and includes the work that remains after the last response. Memory is that of the
 member that the client is connected to. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's executable,
@@ -48,7 +49,7 @@ from pathlib import Path
 
 from bench.kubernetes import rows
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, workspace
-from bench.kubernetes.results import Results, describe_machine
+from bench.kubernetes.results import Results, describe_machine, describe_python
 from bench.kubernetes.tables import Terminal
 from tests.support.oracle import has_upstream, quorate_command
 
@@ -91,6 +92,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--growth-keys", type=ascending_list, default="10000,100000,1000000,4000000", metavar="N,N,...",
         help="sizes of `growth` (default: %(default)s)")  # fmt: skip
     add("--growth-rounds", type=positive, default=1, metavar="N", help="rounds of `growth` (default: 1)")
+    add("--default-etcd", action="store_true", help="run etcd without --listen-client-http-urls, as kubeadm does")
     add("--json", type=Path, metavar="FILE", help="write all samples to this file, after each row")
     args = parser.parse_intermixed_args()
     try:
@@ -112,13 +114,15 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     about = {
         **describe_machine(),
         "quorate": " ".join(quorate_command()),
+        "python": describe_python(quorate_command()),
+        "etcd": f"etcd {'without' if args.default_etcd else 'with'} `--listen-client-http-urls`",
         "options": {name: value for name, value in vars(args).items() if name != "json"},
     }
     results, terminal, succeeded = Results(about), Terminal(), True
     print(f"Running on {about['cores']} cores of {about['cpu']}.")
-    print(
-        f"Quorate is {about['quorate']}.\nA cell is the median (min-max) of the rounds. A ratio above 1 favors Quorate."
-    )
+    print(f"Quorate is {about['quorate']}, on {about['python']}.")
+    print(f"It is compared with {about['etcd']}.")
+    print("A cell is the median (min-max) of the rounds. A ratio above 1 favors Quorate.")
     for group in rows.groups(args.rows):
         try:
             with closing(group(testbed, options)) as measured:
@@ -138,7 +142,7 @@ def run_in_workspace(args: argparse.Namespace) -> bool:
     if sys.platform != "linux" or not has_upstream():
         raise BenchmarkError("this benchmark needs Linux and etcd 3.7, which `make upstream` builds")
     with workspace() as folder:
-        return run(args, Testbed(folder, args.value_size, args.put_size))
+        return run(args, Testbed(folder, args.value_size, args.put_size, args.default_etcd))
 
 
 def main() -> int:

@@ -19,6 +19,7 @@ from typing import Any
 import psutil
 
 from bench.kubernetes.results import Sample
+from bench.settings import tuned
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsCluster
 from tests.support.oracle import Member, free_port
@@ -154,8 +155,9 @@ class Generator:
 class Testbed:
     """Starts clusters and load generators that trust one CA."""
 
-    def __init__(self, folder: Path, value_size: Sequence[int], put_size: int) -> None:
+    def __init__(self, folder: Path, value_size: Sequence[int], put_size: int, default_etcd: bool = False) -> None:
         self.folder = folder
+        self.default_etcd = default_etcd
         self.authority = Authority(folder / "certs")
         self.pair = self.authority.issue("bench", "bench")
         self.command = [
@@ -175,9 +177,16 @@ class Testbed:
         timing = ["--election-timeout=5000"] if size > 1 else []
         cluster = TlsCluster([kind] * size, self.authority, self.pair, self.pair, [*FLAGS, *timing, *flags])
         with contextlib.closing(cluster):
-            cluster.start()
+            for member in cluster.members:
+                self.launch(member if self.default_etcd and kind == "upstream" else tuned(member))
+            for member in cluster.members:
+                member.wait_healthy(START_TIMEOUT_S)
             until(lambda: any(map(is_leader, cluster.members)), why="the cluster has no leader")
             yield sorted(cluster.members, key=is_leader, reverse=True)
+
+    def launch(self, member: Member) -> None:
+        """Start a member's process, and do not wait for it."""
+        member.start(wait=False)
 
 
 def is_leader(member: Member) -> bool:

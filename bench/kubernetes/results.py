@@ -8,6 +8,7 @@ import os
 import platform
 import re
 import statistics
+import subprocess
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
@@ -140,6 +141,18 @@ def describe_machine() -> dict[str, Any]:
         "cpu": cpu_model(),
         "cores": len(os.sched_getaffinity(0)),
     }
+
+
+def describe_python(command: Sequence[str]) -> str:
+    """Return the version of the interpreter of a Quorate command, and whether its build is profile-optimized."""
+    python = Path(command[0]).with_name("python")
+    if not python.exists():
+        return "an unknown Python"
+    script = "import platform, sysconfig; print(platform.python_version(), sysconfig.get_config_var('CONFIG_ARGS'))"
+    version, _, options = subprocess.check_output([python, "-c", script], text=True).partition(" ")
+    return (
+        f"Python {version} {'with' if '--enable-optimizations' in options else 'without'} profile-guided optimization"
+    )
 
 
 def format_number(value: float) -> str:

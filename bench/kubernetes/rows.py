@@ -95,15 +95,20 @@ class Delay:
 # Most counts take etcd about 2 s on two cores. The mixed rows need 6,000 operations to include their compaction.
 THREE_MEMBERS: tuple[Load | Delay, ...] = (
     Load("leader", "update", 1, 700),
-    Load("leader", "update", 8, 2_000),
     Load("leader", "update", 64, 3_000),
     Load("leader", "put", 1, 900),
     Load("leader", "get", 1, 1_500),
     Load("leader", "list", 1, 60_000),
     Load("leader", "mixed", 64, 6_000),
     Load("follower", "update", 1, 600),
+    Load("follower", "update", 64, 3_000),
+    Load("follower", "put", 1, 900),
+    Load("follower", "put", 64, 6_000),
     Load("follower", "get", 1, 1_200),
+    Load("follower", "list", 1, 60_000),
     Load("follower", "mixed", 64, 6_000),
+    Load("follower", "fanout", 8, 1_500),
+    Load("follower", "keepalive", 8, 5_000),
     Delay("delay/event", "event", "leader"),
     Delay("delay/own-event", "event", "follower"),
     Delay("delay/progress", "progress", "leader"),
@@ -111,12 +116,9 @@ THREE_MEMBERS: tuple[Load | Delay, ...] = (
 ONE_MEMBER = (
     Load("single", "update", 64, 5_000),
     Load("single", "compact", 64, 12_000),  # these describe the updates that create the history
-    Load("single", "fanout", 8, 2_000),
-    Load("single", "keepalive", 1, 5_000),
     Load("single", "keepalive", 8, 20_000),
     Load("single", "put", 64, 15_000),
     Load("single", "put", 1_000, 15_000),
-    Load("single", "put", 5_000, 15_000),
 )
 MAIN_ROWS = ("floor", *(load.name for load in THREE_MEMBERS + ONE_MEMBER), "memory")
 ALL_ROWS = (*MAIN_ROWS, "start", "growth")
@@ -190,7 +192,7 @@ def memory(testbed: Testbed, options: Options) -> Iterator[Row]:
     for _, server in turns(options.rounds):
         with testbed.cluster(server, 1) as (member,), testbed.generator() as generator:
             generator.run("insert", member.endpoint, 200, keys, keys=keys)
-            time.sleep(2 * min(options.scale, 1))  # the same rest as in the memory row of `make bench`
+            time.sleep(2 * min(options.scale, 1))  # the member commits and frees its buffers
             row.add(server, memory_of(member))
     yield row
 

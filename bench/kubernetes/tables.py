@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from bench.kubernetes.results import LABELS, METRICS, SERVERS, Results, Row, format_number, format_spread
 
-NAME_WIDTH, SERVER_WIDTH = 20, 7
-WIDTHS = (28, 22, 21, 22)  # 120 columns in all
+NAME_WIDTH, SERVER_WIDTH = 21, 7
+WIDTHS = (27, 22, 21, 22)  # 120 columns in all
 
 
 def _line(name: str, server: str, cells: Iterable[str]) -> str:
@@ -84,14 +84,16 @@ def summary(results: Results) -> str:
         raise ValueError("the results have no throughput row")
     rounds = " or ".join(map(str, sorted({len(row.values("quorate", "rate")) for row in rows})))
     machine = f", on {results.about['cores']} cores of {results.about['cpu']}" if "cpu" in results.about else ""
-    lines = ["| Load | per second | ratio (range) | p99 ms | resident MB |", "|---|--:|--:|--:|--:|"]
+    servers = ["Quorate on {python}, and {etcd}.".format_map(results.about)] if "python" in results.about else []
+    lines = ["| Load | per second | ratio (range) | CPU ratio | p99 ms | resident MB |", "|---|--:|--:|--:|--:|--:|"]
     for row in rows:
         rate, p99, memory = (_medians(row, metric) for metric in ("rate", "p99_ms", "rss_mb"))
-        lines.append(f"| {row.title} | {rate} | {format_spread(row.ratio('rate'), True)} | {p99} | {memory} |")
+        cpu = f"{ratio.median:.2f}" if (ratio := row.ratio("cpu_us")) else "-"
+        lines.append(f"| {row.title} | {rate} | {format_spread(row.ratio('rate'), True)} | {cpu} | {p99} | {memory} |")
     if delays := results.of_kind("delay"):
         for table in _markdown_tables("delay", delays):
             lines += ["", table]
-    return "\n".join([f"Medians of {rounds} rounds{machine}.", "", *lines])
+    return "\n".join([f"Medians of {rounds} rounds{machine}.", *servers, "", *lines])
 
 
 def markdown(results: Results) -> str:

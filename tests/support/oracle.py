@@ -191,6 +191,7 @@ class Member:
         self.peer_port = free_port()
         # If a proxy listens on `peer_port`, set this to the port on which the member itself listens for peers.
         self.peer_listen_port = 0
+        self.http_listen_port = 0  # if set, this port serves HTTP, and the client port serves only gRPC
         self.log_path = f"{self.owned}/log"
         self.process: subprocess.Popen[bytes] | Run | None = None
 
@@ -203,6 +204,16 @@ class Member:
     def url(self) -> str:
         """The URL at which clients reach this member."""
         return f"http://{self.endpoint}"
+
+    @property
+    def http_port(self) -> int:
+        """The port of /health, /metrics and the JSON gateway."""
+        return self.http_listen_port or self.client_port
+
+    @property
+    def http_url(self) -> str:
+        """The URL of `http_port`."""
+        return self.url.replace(f":{self.client_port}", f":{self.http_port}")
 
     @property
     def peer_url(self) -> str:
@@ -220,6 +231,7 @@ class Member:
             f"--name={self.name}",
             f"--data-dir={self.data_dir}",
             f"--listen-client-urls={self.url}",
+            *([f"--listen-client-http-urls={self.http_url}"] if self.http_listen_port else []),
             f"--advertise-client-urls={self.url}",
             f"--listen-peer-urls={f'http://127.0.0.1:{self.peer_listen_port}' if self.peer_listen_port else peer}",
             f"--initial-advertise-peer-urls={peer}",
@@ -249,8 +261,8 @@ class Member:
         until(healthy, timeout, lambda: f"{self.kind} etcd is not healthy: {self.log_tail()}")
 
     def get(self, path: str, timeout: float = 20) -> bytes:
-        """Send an HTTP GET to the client port and return the response body. Raises OSError if the request fails."""
-        with urllib.request.urlopen(f"{self.url}{path}", timeout=timeout) as answer:
+        """Send an HTTP GET to `http_port` and return the response body. Raises OSError if the request fails."""
+        with urllib.request.urlopen(f"{self.http_url}{path}", timeout=timeout) as answer:
             return bytes(answer.read())
 
     def metric(self, name: str) -> float:

@@ -67,6 +67,13 @@ def test_generator_rejects_a_wrong_response(tmp_path: Path, capfd: pytest.Captur
     assert "did not return the value of revision 2" in capfd.readouterr().err
 
 
+@pytest.mark.parametrize("default_etcd", [False, True])
+def test_etcd_has_a_separate_http_port_unless_the_default_is_requested(tmp_path: Path, default_etcd: bool) -> None:
+    with processes.Testbed(tmp_path, (10, 20), 10, default_etcd).cluster("upstream", 1) as (member,):
+        command = " ".join(psutil.Process(processes.pid_of(member)).cmdline())
+    assert ("--listen-client-http-urls=https://" in command) != default_etcd
+
+
 @pytest.mark.slow
 def test_every_benchmark_scenario_runs_and_appears_in_the_report(tmp_path: Path) -> None:
     with benchmark(tmp_path, "--rounds=1", "--scale=0.01", "--keys=600", "--growth-keys=500,2000") as process:
@@ -79,7 +86,7 @@ def test_every_benchmark_scenario_runs_and_appears_in_the_report(tmp_path: Path)
         for server in ["floor"] if row.kind == "floor" else SERVERS:
             (sample,) = row.samples[server]
             assert set(sample) >= set(METRICS[row.kind]) - {"step_ms"}, row.name
-    assert results.rows["single/fanout/8"].values("quorate", "operations") == [20 * 100]
+    assert results.rows["follower/fanout/8"].values("quorate", "operations") == [15 * 100]
     assert results.rows["single/compact/64"].values("upstream", "operations") == [600 + 120]
     picture = tmp_path / "plot.svg"
     report = [sys.executable, "-m", "bench.kubernetes.report", str(tmp_path / "results.json"), f"--svg={picture}"]

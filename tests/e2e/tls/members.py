@@ -99,7 +99,7 @@ class TlsMember(Member):
         return super().etcdctl(*self.etcdctl_tls_flags, *args, **how)
 
     def get(self, path: str, timeout: float = 10) -> bytes:
-        return https_get(self.client_port, path, client_context(self.authority, self.client), timeout=timeout)[1]
+        return https_get(self.http_port, path, client_context(self.authority, self.client), timeout=timeout)[1]
 
     def log_lines(self, text: str) -> list[dict[str, Any]]:
         """Return the log's lines whose message has this text."""

@@ -55,7 +55,7 @@ def test_benchmark_alternates_which_server_runs_first() -> None:
 
 
 def test_row_selection_matches_only_complete_components_of_row_names() -> None:
-    assert rows.select(["start", "put/1"]) == ["leader/put/1", "start"]
+    assert rows.select(["start", "put/1"]) == ["leader/put/1", "follower/put/1", "start"]
     assert rows.select(["mixed"]) == ["leader/mixed/64", "follower/mixed/64"]
     assert set(rows.select([])) - set(rows.select(["main"])) == {"start", "growth"}
     with pytest.raises(ValueError, match="no row matches 'upd'"):
