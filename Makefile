@@ -6,6 +6,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
+LAST_RELEASE := a8f09e4a
 NEWEST := 3.14
 NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
 
@@ -160,11 +161,8 @@ kubernetes: build .venv/.dev $(ETCD) $(KUBERNETES) ## Run Kubernetes on both ser
 
 ##@ Benchmark
 
-bench: build .venv/.dev $(ETCD) ## Compare throughput, memory and start time with etcd: ROWS="name ..."
-	$(MODULE) bench $(ROWS)
-
-bench-kubernetes: build .venv/.dev $(ETCD) ## Compare on Kubernetes' workload; ARGS=--help lists the rows
-	$(MODULE) bench.kubernetes $(ARGS)
+bench-kubernetes: build .venv/.dev $(ETCD) ## Compare on Kubernetes' workload: ROWS="name ..."; ARGS=--help lists the rows
+	$(MODULE) bench.kubernetes $(ROWS) $(ARGS)
 
 bench-large: build .venv/.dev $(ETCD) ## Compare operations on a database of 8 GB; ARGS=--help lists the options
 	$(MODULE) bench.large_database $(ARGS)
@@ -178,8 +176,9 @@ bench-failover: build .venv/.dev $(ETCD) ## Compare failed requests and waits wh
 bench-attacks: build .venv/.dev $(ETCD) ## Measure other clients' latency beside an abusive one: ROWS="name ..."
 	$(MODULE) tests.e2e.attacks.table $(ROWS)
 
+# The load generator is in the package, so it runs from the compiled build.
 bench-backup: build .venv/.dev ## Measure the backup agent and a restore: KIND=quorate or upstream
-	$(MODULE) bench.backup --kind $(or $(KIND),quorate)
+	$(subst src:,,$(MODULE)) bench.backup --kind $(or $(KIND),quorate)
 	$(MODULE) bench.large_archive
 
 bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites and after NOSPACE: RUNS="name ..."
@@ -188,8 +187,13 @@ bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites and afte
 bench-volume-loss: build .venv/.dev ## Measure how fast --auto-membership replaces emptied or damaged members under load
 	$(MODULE) bench.volume_loss $(ARGS)
 
-bench-agreement: build .venv/.dev $(ETCD) ## Check that `quorate benchmark` and h2load measure the same throughput
-	$(MODULE) bench.agreement
+# BASE is a revision, which is built once into the cache, or the etcd command of an existing build.
+BASE ?= $(LAST_RELEASE)
+BASE_COMMIT = $(shell git rev-parse --verify -q '$(BASE)^{commit}')
+BASE_ETCD = $(if $(BASE_COMMIT),$(CACHE)/build-$(BASE_COMMIT)/.venv/bin/etcd,$(BASE))
+bench-instructions: build .venv/.dev ## Fail if a row needs over 5% more instructions than in the last release: BASE=revision or etcd, ROWS="name ..."
+	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
+	$(MODULE) bench.instructions $(BASE_ETCD) $(BIN)/etcd $(ROWS) $(ARGS)
 
 ##@ Regenerate checked-in files
 
@@ -215,8 +219,8 @@ kubernetes-values: build .venv/.dev $(KUBERNETES) ## The recorded Kubernetes obj
 
 # Former names of targets, and of the values of KIND
 
-agreement: bench-agreement
 attacks: bench-attacks
+bench: bench-kubernetes
 failover: bench-failover
 gateway-answers: gateway-responses
 pictures: screenshots
@@ -298,6 +302,14 @@ $(CACHE)/kubernetes-%:
 	CGO_ENABLED=0 go build -C tests/upstream/kubernetes-$* -trimpath -o $@.new/ \
 	  -ldflags "-s -w -X k8s.io/component-base/version.gitVersion=$$version" tool
 	mv $@.new $@
+
+# A virtual environment cannot be moved, so a stamp marks the finished build. It gets this checkout's interpreter.
+$(CACHE)/build-%/.complete: | .venv/.base
+	rm -rf $(@D)
+	mkdir -p $(@D)
+	git archive $* | tar -x -C $(@D)
+	$(MAKE) -C $(@D) build PYTHON="$(realpath $(BIN)/python)" QUORATE_PURE= QUORATE_OPT=
+	touch $@
 
 $(CACHE)/minio/bin/minio:
 	micromamba create -q -y -p $(CACHE)/minio -c conda-forge minio-server

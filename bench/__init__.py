@@ -1,1 +1,1 @@
-"""The side-by-side benchmark (`make bench`): alternate upstream etcd and Quorate on one machine and print ratios."""
+"""The benchmarks. README.md describes their methods, and docs/concepts/performance.md has the results."""

@@ -1,6 +1,6 @@
 """Measure continuous backup: the agent's memory and lag, its effect on put latency, and the time of a restore.
 
-    python -m bench.backup [--kind ours|real] [--scales 0.1 1] [--latency-dirs /tmp /dev/shm]
+    python -m bench.backup [--kind quorate|upstream] [--scales 0.1 1] [--latency-dirs /tmp /dev/shm]
 
 At scale 1, one member holds 1 GB in values of 4,000 bytes, half of them random, and then takes a million puts of 256
 bytes as fast as it can. The archive is an encrypted directory. The agent's memory is the sum of the resident memory of
@@ -24,22 +24,28 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
 import uvloop
 
-from bench.__main__ import PUT, generate, key_of, revision
-from quorate.client import Client
+from bench.settings import tuned
+from quorate.cli.benchmark.context import DIAL_TIMEOUT_S
+from quorate.cli.benchmark.load import Call, Run
+from quorate.cli.benchmark.pool import Pool
+from quorate.cli.benchmark.report import Report
+from quorate.client import BlockingClient, Client
+from quorate.client.policy import client_limits
 from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
 from quorate.proto import rpc_pb2 as pb
-from tests.support.oracle import KIND_NAMES, Member, running, upstream_binary
+from tests.support.oracle import KIND_NAMES, Member, upstream_binary
 from tests.support.waiting import until
 
 QUORATE = str(Path(sys.executable).with_name("quorate"))
@@ -94,15 +100,41 @@ def head(archive: Path) -> Head:
     return next((read_tip(store, name) for name in history_names(store)), Head())
 
 
+def revision(member: Member) -> int:
+    with BlockingClient(member.endpoint) as client:
+        return client.status().header.revision
+
+
+def key_of(number: int) -> bytes:
+    return b"/registry/pods/namespace-%02d/pod-%08d" % (number % 10, number // 10)
+
+
+async def put_all(member: Member, requests: Iterable[pb.PutRequest], total: int) -> float:
+    """Send the requests with the engine of `quorate benchmark`, 200 at a time, and return the rate.
+
+    The command itself repeats one value, which the archive would compress to nothing.
+    """
+    pool = Pool([member.endpoint], None, DIAL_TIMEOUT_S, client_limits())
+    try:
+        await pool.open(10)
+        report = Report("put")
+        calls = (Call(b"/etcdserverpb.KV/Put", request.SerializeToString(), report) for request in requests)
+        await Run(SimpleNamespace(pool=pool, clients=200), calls, total).go()
+        report.finish()
+    finally:
+        await pool.close()
+    assert not report.errors, report.errors
+    return report.per_second
+
+
 def put_many(member: Member, total: int, size: int, keys: int) -> float:
     """Put values that compress to half their size, and return the rate."""
     rng, before = random.Random(1), revision(member)
-
-    def request(connection: int, number: int) -> bytes:
-        key = key_of(connection, number % (keys // 10))
-        return pb.PutRequest(key=key, value=rng.randbytes(size // 2) + b"v" * (size // 2)).SerializeToString()
-
-    rate = generate(member, PUT, 10, 20, total, request).per_second
+    requests = (
+        pb.PutRequest(key=key_of(number % keys), value=rng.randbytes(size // 2) + b"v" * (size // 2))
+        for number in range(total)
+    )
+    rate = uvloop.run(put_all(member, requests, total))
     assert revision(member) == before + total
     return rate
 
@@ -114,7 +146,7 @@ async def put_p99_ms(member: Member) -> float:
 
         async def put(number: int) -> None:
             begun_s = time.perf_counter()
-            await client.put(key_of(0, number % 1000), b"v" * CHANGE_BYTES)
+            await client.put(key_of(number % 1000), b"v" * CHANGE_BYTES)
             latencies.append(time.perf_counter() - begun_s)
 
         await client.status()
@@ -137,7 +169,8 @@ def measure(kind: str, scale: float, folder: Path) -> dict[str, str]:
     archive, (secret, public) = folder / "archive", generate_key()
     (folder / "key").write_text(secret)
     recipient, keys, changes = f"--recipient={public}", int(KEYS * scale), int(CHANGES * scale)
-    with running(kind, flags=["--quota-backend-bytes=8000000000"]) as member:
+    with closing(tuned(Member(kind, flags=["--quota-backend-bytes=8000000000"]))) as member:
+        member.start()
         put_many(member, keys, VALUE_BYTES, keys)
         begun_s = time.perf_counter()
         with agent(member, archive, recipient, f"--verify-interval={int(30 + 60 * scale)}s") as measured:
@@ -175,7 +208,8 @@ def measure_latency(kind: str, folder: Path, data_dir: Path) -> dict[str, str]:
     archive, recipient = folder / "archive", f"--recipient={generate_key()[1]}"
     without, with_agent = [], []
     gc.disable()  # its pauses in this process would count as latency
-    with running(kind, str(data_dir)) as member:
+    with closing(tuned(Member(kind, str(data_dir)))) as member:
+        member.start()
         for _ in range(LATENCY_ROUNDS):
             without.append(uvloop.run(put_p99_ms(member)))
             with agent(member, archive, recipient) as measured:

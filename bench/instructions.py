@@ -1,12 +1,11 @@
-"""Count the instructions that Quorate builds execute for benchmark rows, to see whether a change costs speed.
+"""Compare the instructions that two Quorate builds execute, and fail if a row needs over 5% more.
 
-    python -m bench.instructions OLD/.venv/bin/etcd NEW/.venv/bin/etcd [--rows put-distinct,txn] [--scale 0.05]
-    python -m bench.instructions .venv/bin/etcd --audit     # each build without and then with --audit-log
+    python -m bench.instructions OLD/.venv/bin/etcd NEW/.venv/bin/etcd [ROW ...]
+    python -m bench.instructions .venv/bin/etcd --audit put     # one build, without and with --audit-log
 
-On a shared machine, timings of one build vary by 15% between runs, and these counts by 2%. Each build runs under
-callgrind with a clock that is slowed down as much as the program, so the number of commits and ticks per request stays
-realistic. Disk, CPU cache and kernel costs are not measured. Needs valgrind and libfaketime (Debian: valgrind,
-faketime).
+The rows are the throughput rows of `python -m bench.kubernetes`. A cell is the instructions of all members for one
+operation: the lowest round, and how far the highest was above it. Needs Linux, Go, valgrind and libfaketime (Debian:
+valgrind, faketime). bench/README.md has the method and its limits.
 """
 
 from __future__ import annotations
@@ -14,70 +13,159 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import shutil
 import subprocess
-import tempfile
+import sys
 import time
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from typing import NamedTuple
+from unittest import mock
 
-import bench.__main__ as rows
+from bench.kubernetes import rows
+from bench.kubernetes.__main__ import factor, positive
+from bench.kubernetes.processes import IDLE_WINDOW_S, BenchmarkError, Testbed, exit_status, pid_of, start_all, workspace
+from bench.kubernetes.results import describe_python
 from tests.support.oracle import Member
+from tests.support.waiting import until
 
-SLOWER = 30  # callgrind, than the processor
-KEYS = 9_000  # that are there before a row that reads
-WRAPPER = """#!/bin/sh
-export LD_PRELOAD=$(faketime -f +0 printenv LD_PRELOAD) FAKETIME='+0 x{speed}'
-exec valgrind --tool=callgrind --instr-atstart=no --callgrind-out-file={folder}/out {python} {etcd} "$@"
-"""
-
-
-def control(member: Member, *words: str) -> None:
-    """Tell callgrind something."""
-    assert member.process is not None
-    subprocess.run(["callgrind_control", *words, str(member.process.pid)], check=True, capture_output=True)
+LIMIT = 1.05
+SLOWDOWN = 30  # of a program under callgrind, and therefore of the members' clocks
+PODS = 2_000
+ELECTION_FLAG = "--election-timeout=500"  # the shortest; a member's half second lasts 15 s
 
 
-def fill_uncounted(member: Member, keys: int, value: bytes = rows.VALUE, fill=rows.fill) -> None:
-    """Put the keys that a row finds there."""
-    control(member, "-i", "off")
-    fill(member, min(keys, KEYS), value)
-    control(member, "-i", "on")
+class Build(NamedTuple):
+    """The `etcd` command of a virtual environment, and whether its members write an audit log."""
+
+    etcd: Path
+    audit: bool = False
 
 
-def count(etcd: str, row: str, scale: float, audit: bool = False) -> int:
-    """Return how many instructions a build takes for a row."""
-    with tempfile.TemporaryDirectory() as folder:
-        wrapper = Path(folder, "etcd")
-        python = Path(etcd).with_name("python")
-        wrapper.write_text(WRAPPER.format(speed=1 / SLOWER, folder=folder, python=python, etcd=etcd))
-        wrapper.chmod(0o755)
-        os.environ["QUORATE_ETCD"] = str(wrapper)
-        with closing(Member("quorate", flags=[f"--audit-log={folder}/audit.log"] if audit else [])) as member:
-            member.start(wait=False).wait_healthy(5 * SLOWER)  # its first election may take two slowed timeouts
-            rows.put_h2load(10, 20, 200)(member, 1)  # what is done once is done
-            control(member, "-i", "on")
-            rows.ROWS[row][2](member, scale)
-            control(member, "-i", "off")
-            control(member, "-d")
-            time.sleep(1)
-        dumps = [path.read_text() for path in Path(folder).glob("out.*")]
-        return max(int(total) for dump in dumps for total in re.findall(r"^(?:totals|summary): (\d+)", dump, re.M))
+@contextmanager
+def under_callgrind(testbed: Testbed, build: Build, size: int) -> Iterator[list[Member]]:
+    """Run a cluster under callgrind, with slow clocks, and yield its members with the leader first."""
+    library = subprocess.check_output(["faketime", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
+    with (
+        mock.patch.dict(os.environ, QUORATE_ETCD=str(build.etcd), QUORATE_PATH=""),
+        testbed.cluster("quorate", size, ELECTION_FLAG) as members,  # with slow clocks, forming it would take minutes
+    ):
+        for member in reversed(members):
+            member.stop()
+            member.env |= {"LD_PRELOAD": library, "FAKETIME": f"+0 x{1 / SLOWDOWN}", "PYTHONHASHSEED": "0"}
+            member.launcher = ["valgrind", "--tool=callgrind", "--instr-atstart=no"]
+            member.launcher += [f"--callgrind-out-file={member.owned}/counts", str(build.etcd.with_name("python"))]
+            if build.audit:
+                member.env["ETCD_AUDIT_LOG"] = f"{member.owned}/audit.log"
+        yield start_all(members)
 
 
-def main() -> None:
-    """Print a line for each row: millions of instructions, and how many times those of the first build."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("builds", nargs="+", metavar="ETCD", help="path of a build's etcd command")
-    parser.add_argument("--rows", default=",".join(name for name in rows.ROWS if name not in ("restart", "memory")))
-    parser.add_argument("--scale", type=float, default=0.05, help="fraction of the benchmark's requests to send")
-    parser.add_argument("--audit", action="store_true", help="count each build a second time, with an audit log")
-    options = parser.parse_args()
-    rows.fill = fill_uncounted
-    for row in options.rows.split(","):
-        audits = (False, True) if options.audit else (False,)
-        counts = [count(etcd, row, options.scale, audit) for etcd in options.builds for audit in audits]
-        print(f"{row:14}", *(f"{each / 1e6:9.1f} M {each / counts[0]:.3f}" for each in counts), flush=True)
+def control(members: Sequence[Member], option: str) -> None:
+    command = ["callgrind_control", option, *(str(pid_of(member)) for member in members)]
+    subprocess.run(command, check=True, capture_output=True)
+
+
+def take_count(member: Member) -> int:
+    """Return the instructions in a member's dump, and delete the dump."""
+
+    def total() -> re.Match[str] | None:
+        dumps = "".join(path.read_text() for path in Path(member.owned).glob("counts.*"))
+        return re.search(r"^totals: ([1-9]\d*)\n", dumps, re.MULTILINE)
+
+    found = until(total, 60, f"callgrind counted no instructions of member {member.name}")
+    for path in Path(member.owned).glob("counts.*"):
+        path.unlink()
+    return int(found[1])
+
+
+def wait_for_commit() -> None:
+    time.sleep(IDLE_WINDOW_S * SLOWDOWN)
+
+
+def count(
+    testbed: Testbed, build: Build, size: int, loads: list[rows.Load], args: argparse.Namespace
+) -> Iterator[list[float]]:
+    """Yield each load's instructions per operation, by round."""
+    with under_callgrind(testbed, build, size) as members, testbed.generator(PODS) as generator:
+        changes = members[0].metric("etcd_server_leader_changes_seen_total")
+        generator.run("create", members[0].endpoint, rows.CREATE_IN_FLIGHT, PODS)
+        wait_for_commit()
+        control(members, "--instr=on")
+        for load in loads:
+            counts = []
+            for _ in range(args.rounds):
+                operations = max(1, round(load.count * args.scale))
+                generator.prepare(load.workload, load.via(members).endpoint, load.in_flight, operations)
+                if load.workload == "compact":  # its preparation writes the history
+                    wait_for_commit()
+                control(members, "--zero")
+                operations = generator.send("start")["operations"]
+                wait_for_commit()
+                control(members, "--dump")
+                counts.append(sum(map(take_count, members)) / operations)
+            if members[0].metric("etcd_server_leader_changes_seen_total") != changes:
+                raise BenchmarkError(f"the leader changed during {load.name}; repeat the row on a quiet machine")
+            yield counts
+
+
+def report(name: str, old: list[float], new: list[float]) -> bool:
+    """Print a row, and return whether the new build is within the limit."""
+    ratio = min(new) / min(old)  # background work and small batches only add instructions
+    cells = "".join(f"{min(counts):,.0f} (+{max(counts) / min(counts) - 1:.1%})".rjust(24) for counts in (old, new))
+    print(f"{name:21}{cells}{ratio:8.3f}{'' if ratio <= LIMIT else '  above the limit'}", flush=True)
+    return ratio <= LIMIT
+
+
+def compare(old: Build, new: Build, args: argparse.Namespace) -> bool:
+    """Measure the selected rows, and return whether all are within the limit."""
+    if missing := [tool for tool in ("valgrind", "callgrind_control", "faketime") if not shutil.which(tool)]:
+        raise BenchmarkError(f"cannot find {', '.join(missing)}; on Debian, install valgrind and faketime")
+    pythons = [describe_python([str(build.etcd)]) for build in (old, new)]
+    if pythons[0] != pythons[1]:
+        raise BenchmarkError(f"the builds need the same interpreter, but have {pythons[0]} and {pythons[1]}")
+    print(f"Instructions per operation, on {pythons[0]}.\n{'':21}{'old':>24}{'new':>24}{'ratio':>8}", flush=True)
+    failed = []
+    with workspace() as folder:
+        testbed = Testbed(folder, (1024, 4096), 256)
+        for size, group in ((3, rows.THREE_MEMBERS), (1, rows.ONE_MEMBER)):
+            if loads := [load for load in group if load.name in args.rows and isinstance(load, rows.Load)]:
+                before = list(count(testbed, old, size, loads, args))
+                after = count(testbed, new, size, loads, args)
+                failed += [
+                    load.name for load, *both in zip(loads, before, after, strict=True) if not report(load.name, *both)
+                ]
+    if failed:
+        print(f"over {LIMIT - 1:.0%} more instructions: {' '.join(failed)}", file=sys.stderr)
+    return not failed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("old", metavar="OLD", help="the etcd command of the first build")
+    add("more", nargs="*", metavar="NEW ROW", help="that of the second build, and rows or parts of their names")
+    add("--rounds", type=positive, default=3, metavar="N", help="rounds of each row (default: 3)")
+    add("--scale", type=factor, default=0.1, help="multiplies the number of operations (default: 0.1)")
+    add("--audit", action="store_true", help="compare OLD with itself with an audit log; takes no NEW")
+    args = parser.parse_intermixed_args()
+    if not args.audit and not args.more:
+        parser.error("name a second build, or use --audit")
+    old = Build(Path(args.old).absolute())
+    new = Build(old.etcd, audit=True) if args.audit else Build(Path(args.more.pop(0)).absolute())
+    for build in (old, new):
+        if not (build.etcd.is_file() and build.etcd.with_name("python").exists()):
+            parser.error(f"{build.etcd} is not the etcd command of a virtual environment")
+    try:
+        args.rows = rows.select(args.more)
+    except ValueError as error:
+        parser.error(str(error))
+    if not any(isinstance(load, rows.Load) and load.name in args.rows for load in rows.THREE_MEMBERS + rows.ONE_MEMBER):
+        parser.error("select at least one throughput row; `python -m bench.kubernetes --help` lists them")
+    return exit_status(lambda: compare(old, new, args), BenchmarkError)
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

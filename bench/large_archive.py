@@ -34,9 +34,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pyrage
+import uvloop
 
-from bench.__main__ import PUT, generate
-from bench.backup import ENVIRONMENT, PATIENCE_S, QUORATE, show
+from bench.backup import ENVIRONMENT, PATIENCE_S, QUORATE, put_all, show
 from bench.memory_s3 import MemoryS3
 from quorate.base.snapshot_file import import_zstd
 from quorate.client import BlockingClient
@@ -101,8 +101,7 @@ class Builder:
         self._client.compact(revision, physical=True)
         self._client.defragment()
         self._client.snapshot(path)
-        request = pb.PutRequest(key=KEY, value=VALUE).SerializeToString()
-        generate(self._member, PUT, 1, min(count, 200), count, lambda *_: request)
+        uvloop.run(put_all(self._member, [pb.PutRequest(key=KEY, value=VALUE)] * count, count))
         self.revision += count
         assert self._client.status().header.revision == self.revision
         return revision, path.read_bytes()

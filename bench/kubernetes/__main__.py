@@ -60,6 +60,12 @@ def positive(text: str) -> int:
     return int(text)
 
 
+def factor(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise ValueError(text)
+    return float(text)
+
+
 def size_range(text: str) -> tuple[int, int]:
     low, _, high = text.partition("-")
     if positive(low) > positive(high or low):
@@ -85,7 +91,7 @@ def parse_arguments() -> argparse.Namespace:
     add("rows", nargs="*", metavar="ROW", help="a row, a part of its name (follower, update/64), or `main` for all "
         "rows except start and growth (default: all rows)")  # fmt: skip
     add("--rounds", type=positive, default=3, metavar="N", help="rounds of each row (default: 3)")
-    add("--scale", type=float, default=1.0, help="multiplies the number of operations, and the revisions of `start`")
+    add("--scale", type=factor, default=1.0, help="multiplies the number of operations, and the revisions of `start`")
     add("--keys", type=positive, metavar="N", help="keys (default: 20,000 for three members, 100,000 for one)")
     add("--value-size", type=size_range, default="1024-4096", metavar="MIN[-MAX]", help="of a pod (default: 1024-4096)")
     add("--put-size", type=positive, default=256, metavar="BYTES", help="of a small value (default: 256)")
@@ -99,8 +105,6 @@ def parse_arguments() -> argparse.Namespace:
         args.rows = rows.select(args.rows)
     except ValueError as error:
         parser.error(str(error))
-    if not 0 < args.scale < math.inf:
-        parser.error("--scale must be a positive number")
     if args.keys and args.keys < rows.CREATE_IN_FLIGHT:
         parser.error(f"--keys must be at least {rows.CREATE_IN_FLIGHT}, because concurrent updates use different keys")
     if args.json and (args.json.is_dir() or not os.access(args.json.parent, os.W_OK)):

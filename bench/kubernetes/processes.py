@@ -178,15 +178,19 @@ class Testbed:
         cluster = TlsCluster([kind] * size, self.authority, self.pair, self.pair, [*FLAGS, *timing, *flags])
         with contextlib.closing(cluster):
             for member in cluster.members:
-                self.launch(member if self.default_etcd and kind == "upstream" else tuned(member))
-            for member in cluster.members:
-                member.wait_healthy(START_TIMEOUT_S)
-            until(lambda: any(map(is_leader, cluster.members)), why="the cluster has no leader")
-            yield sorted(cluster.members, key=is_leader, reverse=True)
+                if kind == "quorate" or not self.default_etcd:
+                    tuned(member)
+            yield start_all(cluster.members)
 
-    def launch(self, member: Member) -> None:
-        """Start a member's process, and do not wait for it."""
+
+def start_all(members: Sequence[Member]) -> list[Member]:
+    """Start the members, and return them with the leader first."""
+    for member in members:
         member.start(wait=False)
+    for member in members:
+        member.wait_healthy(START_TIMEOUT_S)
+    until(lambda: any(map(is_leader, members)), why="the cluster has no leader")
+    return sorted(members, key=is_leader, reverse=True)
 
 
 def is_leader(member: Member) -> bool:

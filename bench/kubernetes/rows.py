@@ -63,10 +63,13 @@ class Load:
         in_flight = "" if self.workload in ("list", "compact") else f", {self.in_flight:,} in flight"
         return Row(self.name, "load", f"{where}, {what.get(self.workload, self.workload)}{in_flight}")
 
+    def via(self, members: list[Member]) -> Member:
+        """Return the member that the client connects to. The first member is the leader."""
+        return members[-1] if self.group == "follower" else members[0]
+
     def sample(self, generator: Generator, members: list[Member], count: int) -> Sample:
-        """Measure one round. The first member is the leader."""
-        via = members[-1] if self.group == "follower" else members[0]
-        return measure(generator, members, via, self.workload, self.in_flight, count)
+        """Measure one round."""
+        return measure(generator, members, self.via(members), self.workload, self.in_flight, count)
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,42 @@
+"""The verdict and the arguments of `python -m bench.instructions`."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench import instructions
+
+
+@pytest.mark.parametrize(
+    ("new", "passes"), [([50, 50, 50], True), ([104, 300, 300], True), ([106, 106, 106], False)], ids=str
+)
+def test_row_fails_if_its_lowest_round_grows_by_over_5_percent(
+    new: list[float], passes: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert instructions.report("put", [100, 110, 120], new) == passes
+    assert ("above the limit" in capsys.readouterr().out) != passes
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("etcd", "name a second build"),
+        ("etcd v9", "v9 is not the etcd command"),
+        ("etcd etcd upd", "no row matches 'upd'"),
+        ("etcd etcd delay", "at least one throughput row"),
+        ("etcd etcd --scale=0", "invalid"),
+    ],
+)
+def test_arguments_that_would_compare_nothing_are_refused(
+    words: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in ("etcd", "python"):
+        (tmp_path / name).touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "argv", ["instructions", *words.split()])
+    with pytest.raises(SystemExit, match="2"):
+        instructions.main()
+    assert error in capsys.readouterr().err
