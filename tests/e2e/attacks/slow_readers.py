@@ -24,13 +24,14 @@ from multiprocessing.connection import Connection as Pipe
 
 import grpc
 
+from bench.settings import tuned
 from quorate.proto import rpc_pb2 as pb
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from tests.compat.differential.watch_clients import Connection, prefix_end, put
 from tests.e2e.attacks.rig import LIMIT_S, MB, RawConnection, data, rpc_fields
 from tests.support import rpc
-from tests.support.oracle import KIND_NAMES, Member, running
+from tests.support.oracle import KIND_NAMES, Member
 
 PREFIX = b"job/"
 VALUES, VALUE_BYTES = 150, 1_000_000
@@ -263,6 +264,6 @@ def print_table(rows: list[str], kinds: list[str], seconds: float) -> None:
         count, bytes_per_s = ROWS[row]
         label = f"{count} at {bytes_per_s / 1e6} MB/s" if bytes_per_s else f"{count} stalled" if count else "none"
         for kind in kinds:
-            with running(kind) as member:
-                cells = [label, KIND_NAMES[kind], *measure(member, count, bytes_per_s, seconds)]
+            with closing(tuned(Member(kind))) as member:
+                cells = [label, KIND_NAMES[kind], *measure(member.start(), count, bytes_per_s, seconds)]
                 print("|", " | ".join(cells), "|", flush=True)

@@ -21,10 +21,12 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 import grpc
 import psutil
 
+from bench.settings import tuned
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import LeaderRequest
 from quorate.wire import frames
@@ -75,42 +77,49 @@ def concurrently(count: int, act: Callable[[], object]) -> None:
 EVERYTHING = {"key": b64(ALL.key), "range_end": b64(ALL.range_end)}
 
 
-def nothing(port: int) -> None:
+class Ports(NamedTuple):
+    """A member's client ports. They differ only for etcd."""
+
+    grpc: int
+    http: int
+
+
+def nothing(ports: Ports) -> None:
     time.sleep(1)
 
 
-def lists_in_a_transaction(port: int) -> None:
+def lists_in_a_transaction(ports: Ports) -> None:
     keys_only = {"request_range": {**EVERYTHING, "keys_only": True}}
-    post(port, "/v3/kv/txn", {"success": [keys_only] * 8})
+    post(ports.http, "/v3/kv/txn", {"success": [keys_only] * 8})
 
 
-def lists_as_json(port: int) -> None:
-    concurrently(2, lambda: post(port, "/v3/kv/range", EVERYTHING))
+def lists_as_json(ports: Ports) -> None:
+    concurrently(2, lambda: post(ports.http, "/v3/kv/range", EVERYTHING))
 
 
-def lists(port: int) -> None:
-    concurrently(2, lambda: unary(port, "KV/Range", ALL))
+def lists(ports: Ports) -> None:
+    concurrently(2, lambda: unary(ports.grpc, "KV/Range", ALL))
 
 
-def sorted_range(port: int) -> None:
-    unary(port, "KV/Range", pb.RangeRequest(key=ALL.key, range_end=ALL.range_end, sort_target=4, limit=10))
+def sorted_range(ports: Ports) -> None:
+    unary(ports.grpc, "KV/Range", pb.RangeRequest(key=ALL.key, range_end=ALL.range_end, sort_target=4, limit=10))
 
 
-def numbers(port: int) -> None:
-    post(port, "/v3/kv/put", b'{"key":[' + b"1," * 700_000 + b"1]}")
+def numbers(ports: Ports) -> None:
+    post(ports.http, "/v3/kv/put", b'{"key":[' + b"1," * 700_000 + b"1]}")
 
 
-def dribbled_put(port: int) -> None:
+def dribbled_put(ports: Ports) -> None:
     body = json.dumps({"key": b64(b"dribble"), "value": b64(b"v" * 1_000_000)}).encode()
-    client = RawConnection(port, b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body))
+    client = RawConnection(ports.http, b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body))
     for at in range(0, len(body), 1000):
         client.send(body[at : at + 1000])
     client.read()
     client.close()
 
 
-def unread_ranges(port: int) -> None:
-    clients = [RawConnection(port, receive_buffer=4096) for _ in range(12)]
+def unread_ranges(ports: Ports) -> None:
+    clients = [RawConnection(ports.grpc, receive_buffer=4096) for _ in range(12)]
     for client in clients:
         client.send(frames.window_update(0, 1 << 30) + call(1, KV + b"Range", ALL.SerializeToString()))
     time.sleep(3)
@@ -118,56 +127,56 @@ def unread_ranges(port: int) -> None:
         client.close()
 
 
-def wrong_logins(port: int) -> None:
+def wrong_logins(ports: Ports) -> None:
     request = pb.AuthenticateRequest(name="nobody", password="wrong").SerializeToString()
-    client = RawConnection(port)
+    client = RawConnection(ports.grpc)
     for number in range(1000):
         client.send(call(2 * number + 1, b"/etcdserverpb.Auth/Authenticate", request))
     time.sleep(1)
     client.close()
 
 
-def deletion(port: int) -> None:
-    with grpc.insecure_channel(f"127.0.0.1:{port}", options=OPTIONS) as channel:
+def deletion(ports: Ports) -> None:
+    with grpc.insecure_channel(f"127.0.0.1:{ports.grpc}", options=OPTIONS) as channel:
         txn = rpc.unary(channel, "KV/Txn")
         for number in range(0, 50_000, 100):
             puts = [pb.PutRequest(key=b"/gone/%06d" % key, value=b"v") for key in range(number, number + 100)]
             txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]), timeout=60)
-    unary(port, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"/gone/", range_end=b"/gone0"))
+    unary(ports.grpc, "KV/DeleteRange", pb.DeleteRangeRequest(key=b"/gone/", range_end=b"/gone0"))
 
 
-def hashes(port: int) -> None:
-    concurrently(3, lambda: unary(port, "Maintenance/HashKV", pb.HashKVRequest()))
+def hashes(ports: Ports) -> None:
+    concurrently(3, lambda: unary(ports.grpc, "Maintenance/HashKV", pb.HashKVRequest()))
 
 
-def unread_streams(port: int, path: bytes, request: bytes) -> None:
-    client = RawConnection(port)
+def unread_streams(ports: Ports, path: bytes, request: bytes) -> None:
+    client = RawConnection(ports.grpc)
     for number in range(1000):
         client.send(call(2 * number + 1, path, request))
-    unary(port, "KV/Put", LARGE_PUT)
+    unary(ports.grpc, "KV/Put", LARGE_PUT)
     client.close()
 
 
-def observers(port: int) -> None:
-    unread_streams(port, b"/v3electionpb.Election/Observe", LeaderRequest(name=b"lead").SerializeToString())
+def observers(ports: Ports) -> None:
+    unread_streams(ports, b"/v3electionpb.Election/Observe", LeaderRequest(name=b"lead").SerializeToString())
 
 
-def snapshots(port: int) -> None:
-    unread_streams(port, b"/etcdserverpb.Maintenance/Snapshot", b"")
+def snapshots(ports: Ports) -> None:
+    unread_streams(ports, b"/etcdserverpb.Maintenance/Snapshot", b"")
 
 
-def json_watchers(port: int) -> None:
+def json_watchers(ports: Ports) -> None:
     body = json.dumps({"create_request": {"key": b64(LARGE_PUT.key)}}).encode()
     head = b"POST /v3/watch HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % len(body)
-    clients = [RawConnection(port, head + body) for _ in range(100)]
+    clients = [RawConnection(ports.http, head + body) for _ in range(100)]
     for client in clients:
         client.socket.recv(1)
-    unary(port, "KV/Put", LARGE_PUT)
+    unary(ports.grpc, "KV/Put", LARGE_PUT)
     for client in clients:
         client.close()
 
 
-ROWS: dict[str, tuple[str, Callable[[int], None]]] = {
+ROWS: dict[str, tuple[str, Callable[[Ports], None]]] = {
     "nothing": ("no other load", nothing),
     "txn": ("1 transaction with 8 keys-only ranges over all keys (JSON)", lists_in_a_transaction),
     "json": ("2 concurrent ranges over all keys (JSON)", lists_as_json),
@@ -231,13 +240,13 @@ def fill(member: Member, keys: int, value_bytes: int = VALUE_BYTES) -> None:
             txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]), timeout=60)
 
 
-def repeat(row: str, port: int, seconds: float) -> None:
+def repeat(row: str, ports: Ports, seconds: float) -> None:
     """Send the requests of one benchmark scenario repeatedly for `seconds`."""
     act = ROWS[row][1]
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         with suppress(grpc.RpcError, OSError, http.client.HTTPException):
-            act(port)
+            act(ports)
 
 
 def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, bool]:
@@ -245,8 +254,9 @@ def measure(member: Member, row: str, seconds: float) -> tuple[Probe, float, boo
     assert member.process is not None
     process = psutil.Process(member.process.pid)
     base, peak, before = process.memory_info().rss, 0, member.metric(LEADERS)
-    attacker = multiprocessing.get_context("spawn").Process(target=repeat, args=(row, member.client_port, seconds))
-    with Probe(member.client_port) as probe:
+    ports = Ports(member.client_port, member.http_port)
+    attacker = multiprocessing.get_context("spawn").Process(target=repeat, args=(row, ports, seconds))
+    with Probe(member.http_port) as probe:
         time.sleep(0.2)
         attacker.start()
         while attacker.is_alive():
@@ -260,7 +270,7 @@ def print_table(rows: list[str], kinds: list[str], keys: int, seconds: float) ->
     print("| concurrent load | server | put p50 ms | put p99 ms | put worst ms | memory growth MB | leader |")
     print("|---|---|---|---|---|---|---|")
     for kind in kinds:
-        member = Member(kind)
+        member = tuned(Member(kind))
         try:
             member.start()
             fill(member, keys)
