@@ -7,7 +7,7 @@ import pytest
 from tests.support.oracle import ROOT
 from tools.build_site import navigation
 
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md"), ROOT / "bench/README.md"])
 SECTIONS = navigation((ROOT / "docs/README.md").read_text())
 
 
