@@ -36,12 +36,21 @@ run: .venv/.base ## Start a member on 127.0.0.1:2379; it serves while the packag
 	@if test -n "$$QUORATE_PURE"; then $(MAKE) build; fi
 	@if $(MAKE) -q .venv/.built; then exec $(BIN)/etcd; else exec $(BIN)/python tools/run.py; fi
 
-dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/
+dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/; on Linux with profile-guided optimization
 	rm -rf dist
 	$(BIN)/python -c "from setuptools import build_meta; build_meta.build_sdist('dist')"
-	QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist/plain dist/*.tar.gz
-	if test "$$(uname)" = Linux; then PATH="$(CURDIR)/$(BIN):$$PATH" auditwheel repair -w dist dist/plain/*.whl; else mv dist/plain/*.whl dist; fi
-	rm -rf dist/plain
+	mkdir -p dist/work/source
+	tar -xzf dist/*.tar.gz -C dist/work/source --strip-components=1
+ifeq ($(shell uname),Linux)
+	$(BIN)/python -m venv dist/work/venv
+	QUORATE_PROFILE=generate dist/work/venv/bin/pip install -q --disable-pip-version-check ./dist/work/source
+	dist/work/venv/bin/python tools/train.py
+	QUORATE_PROFILE=use QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist/work ./dist/work/source
+	PATH="$(CURDIR)/$(BIN):$$PATH" auditwheel repair -w dist dist/work/*.whl
+else
+	QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist ./dist/work/source
+endif
+	rm -rf dist/work
 
 client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
 	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client

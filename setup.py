@@ -3,6 +3,9 @@
 With QUORATE_PURE=1 nothing is compiled and the package runs interpreted. QUORATE_OPT sets the C optimization level for
 all modules. By default only the hot modules are fully optimized, which halves the build time.
 
+QUORATE_PROFILE=generate instruments the hot modules, and QUORATE_PROFILE=use optimizes them with the profile that they
+have since written to build/. That needs GCC, and both builds must run in one source directory: see `make dist`.
+
 A build reuses the object files in build/: a C file is compiled again only if its text, headers or flags differ. mypyc
 always runs, because compiled modules also embed the constants that they import from interpreted ones.
 """
@@ -35,6 +38,13 @@ C_FLAGS = [
     "-Wno-all",
     "--param=ggc-min-heapsize=500000",  # in kB; GCC collects garbage less often, and Clang ignores it
 ]
+PROFILE = os.environ.get("QUORATE_PROFILE", "")
+PROFILE_FLAGS = {
+    "": [],
+    "generate": ["-fprofile-generate"],
+    # Threads make the counts inexact. Code that the training did not reach must not be optimized for size.
+    "use": ["-fprofile-use", "-fprofile-correction", "-fprofile-partial-training", f"-flto={CORES}"],
+}
 TOP_LEVEL = re.compile(r"^char CPyDef_\w+___top_level__\(void\)", re.MULTILINE)
 
 # The parts of Python.h that a shim needs. Parsing the full header would take longer than compiling all shims.
@@ -59,6 +69,10 @@ def extensions() -> list[Extension]:
     """
     from mypyc.build import include_dir, mypycify
 
+    if PROFILE not in PROFILE_FLAGS:
+        raise SystemExit(f"quorate: QUORATE_PROFILE must be generate or use, not {PROFILE!r}")
+    if PROFILE == "use" and not any(Path("build").rglob("hot_native_*.gcda")):
+        raise SystemExit("quorate: build/ has no profile; build with QUORATE_PROFILE=generate, and run tools/train.py")
     print("quorate: checking types and writing C code", flush=True)
     os.environ["MYPYPATH"] = str(ROOT / "src")
     client = client_modules(ROOT)
@@ -85,6 +99,7 @@ def extensions() -> list[Extension]:
             extension.include_dirs = [str(TARGET / name) for name in ("runtime", "runtime/strings", ".", "quorate")]
             extension.sources = joined(extension)
             extension.extra_compile_args = [*extension.extra_compile_args, *C_FLAGS]
+            extension.extra_link_args = [*PROFILE_FLAGS[PROFILE], "-O2", "-w"] if PROFILE else []
         else:
             path = Path(extension.sources[0])
             path.write_text(path.read_text().replace("#include <Python.h>", SHIM_HEADER))
@@ -136,7 +151,8 @@ class ParallelBuild(build_ext):
         def compile_one(source: str, options: dict[str, Any]) -> list[str]:
             kind = Path(source).name.partition("_")[0]
             level = f"-O{os.environ['QUORATE_OPT']}" if "QUORATE_OPT" in os.environ else LEVELS.get(kind, "-O1")
-            options["extra_postargs"] = [*options["extra_postargs"], level]
+            profiled = PROFILE_FLAGS[PROFILE] if kind in ("hot", "runtime") else []
+            options["extra_postargs"] = [*options["extra_postargs"], level, *profiled]
             objects: list[str] = self.compiler.object_filenames([source], output_dir=options["output_dir"])
             stamp = Path(objects[0]).with_suffix(".sha256")
             generated_headers = [path for path in options["depends"] if "__native" in path]

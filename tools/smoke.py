@@ -34,9 +34,10 @@ def free_endpoints(count: int) -> list[str]:
         return [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
 
 
-def member_command(client: str, peer: str) -> list[str]:
+def member_command(name: str, client: str, peers: dict[str, str]) -> list[str]:
+    cluster, peer = ",".join(f"{each}=https://{url}" for each, url in peers.items()), peers[name]
     return [
-        str(BIN / "etcd"), "--name=m1", "--data-dir=data", f"--initial-cluster=m1=https://{peer}",
+        str(BIN / "etcd"), f"--name={name}", "--data-dir=data", f"--initial-cluster={cluster}",
         f"--listen-client-urls=https://{client}", f"--advertise-client-urls=https://{client}",
         f"--listen-peer-urls=https://{peer}", f"--initial-advertise-peer-urls=https://{peer}",
         "--cert-file=server.pem", "--key-file=server-key.pem", "--trusted-ca-file=ca.pem", "--client-cert-auth",
@@ -48,7 +49,7 @@ def wait_until_ready(member: subprocess.Popen[bytes], log: Path) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     while b"ready to serve client requests" not in log.read_bytes():
         if member.poll() is not None or time.monotonic() > deadline:
-            raise SystemExit("smoke test failed: the member did not start")
+            raise SystemExit("the member did not start")
         time.sleep(0.1)
 
 
@@ -82,7 +83,8 @@ def main() -> int:
         log = folder / "log"
         client, peer = free_endpoints(2)
         with log.open("wb") as output:
-            member = subprocess.Popen(member_command(client, peer), cwd=folder, stdout=output, stderr=output)
+            command = member_command("m1", client, {"m1": peer})
+            member = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
         try:
             wait_until_ready(member, log)
             put_and_watch(client, folder)
