@@ -276,7 +276,7 @@ def test_console_fails_over_from_a_partitioned_member() -> None:
 
 
 def test_slow_connect_does_not_count_toward_the_response_timeout(etcd: EmbeddedMember) -> None:
-    connect = Channel._connect
+    connect = Channel.connect
 
     async def connect_late(channel: Channel, target: Target) -> Link:
         await asyncio.sleep(1.5 * browse.RESPONSE_TIMEOUT_S)
@@ -286,7 +286,7 @@ def test_slow_connect_does_not_count_toward_the_response_timeout(etcd: EmbeddedM
         async with Client(etcd.endpoint) as client:
             return await browse.from_quorum(client, AsyncMock(return_value=b"value"))
 
-    with patch.object(Channel, "_connect", autospec=True, side_effect=connect_late) as connecting:
+    with patch.object(Channel, "connect", autospec=True, side_effect=connect_late) as connecting:
         assert asyncio.run(work()) == (b"value", True)
     assert connecting.call_count == 1
 
