@@ -57,7 +57,8 @@ def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]
                 continue
             assert client.range("moment/", prefix=True).count == 0
             assert status in ((0,) if is_shown else (0, 1) if is_queued else (1,))
-            assert status == 0 or "context canceled" in capsys.readouterr().err
+            output = capsys.readouterr()  # a key that was printed after the interrupt must not count for the next run
+            assert status == 0 or "context canceled" in output.err
             statuses.append(status)
             if statuses.count(0) == 10:
                 break

@@ -38,7 +38,8 @@ def test_command_inherits_what_etcdctl_was_given(member: Member, words: list[str
     env = {"PATH": os.environ["PATH"], "PYTHONPATH": SOURCE, **locale}
 
     def report(*etcdctl: str) -> str:
-        command = ["sh", "-c", 'exec "$@" 3>&1 >/dev/null', "sh", *etcdctl, f"--endpoints={member.endpoint}"]
+        script = 'trap "" HUP QUIT; exec "$@" 3>&1 >/dev/null'  # as under nohup in a background job
+        command = ["sh", "-c", script, "sh", *etcdctl, f"--endpoints={member.endpoint}"]
         command += [*words, "--", "sh", "-c", REPORT]
         return subprocess.run(command, env=env, capture_output=True, text=True, timeout=LIMIT_S, check=False).stdout
 

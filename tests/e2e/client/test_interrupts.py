@@ -199,7 +199,7 @@ def test_cancelled_connect_aborts_connections_it_opened(late: bool, monkeypatch:
         return made[-1]
 
     async def work() -> None:
-        winner, _ = await link.race([partial(connect, LIMIT_S), partial(connect, 0.001)])
+        winner, _ = await link.race([partial(connect, LIMIT_S), partial(connect, 0.001)], lambda each: each.abort())
         assert winner is not None
         winner.abort()
 

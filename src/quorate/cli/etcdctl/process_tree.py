@@ -33,6 +33,9 @@ def start_command(
         env.pop(b"LC_CTYPE", None)
         if b"LC_CTYPE" in given:
             env[b"LC_CTYPE"] = given[b"LC_CTYPE"]
+    # A shell ignores SIGQUIT in a background job. Upstream's command does not inherit that.
+    if signal.getsignal(signal.SIGQUIT) == signal.SIG_IGN:
+        signal.signal(signal.SIGQUIT, lambda *_: None)
     return subprocess.Popen(command, env=env | variables, stdin=stdin, close_fds=False)
 
 
