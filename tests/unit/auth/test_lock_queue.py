@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate import errors
+from quorate.api.lock_queue import LockQueue
 from quorate.auth.jwt import JwtTokens
 from quorate.base.units import SECOND
 from quorate.proto import rpc_pb2 as pb
@@ -69,14 +70,15 @@ def test_call_with_an_invalid_token_leaves_the_queue(path: str, jwt: bool, cance
 def test_deletion_is_retried_if_an_auth_change_is_applied_just_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
     queue = Queue("/v3lockpb.Lock/Lock", False)
     member, outcomes = queue.member, []
-    root, propose = member.log_in("root"), member.server.proposer.propose
+    root, delete, deleted = member.log_in("root"), LockQueue._delete, LockQueue._deleted
 
-    def propose_after_change(kind, request, then):
+    def delete_after_change(*args):
         if not outcomes:
             member.begin(AUTH + "RoleAdd", pb.AuthRoleAddRequest(name="new"), root)
-        propose(kind, request, lambda error: (outcomes.append(error), then(error)))
+        delete(*args)
 
-    monkeypatch.setattr(member.server.proposer, "propose", propose_after_change)
+    monkeypatch.setattr(LockQueue, "_delete", delete_after_change)
+    monkeypatch.setattr(LockQueue, "_deleted", lambda *args: (outcomes.append(args[-1]), deleted(*args)))
     queue.waiting.reset()
     queue.wait_until_left()
     assert outcomes == [errors.AUTH_OLD_REVISION, None]
