@@ -71,8 +71,9 @@ def test_the_garbage_collector_visits_few_of_the_sorted_keys() -> None:
         index.put(key, number + 10_002, 0)
     index.tombstones(sorted(keys[::2]), 30_000, 0)
     ids = set(map(id, keys))
-    lists = [each for each in gc.get_objects() if type(each) is list and each and each is not keys]
-    assert sum(len(each) for each in lists if id(each[-1]) in ids) < 2_000
+    lists = [each for each in gc.get_objects() if type(each) is list and each is not keys]
+    # A slice, because another thread may empty one of its lists at any time.
+    assert sum(len(each) for each in lists for last in each[-1:] if id(last) in ids) < 2_000
 
 
 def test_loading_a_large_index_separates_live_and_deleted_keys() -> None:
