@@ -23,7 +23,7 @@ from quorate.proxy.upstream import ENDPOINT_S, Upstream
 CHECK_S: Final = 1.0
 
 _EMPTY_WATCH: Final = WatchRequest(create_request=WatchCreateRequest(key=b"b", range_end=b"a")).SerializeToString()
-"""A member refuses this watch, whoever asks. Its response shows that it has accepted the stream."""
+"""A member refuses this watch for every user. Its response shows that it has accepted the stream."""
 
 
 class Watch(Protocol):

@@ -27,8 +27,8 @@ _RUN = Command(
         _YES_FLAG,
     ],
     long="Upload a full snapshot, and then the cluster's changes every second, until interrupted. This works with any "
-    "etcd from 3.4 on. If authentication is enabled, the user needs the root role. A Quorate member runs this by "
-    f"itself if it has --backup-url.\n\n{URL_HELP}",
+    "etcd from 3.4 on. If authentication is enabled, the user needs the root role. A Quorate member runs this "
+    f"automatically if it has --backup-url.\n\n{URL_HELP}",
     example="""\
 # Back up to a directory
 quorate backup run /var/backups/etcd
