@@ -85,6 +85,13 @@ def test_versions_are_those_of_the_package():
     assert (chart["version"], chart["appVersion"]) == (VERSION, ETCD_VERSION)
 
 
+def test_messages_name_sections_that_exist():
+    templates = "".join(path.read_text() for path in CHART.glob("templates/*"))
+    cited = re.findall(r'\\"([^"]+)\\" in (docs/\S+\.md)', templates)
+    assert cited
+    assert [(heading, page) for heading, page in cited if f"# {heading}\n" not in (ROOT / page).read_text()] == []
+
+
 @pytest.mark.parametrize("name", ["everything", "automatic TLS", "milvus"])
 def test_every_variable_is_a_documented_setting(name):
     page = (ROOT / "docs/reference/configuration.md").read_text()

@@ -1,6 +1,9 @@
 """The chart obeys, refuses or names each of Bitnami's values. Tests share a rendering, because each takes a process."""
 
+import json
 import shutil
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 import yaml
@@ -201,6 +204,52 @@ def test_values_that_cannot_be_obeyed_are_refused(value, message):
     assert message in helm("template", CHART, f"--set=image.repository=quorate,{value}", status=1)
 
 
+@pytest.fixture
+def cluster(tmp_path):
+    """Yield the objects of a mock API server by path, and the flags that make Helm's lookups use it."""
+
+    def resources(version, *kinds):
+        listed = [{"name": f"{kind.lower()}s", "kind": kind, "namespaced": True} for kind in kinds]
+        return {"groupVersion": version, "resources": listed}
+
+    objects = {
+        "/version": {"major": "1", "minor": "27", "gitVersion": "v1.27.0"},
+        "/api": {"versions": ["v1"]},
+        "/apis": {"groups": [{"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}]}]},
+        "/api/v1": resources("v1", "ConfigMap", "PersistentVolumeClaim", "Pod", "Secret", "Service", "ServiceAccount"),
+        "/apis/apps/v1": resources("apps/v1", "StatefulSet"),
+    }
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            found = objects.get(self.path.partition("?")[0])
+            self.send_response_only(200 if found else 404)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(found or {}).encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        (tmp_path / "config").touch(0o600)
+        address = f"--kube-apiserver=http://127.0.0.1:{server.server_port}"
+        yield objects, ["--dry-run=server", "--disable-openapi-validation", f"--kubeconfig={tmp_path}/config", address]
+        server.shutdown()
+
+
+def test_the_claim_with_old_snapshots_must_be_kept_before_disaster_recovery_is_turned_off(cluster):
+    objects, flags = cluster
+    annotations = {"meta.helm.sh/release-name": "app"}
+    objects["/api/v1/namespaces/ns/persistentvolumeclaims/app-etcd-snapshotter"] = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"annotations": annotations},
+    }
+    refusal = helm("template", "app", CHART, "-n", "ns", "--set=image.repository=quorate", *flags, status=1)
+    assert "kubectl -n ns annotate --overwrite pvc app-etcd-snapshotter helm.sh/resource-policy=keep" in refusal
+    annotations["helm.sh/resource-policy"] = "keep"
+    assert ("StatefulSet", "app-etcd") in render("{networkPolicy: {enabled: false}, pdb: {create: false}}", flags=flags)
+
+
 def test_the_notes_name_exactly_the_values_without_effect(tmp_path):
     # `helm template` does not print the notes, so a copy of the chart puts them into an object.
     chart = shutil.copytree(CHART, tmp_path / "etcd")
@@ -214,13 +263,28 @@ def test_the_notes_name_exactly_the_values_without_effect(tmp_path):
     def turned_on(section):
         return {key: turned_on(value) if isinstance(value, dict) and value else "a" for key, value in section.items()}
 
-    assert "no effect" not in notes(OBEYED)
+    assert "no effect in this chart: auth.token.privateKey.existingSecret." in notes(OBEYED)  # tokens are simple
+    assert "no effect" not in notes("")
     ignored = """
         maxProcs: 2
         metrics: {podMonitor: {enabled: true}, prometheusRule: {enabled: "false", namespace: a}}
         backup: {ulr: a}
         preUpgradeJob: {annotations: {}}"""
     assert "no effect in this chart: backup.ulr, maxProcs, metrics.podMonitor." in notes(ignored)
+
+    inactive = """
+        auth:
+          client: {useAutoTLS: true}
+          peer: {secureTransport: true, useAutoTLS: true, existingSecret: a}
+          rbac: {create: false, rootPassword: a}
+        networkPolicy: {enabled: false, allowExternal: false, ingressNSMatchLabels: {a: b}}
+        persistence: {enabled: false}
+        volumePermissions: {enabled: "false"}
+        extraVolumeClaimTemplates: [{metadata: {name: wal}}]"""
+    assert (
+        "no effect in this chart: auth.client.useAutoTLS, auth.peer.existingSecret, auth.rbac.rootPassword, "
+        "extraVolumeClaimTemplates, networkPolicy.allowExternal, networkPolicy.ingressNSMatchLabels."
+    ) in notes(inactive)
 
     # Every value of values.yaml is known, even if it is not empty.
     (chart / "all.yaml").write_text(yaml.safe_dump(turned_on(yaml.safe_load((CHART / "values.yaml").read_text()))))

@@ -84,6 +84,23 @@ volumePermissions.: enabled resources
 {{- end -}}
 {{- end -}}
 
+{{/* The paths of known values that another value turns off, separated by spaces. */}}
+{{- define "quorate.inactive" -}}
+{{- range list "auth.client" "auth.peer" -}}
+{{- if not (include "quorate.on" (list $ (print . ".secureTransport"))) }} {{ . }}.useAutoTLS {{ . }}.existingSecret {{ . }}.caFilename
+{{- else if include "quorate.on" (list $ (print . ".useAutoTLS")) }} {{ . }}.existingSecret {{ . }}.caFilename
+{{- end -}}
+{{- end -}}
+{{- if not (include "quorate.password" .) }} auth.rbac.rootPassword auth.rbac.existingSecret
+{{- else if .Values.auth.rbac.existingSecret }} auth.rbac.rootPassword
+{{- end -}}
+{{- if not (include "quorate.tokenSecret" .) }} auth.token.privateKey.existingSecret{{ end -}}
+{{- $policy := include "quorate.on" (list . "networkPolicy.enabled") -}}
+{{- if not $policy }} networkPolicy.extraIngress networkPolicy.extraEgress{{ end -}}
+{{- if or (not $policy) (include "quorate.on" (list . "networkPolicy.allowExternal")) }} networkPolicy.ingressNSMatchLabels networkPolicy.ingressNSPodMatchLabels{{ end -}}
+{{- if not (include "quorate.on" (list . "persistence.enabled")) }} extraVolumeClaimTemplates volumePermissions.enabled{{ end -}}
+{{- end -}}
+
 {{/* The paths of the values that are set but have no effect, separated by commas. */}}
 {{- define "quorate.ignored" -}}
 {{- $paths := include "quorate.unknown" (list (include "quorate.known" . | fromYaml) "" .Values) | splitList " " | compact -}}
@@ -92,9 +109,14 @@ volumePermissions.: enabled resources
 {{- if gt (list $global.storageClass .Values.persistence.storageClass | compact | uniq | len) 1 -}}
 {{- $paths = append $paths "global.storageClass" -}}
 {{- end -}}
-{{- if include "quorate.on" (list . "networkPolicy.allowExternal") -}}
-{{- range $key, $labels := pick .Values.networkPolicy "ingressNSMatchLabels" "ingressNSPodMatchLabels" -}}
-{{- if $labels }}{{ $paths = append $paths (print "networkPolicy." $key) }}{{ end -}}
+{{- range include "quorate.inactive" . | splitList " " | compact -}}
+{{- $value := $.Values -}}
+{{- range splitList "." . }}{{ $value = get ($value | default dict) . }}{{ end -}}
+{{- if and $value (ne (toString $value | lower) "false") }}{{ $paths = append $paths . }}{{ end -}}
+{{- end -}}
+{{- if not (include "quorate.on" (list . "networkPolicy.enabled")) -}}
+{{- range list "networkPolicy.allowExternal" "networkPolicy.allowExternalEgress" -}}
+{{- if not (include "quorate.on" (list $ . true)) }}{{ $paths = append $paths . }}{{ end -}}
 {{- end -}}
 {{- end -}}
 {{- sortAlpha $paths | join ", " -}}

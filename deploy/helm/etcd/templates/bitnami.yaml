@@ -7,7 +7,7 @@
 {{- $shortClaim := trunc 63 $claim | trimSuffix "-" }}
 {{- $keep := printf "kubectl -n %s annotate --overwrite pvc %%s helm.sh/resource-policy=keep" $namespace }}
 {{- if or (include "quorate.on" (list . "disasterRecovery.enabled")) (include "quorate.on" (list . "startFromSnapshot.enabled")) }}
-{{- fail (printf "disasterRecovery and startFromSnapshot are not supported. If the release has a claim with snapshots, first keep Helm from deleting it:\n\n  %s\n\nThen turn both values off, and set backup.url. See docs/deploy/helm.md." (printf $keep $shortClaim)) }}
+{{- fail (printf "disasterRecovery and startFromSnapshot are not supported. If the release has a claim with snapshots, first keep Helm from deleting it:\n\n  %s\n\nThen turn both values off, and set backup.url. See \"Backups\" in docs/deploy/helm.md." (printf $keep $shortClaim)) }}
 {{- end }}
 {{- range list $claim $shortClaim | uniq }}
 {{- $annotations := lookup "v1" "PersistentVolumeClaim" $namespace . | dig "metadata" "annotations" dict }}

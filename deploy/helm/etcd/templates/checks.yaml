@@ -27,7 +27,7 @@
 {{- fail "auth.rbac.allowNoneAuthentication is false, but clients would need no credentials. Set auth.rbac.create=true, or require client certificates with auth.client.enableAuthentication." }}
 {{- end }}
 {{- if and $diagnostic (not $persistent) }}
-{{- fail "diagnosticMode.enabled needs persistence.enabled. The mode replaces the pods, and without volumes that deletes the members' data. Copy the data out of a running pod instead: see \"Work on stopped members\" in docs/deploy/helm.md." }}
+{{- fail "diagnosticMode.enabled needs persistence.enabled. The mode replaces the pods, and without volumes that deletes the members' data. Copy the data out of a running pod instead: see \"Work on stopped members\" in docs/recover/helm-recovery.md." }}
 {{- end }}
 {{- with include "quorate.password" . | fromYaml }}
 {{- if lookup "v1" "Secret" $namespace .name | dig "data" .key "" | b64dec | hasSuffix "\n" }}
@@ -46,10 +46,10 @@
 {{- $wanted := include "quorate.peerUrl" $ }}
 {{- range $container.env }}
 {{- if and (eq .name "ETCD_INITIAL_ADVERTISE_PEER_URLS") (ne .value $wanted) (not $diagnostic) }}
-{{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/deploy/helm.md." .value $wanted) }}
+{{- fail (printf "The peer URLs would change from %s to %s, and the members could not reach each other. Keep the release's values for TLS and clusterDomain, or see \"Turn on TLS later\" in docs/deploy/helm-upgrade.md." .value $wanted) }}
 {{- end }}
 {{- if and (eq .name "ETCD_PEER_AUTO_TLS") (include "quorate.tls" $ | fromYaml).peer.verify (not $diagnostic) }}
-{{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see docs/deploy/helm.md." }}
+{{- fail "New members would refuse the automatic certificates of the running ones. Make this change with the members stopped: see \"Work on stopped members\" in docs/recover/helm-recovery.md." }}
 {{- end }}
 {{- end }}
 {{- end }}
