@@ -38,6 +38,7 @@ persistentVolumeClaimRetentionPolicy:
   enabled: false
   whenDeleted: Retain  # with Delete, helm uninstall deletes the data
 # An init container that runs as root gives the volume to the member's user. Volumes that ignore fsGroup need this.
+# The restricted Pod Security level forbids it.
 volumePermissions:
   enabled: false
   resources: {}  # the default is the member's resources
@@ -60,7 +61,7 @@ auth:
   rbac:
     # Enables authentication. If unset, it is on when there is a password: in the values below or in the release's Secret.
     create:
-    rootPassword: ""  # the default is random
+    rootPassword: ""  # the default is random, and is stored in the Secret NAME
     existingSecret: ""
     existingSecretPasswordKey: ""  # the default is etcd-root-password
     allowNoneAuthentication: true  # if false, values that require neither a password nor a client certificate are refused
@@ -132,7 +133,7 @@ metrics:
   podAnnotations: {}  # override or add to those annotations
   useSeparateEndpoint: false  # adds the metrics port to the Service, as service.ports.metrics (default 9090)
   serviceMonitor:
-    enabled: false  # also creates the alert rules and the Grafana dashboard
+    enabled: false  # for Prometheus Operator; also creates the alert rules, and a dashboard for Grafana's sidecar
     interval: 30s
     labels: {}  # the labels by which your Prometheus selects monitors and rules
 
@@ -161,7 +162,7 @@ networkPolicy:
   ingressNSPodMatchLabels: {}  # admits only the pods with these labels from those namespaces
   extraIngress: []
   allowExternalEgress: true  # if false, members reach only DNS, each other, and what extraEgress allows
-  extraEgress: []
+  extraEgress: []  # must allow your backup store if allowExternalEgress is false
 
 pdb:
   create: true
@@ -176,7 +177,7 @@ serviceAccount:
   automountServiceAccountToken: false
 automountServiceAccountToken: false  # the same for the pods
 
-podAntiAffinityPreset: soft  # "hard" never puts two members on one node
+podAntiAffinityPreset: soft  # prefers other nodes and zones; "hard" never puts two members on one node
 nodeAffinityPreset:
   type: ""  # soft or hard
   key: ""
