@@ -168,6 +168,7 @@ NOT_READY: Final = _etcd(UNAVAILABLE, "no leader since this member started")
 # NOT_READY for etcd's Go client, which retries a write on another endpoint only after this text (client/v3/retry.go).
 NOT_READY_GO: Final = RpcError(UNAVAILABLE, "there is no connection available")
 WAITING: Final = "etcdserver: member is waiting: "  # followed by the reason; the call was not executed
+DUPLICATE_WATCH_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"  # a cancel reason
 FILES_GONE: Final = _etcd(
     UNAVAILABLE,
     "this member's data directory was deleted or moved, so it accepts no writes; its open files may be the only copy "

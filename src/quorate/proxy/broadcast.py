@@ -79,7 +79,6 @@ class Broadcast:
         self._header: ResponseHeader | None = None  # the latest on the current stream
         self._stream: Stream | None = None
         self._start_revision = 0  # of the current stream
-        self._awaiting_progress: dict[Receiver, None] = {}
         self._replaying: asyncio.TimerHandle | None = None  # see QUIET_S
         self._blocked = False  # waiting for its only client to read
         self._refreshing = asyncio.get_running_loop().call_later(REFRESH_S, self._refresh)
@@ -94,14 +93,13 @@ class Broadcast:
             self.receivers[receiver] = None
             self._hub.serving[receiver] = self
             if receiver.awaits_progress:
-                self.request_progress(receiver)
+                self.request_progress()
 
     def release(self, receivers: Iterable[Receiver]) -> list[Receiver]:
         """Remove client watches, and return them with their positions. Removing the last one stops the broadcast."""
         released = list(receivers)
         for receiver in released:
             del self.receivers[receiver], self._hub.serving[receiver]
-            self._awaiting_progress.pop(receiver, None)
             receiver.next_revision = max(receiver.next_revision, self.next_revision)
         if released and not self.receivers:
             self._hub.forget(self)
@@ -118,12 +116,8 @@ class Broadcast:
         revision = other.next_revision
         return self.next_revision == revision or self._header.revision < self.next_revision < revision
 
-    def request_progress(self, receiver: Receiver) -> None:
-        """Call the receiver's `on_progress` after the member's next progress report."""
-        self._awaiting_progress[receiver] = None
-        self._ask()
-
-    def _ask(self) -> None:
+    def request_progress(self) -> None:
+        """Ask the member for a progress report, which goes to the client watches that await one."""
         if self._header is not None and self._stream is not None and not self._stream.has_unsent:
             self._stream.send(PROGRESS_REQUEST)
 
@@ -136,10 +130,10 @@ class Broadcast:
 
     def _replayed(self) -> None:
         self._replaying = None
-        self._ask()
+        self.request_progress()
 
     def _refresh(self) -> None:
-        self._ask()
+        self.request_progress()
         self._refreshing = asyncio.get_running_loop().call_later(REFRESH_S, self._refresh)
 
     def uses(self, target: Target) -> bool:
@@ -148,7 +142,7 @@ class Broadcast:
     def fail_over(self) -> None:
         """Resume on another member. A progress report comes first, because the last event may have been compacted."""
         assert self._stream is not None
-        self._ask()
+        self.request_progress()
         asyncio.get_running_loop().call_later(PROGRESS_S, self._stream.cancel)
 
     # The upstream watch
@@ -205,8 +199,8 @@ class Broadcast:
         for receiver in self.receivers:
             if not receiver.created:
                 receiver.forward(response)
-        if self._awaiting_progress:
-            self._ask()
+        if any(each.awaits_progress for each in self.receivers):
+            self.request_progress()
 
     def _canceled(self, response: WatchResponse) -> None:
         if not response.compact_revision and any(each.must_reconnect(response) for each in self.receivers):
@@ -227,8 +221,7 @@ class Broadcast:
                 if receiver.request.progress_notify:
                     receiver.notify(header)
             return
-        awaiting, self._awaiting_progress = self._awaiting_progress, {}
-        for receiver in awaiting:
+        for receiver in [each for each in self.receivers if each.awaits_progress]:
             receiver.progress = header
             receiver.on_progress(receiver)
 

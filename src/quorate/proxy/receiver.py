@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Final
 
 from quorate.client.policy import stale_reason
@@ -60,7 +60,7 @@ def updates_of(parts: Sequence[WatchResponse]) -> Iterator[Update]:
 
 
 class Receiver:
-    """A client's watch. `on_progress` is called when a progress report that it awaits has arrived."""
+    """A client's watch. While it is in `awaited`, the next progress report calls `on_progress`."""
 
     def __init__(
         self,
@@ -68,6 +68,7 @@ class Receiver:
         watch_id: int,
         request: WatchCreateRequest,
         fields: list[Field],
+        awaited: Container[Receiver],
         on_progress: Callable[[Receiver], None],
     ) -> None:
         self.client = client
@@ -78,11 +79,15 @@ class Receiver:
         self.next_revision = request.start_revision  # it has or does not want all earlier events
         self.header = ResponseHeader()  # the last one that was sent
         self.progress = ResponseHeader()  # of the last progress report
-        self.awaits_progress = False
         self.created = False
         self.accepted_by = 0  # the member that accepted the previous watch of the client's stream
         self.answered = asyncio.Event()  # it was created or refused
         self._unwanted = frozenset(_EVENT_OF[each] for each in request.filters if each in _EVENT_OF)
+        self._awaited = awaited
+
+    @property
+    def awaits_progress(self) -> bool:
+        return self in self._awaited
 
     def forward(self, response: WatchResponse) -> None:
         """Send the member's response that creates, refuses or cancels the watch."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from quorate.errors import RpcError
+from quorate.errors import DUPLICATE_WATCH_ID, RpcError
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
 from quorate.proxy.broadcast import WATCH, WatchHub
 from quorate.proxy.kv import parse
@@ -21,7 +21,6 @@ WAITING_BYTES: Final = 1 << 20
 """When the queued requests exceed this size, the stream is paused until they are served."""
 
 REQUEST_BYTES: Final = 256  # the overhead of a queued request
-DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
 
 def serve_watches(hub: WatchHub, router: Router) -> None:
@@ -93,13 +92,14 @@ class WatchStream:
         """Start a watch, and wait for the member's response, so that clients get responses in the order of requests."""
         if request.watch_id and request.watch_id in self._receivers:
             refusal = WatchResponse(header=ResponseHeader(), watch_id=NO_ID, created=True, canceled=True)
-            refusal.cancel_reason = DUPLICATE_ID
+            refusal.cancel_reason = DUPLICATE_WATCH_ID
             self._post(refusal)
             return
         while self._next_id in self._receivers:
             self._next_id += 1
         watch_id = request.watch_id or self._next_id
-        receiver = self._receivers[watch_id] = Receiver(self._client, watch_id, request, self._fields, self._progressed)
+        receiver = Receiver(self._client, watch_id, request, self._fields, self._awaited, self._progressed)
+        self._receivers[watch_id] = receiver
         receiver.accepted_by = self._accepted_by
         self._hub.start([receiver])
         await receiver.answered.wait()
@@ -121,9 +121,8 @@ class WatchStream:
     def _request_progress(self) -> None:
         for receiver in self._receivers.values():
             if receiver in self._hub.serving:
-                receiver.awaits_progress = True
                 self._awaited.add(receiver)
-                self._hub.serving[receiver].request_progress(receiver)
+                self._hub.serving[receiver].request_progress()
 
     def _progressed(self, receiver: Receiver) -> None:
         """Respond to a progress request once all watches have reported.
@@ -131,7 +130,6 @@ class WatchStream:
         The upstream watches are independent. If one has sent events after another's report, no revision holds for the
         whole stream, and each watch gets a notification of its own.
         """
-        receiver.awaits_progress = False
         self._awaited.discard(receiver)
         receivers = self._receivers.values()
         if self._awaited or not receivers:

@@ -33,6 +33,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.base.histogram import DISK_SECONDS, Histogram
+from quorate.errors import DUPLICATE_WATCH_ID
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.watch.catch_up import Batch, Batches
@@ -56,7 +57,6 @@ from quorate.storage.bolt.residency import NotResidentError
 from quorate.wire.pieces import Piece
 
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
-DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 
 # The cost of work, in the units of limits.WATCH_STEP_COST.
 _WATCHER_COST: Final = 10  # of a response, or of a change of state
@@ -282,7 +282,7 @@ class WatchStream(Job):
             watch_id = self._next_id
             self._next_id += 1
         elif watch_id in self.watchers:
-            raise WatchError(DUPLICATE_ID)
+            raise WatchError(DUPLICATE_WATCH_ID)
         hub = self._hub
         hub.serial += 1
         watcher = Watcher(hub.serial, self.serial, watch_id, key, end, start_rev, filters, prev_kv)
