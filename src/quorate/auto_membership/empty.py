@@ -8,16 +8,13 @@ from typing import Final, Protocol
 
 from quorate.auto_membership.decisions import Action, Decision, Reports, decide_empty
 from quorate.auto_membership.report import EMPTY, STARTING
-from quorate.auto_membership.rounds import Rounds
+from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.base.units import SECOND
-from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.member import format_initial_cluster, hex_id
-from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
 from quorate.server.boot.initial_cluster import check_initial
-from quorate.server.shared.config import ServerConfig
 
 LISTEN_NS: Final = 3 * SECOND  # before it promises anything, a member lets unlisted peers dial in for this long
 ARCHIVE_RETRY_NS: Final = 10 * SECOND
@@ -39,26 +36,13 @@ class Backups(Protocol):
 class Empty:
     """The phase EMPTY. Its methods block, and raise OSError."""
 
-    def __init__(
-        self,
-        loop: Loop,
-        disk: Disk,
-        log: Log,
-        config: ServerConfig,
-        options: BootstrapOptions,
-        rounds: Rounds,
-        backups: Backups | None,
-    ) -> None:
-        self._loop = loop
-        self._disk = disk
-        self._log = log
-        self._config = config
-        self._options = options
+    def __init__(self, setup: Setup, rounds: Rounds, backups: Backups | None) -> None:
+        self._loop, self._disk, self._log, self._config, self._options = setup
         self._rounds = rounds
         self._file = rounds.file
         self._backups = backups
         self._archive_due_ns = 0
-        self._force_flag = options.force_new_cluster
+        self._force_flag = self._options.force_new_cluster
 
     def begin(self) -> None:
         """Enter the phase. Raises StartError if --initial-cluster does not fit the member."""
@@ -95,8 +79,7 @@ class Empty:
         else:
             if action is not Action.WAIT:
                 member_id = self.random_id() if action is Action.NEW_ID else self._file.state.member_id
-                if (state := State(member_id, decision.cluster_id)) != self._file.state:
-                    self._file.save(state)
+                self._file.save(State(member_id, decision.cluster_id))
                 own.archive_checked = self._backups is None  # a running cluster changes the archive
             self._rounds.wait(decision.reason)
 
@@ -133,7 +116,7 @@ class Empty:
             if has_data(self._loop, self._disk, self._config):
                 self._rounds.then()
             else:
-                self._file.save(self._file.state)  # a restore replaces the directory
+                self._file.rewrite()  # a restore replaces the directory
                 self._rounds.own.phase = EMPTY
                 self._archive_failed(f"failed to restore the backup: {error}")
 

@@ -9,16 +9,13 @@ from quorate.auto_membership.damaged_files import DamagedFiles
 from quorate.auto_membership.decisions import Action, Reports, decide_damaged, has_successor
 from quorate.auto_membership.empty import Empty
 from quorate.auto_membership.report import COPY, DAMAGED, REMOVED
-from quorate.auto_membership.rounds import Rounds
+from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State
 from quorate.base.units import SECOND
 from quorate.errors import LostEntriesError
-from quorate.interfaces import Disk, Log, Loop
 from quorate.server.boot import damage
-from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.history import quarantine
 from quorate.server.history.id_file import read_owner
-from quorate.server.shared.config import ServerConfig
 
 REMOVED_ROUND_NS: Final = 2 * SECOND
 CALLER: Final = "auto_membership/repair.py"
@@ -29,26 +26,13 @@ _REVERTED_TO_OLD_ID: Final = "its volume was reverted to the time of an earlier 
 class Repair:
     """The phases DAMAGED, REMOVED and COPY. Its methods block, and raise OSError."""
 
-    def __init__(
-        self,
-        loop: Loop,
-        disk: Disk,
-        log: Log,
-        config: ServerConfig,
-        options: BootstrapOptions,
-        rounds: Rounds,
-        empty: Empty,
-    ) -> None:
-        self._loop = loop
-        self._disk = disk
-        self._log = log
-        self._config = config
-        self._options = options
+    def __init__(self, setup: Setup, rounds: Rounds, empty: Empty) -> None:
+        self._loop, self._disk, self._log, self._config, self._options = setup
         self._rounds = rounds
         self._file = rounds.file
         self._empty = empty
-        self._files = DamagedFiles(disk, config)
-        self._quarantine = quarantine.Quarantine(disk, config.snap_dir)
+        self._files = DamagedFiles(self._disk, self._config)
+        self._quarantine = quarantine.Quarantine(self._disk, self._config.snap_dir)
         self._diagnosis = ""  # of a damaged member
         self._fingerprint: list[object] = []  # of the files because of which the member waits
 
@@ -134,9 +118,8 @@ class Repair:
             self._move_aside()
             self._rounds.ask()
             return
-        state = replace(self._file.state, cluster_id=decision.cluster_id, replacing=decision.member_id)
-        if decision.action is Action.ASK and state != self._file.state:
-            self._file.save(state)
+        if decision.action is Action.ASK:
+            self._file.save(replace(self._file.state, cluster_id=decision.cluster_id, replacing=decision.member_id))
         self._rounds.wait(f"{self._diagnosis}; {decision.reason}")
 
     def _move_aside(self) -> None:

@@ -5,23 +5,34 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import Reports
 from quorate.auto_membership.report import COPY, REMOVED, Report, check_urls
 from quorate.auto_membership.state import StateFile
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.interfaces import Log, Loop
+from quorate.interfaces import Disk, Log, Loop
 from quorate.peer.exchange import Dialer
 from quorate.peer.versions import PEER_URLS, value_of
 from quorate.server.boot.bootstrap import BootstrapOptions
+from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
 ROUND_NS: Final = 250 * MILLISECOND
 LOG_MIN_NS: Final = 1 * SECOND
 LOG_REPEAT_NS: Final = 30 * SECOND
 CALLER: Final = "auto_membership/rounds.py"
+
+
+class Setup(NamedTuple):
+    """What all phases of a start work with."""
+
+    loop: Loop
+    disk: Disk
+    log: Log
+    config: ServerConfig
+    options: BootstrapOptions
 
 
 class Rounds(HttpHandler):

@@ -14,7 +14,7 @@ from quorate.auto_membership.decisions import Reports, has_quorum
 from quorate.auto_membership.empty import Backups, Empty
 from quorate.auto_membership.repair import Repair
 from quorate.auto_membership.report import EMPTY, STARTING, Report
-from quorate.auto_membership.rounds import Rounds
+from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State, StateFile
 from quorate.base.start_error import StartError
 from quorate.base.units import SECOND
@@ -36,17 +36,14 @@ class Startup:
     def __init__(
         self, loop: Loop, disk: Disk, log: Log, config: ServerConfig, options: BootstrapOptions, backups: Backups | None
     ) -> None:
-        self._loop = loop
-        self._disk = disk
-        self._log = log
-        self._config = config
-        self._options = options
+        setup = Setup(loop, disk, log, config, options)
+        self._loop, self._disk, self._log, self._config, self._options = setup
         self._force_flag = options.force_new_cluster
         self._token = loop.random_bits(63) + 1
         self.file = StateFile(loop, disk, log, config.data_dir)
         self.rounds = Rounds(loop, log, self.file, options, self._decide)
-        self._empty = Empty(loop, disk, log, config, options, self.rounds, backups)
-        self.repair = Repair(loop, disk, log, config, options, self.rounds, self._empty)
+        self._empty = Empty(setup, self.rounds, backups)
+        self.repair = Repair(setup, self.rounds, self._empty)
         self._begin()
 
     def _begin(self) -> None:

@@ -96,9 +96,14 @@ class StateFile:
             self.state = State(force_flag_seen=True)
 
     def save(self, state: State) -> None:
-        """Store a state before it takes effect. Raises OSError."""
-        self._write(state)
-        self.state, self._is_behind = state, False
+        """Store a state before it takes effect, unless the file already has it. Raises OSError."""
+        if state != self.state or self._is_behind:
+            self._write(state)
+            self.state, self._is_behind = state, False
+
+    def rewrite(self) -> None:
+        """Store the state again, because the file may have been deleted. Raises OSError."""
+        self._write(self.state)
 
     def remember(self, **fields: Any) -> None:
         """Change fields in memory. `flush` stores them."""
