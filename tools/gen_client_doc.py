@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import ast
 import re
-import sys
 import textwrap
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
+
+from generated import update
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGE = ROOT / "docs/reference/client-api.md"
@@ -229,15 +230,9 @@ def compat_sections() -> Iterator[str]:
         yield from (f"### etcd3.{part}", "\n".join(["| Class | Description |", "|---|---|", *rows]))
 
 
-def main() -> int:
-    text = "\n\n".join(part.strip() for part in (*client_sections(), *testing_sections(), *compat_sections())) + "\n"
-    if "--check" not in sys.argv[1:]:
-        PAGE.write_text(text)
-    elif not PAGE.exists() or PAGE.read_text() != text:
-        print(f"{PAGE.name} is out of date: run python tools/gen_client_doc.py", file=sys.stderr)
-        return 1
-    return 0
+def page() -> str:
+    return "\n\n".join(part.strip() for part in (*client_sections(), *testing_sections(), *compat_sections())) + "\n"
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    update({PAGE: page()})

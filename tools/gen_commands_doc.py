@@ -8,6 +8,8 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from generated import update
+
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
@@ -130,16 +132,10 @@ def sections(path: Sequence[Command]) -> Iterator[str]:
         yield from sections([*path, each])
 
 
-def main() -> int:
+def page() -> str:
     blocks = [block for program in (QUORATE, ETCDCTL, ETCDUTL, PROXIES.root) for block in sections([program])]
-    text = "\n\n".join([INTRO, flag_table(ETCDCTL.flags), *blocks]) + "\n"
-    if "--check" not in sys.argv[1:]:
-        PAGE.write_text(text)
-    elif not PAGE.exists() or PAGE.read_text() != text:
-        print(f"{PAGE.name} is out of date: run python tools/gen_commands_doc.py", file=sys.stderr)
-        return 1
-    return 0
+    return "\n\n".join([INTRO, flag_table(ETCDCTL.flags), *blocks]) + "\n"
 
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    update({PAGE: page()})

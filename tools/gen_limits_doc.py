@@ -6,6 +6,8 @@ import sys
 import textwrap
 from pathlib import Path
 
+from generated import update
+
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
@@ -502,16 +504,5 @@ def page() -> str:
     return "\n\n".join(block for section in clients + autopilot for block in section()) + "\n"
 
 
-def main() -> int:
-    content = page()
-    if "--check" in sys.argv[1:]:
-        if not PAGE.exists() or PAGE.read_text(encoding="utf-8") != content:
-            print(f"{PAGE.name} is out of date: run python tools/gen_limits_doc.py", file=sys.stderr)
-            return 1
-        return 0
-    PAGE.write_text(content, encoding="utf-8")
-    return 0
-
-
 if __name__ == "__main__":
-    raise SystemExit(main())
+    update({PAGE: page()})

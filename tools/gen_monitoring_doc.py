@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 
 import yaml
+from generated import update
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
@@ -111,15 +112,5 @@ def pages() -> dict[Path, str]:
     return texts
 
 
-def main() -> int:
-    stale = {path: text for path, text in pages().items() if path.read_text() != text}
-    if stale and "--check" in sys.argv[1:]:
-        print(f"out of date: {', '.join(path.name for path in stale)}; run `make docs`", file=sys.stderr)
-        return 1
-    for path, text in stale.items():
-        path.write_text(text)
-    return 0
-
-
 if __name__ == "__main__":
-    raise SystemExit(main())
+    update(pages())
