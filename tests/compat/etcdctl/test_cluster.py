@@ -198,10 +198,12 @@ def test_user_and_role_argument_errors_match_upstream(clients: ClientComparison)
 def test_passwords_are_read_from_stdin_as_upstream_does(clients: ClientComparison) -> None:
     clients.run("user", "add", "p1", "--interactive=false", stdin="secret more\n", code=0)
     clients.run("user", "passwd", "p1", "--interactive=false", stdin="other\n", code=0)
+    clients.run("user", "add", "empty-stdin", "--interactive=false", stdin="", code=0)
     clients.run("user", "add", "p2", stdin="one\none\n")
     clients.run("user", "add", "p3", stdin="one\ntwo\n", code=128)
     clients.run("user", "delete", "p1")
     clients.run("user", "delete", "p2")
+    clients.run("user", "delete", "empty-stdin")
 
 
 def test_commands_with_auth_enabled_match_upstream(clients: ClientComparison) -> None:
