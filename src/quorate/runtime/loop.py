@@ -21,7 +21,6 @@ import threading
 import time
 from collections.abc import Callable
 from contextvars import copy_context
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -70,9 +69,9 @@ class UvLoop(Loop):
         self._random = random.SystemRandom()
         self._soon: list[Callable[[], None]] = []
         self._ends: list[Callable[[], None]] = []
-        self._armed = False
-        # Without a context, `call_soon` copies the current one each time.
-        self._arm_iteration = partial(self.aio.call_soon, self._run_iteration, context=copy_context())
+        self._armed = False  # an iteration is scheduled, or is running and will schedule the next one if necessary
+        self._iteration = self._run_iteration
+        self._context = copy_context()  # without one, asyncio copies the current context for each callback
         self._threads: dict[str, tuple[threading.Thread, queue.SimpleQueue[Job | None]]] = {}  # by name
         self._outcomes: list[Outcome] = []
         self._outcomes_lock = threading.Lock()  # also guards `_awaited`
@@ -110,10 +109,17 @@ class UvLoop(Loop):
 
     def _arm(self) -> None:
         self._armed = True
-        self._arm_iteration()
+        self.aio.call_soon(self._iteration, context=self._context)
 
     def _run_iteration(self) -> None:
-        self._armed = False
+        try:
+            self._run_callbacks()
+        finally:
+            self._armed = False
+            if self._soon or self._ends:
+                self._arm()
+
+    def _run_callbacks(self) -> None:
         calls = self._soon
         self._soon = []
         steps = self.steps
@@ -142,7 +148,7 @@ class UvLoop(Loop):
 
     def later(self, delay_ns: int, call: Callable[[], None]) -> Timer:
         timer = UvTimer()
-        timer.handle = self.aio.call_later(delay_ns / 1e9, self._run_timer, timer, call)
+        timer.handle = self.aio.call_later(delay_ns / 1e9, self._run_timer, timer, call, context=self._context)
         return timer
 
     def _run_timer(self, timer: UvTimer, call: Callable[[], None]) -> None:

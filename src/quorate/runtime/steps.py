@@ -95,15 +95,14 @@ class Steps:
         self.seconds.observe(duration_ns / 1e9)
         if self.log is None:
             return
-        name = step_name(step)
         longest = self.longest
         if len(longest) < LONGEST_KEPT or duration_ns > longest[-1][0]:
-            longest.append((duration_ns, name, time.time_ns()))
+            longest.append((duration_ns, step_name(step), time.time_ns()))
             longest.sort(reverse=True)
             del longest[LONGEST_KEPT:]
         if duration_ns > LONG_NS:
             took = format_duration(duration_ns)
-            self.log.warn("runtime/steps.py", "event loop blocked", step=name, took=took)
+            self.log.warn("runtime/steps.py", "event loop blocked", step=step_name(step), took=took)
 
     def histogram(self) -> Histogram:
         """Return the histogram of all steps. Its sum omits the steps below NOTABLE_NS."""

@@ -6,6 +6,8 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.runtime.loop import UvLoop
+from quorate.sched.limits import ITERATION_NS
+from quorate.sched.scheduler import CLIENT
 
 
 @pytest.fixture
@@ -34,6 +36,29 @@ def test_callbacks_run_in_order_after_iteration_end_hooks(loop):
     loop.run()
     # The end-of-iteration hook ("end") runs first, because callbacks scheduled with `soon` wait for the next iteration.
     assert seen == ["end", "first", "second", "next iteration"]
+
+
+def test_hook_for_the_running_iteration_causes_no_further_iteration(loop):
+    """Each iteration costs a poll of the sockets, and nearly every request adds such a hook for its response."""
+    seen = []
+
+    def respond():
+        loop.aio.call_soon(loop.scheduler.charge, CLIENT, 2 * ITERATION_NS)  # a further iteration would reset this
+        loop.at_iteration_end(lambda: seen.append("end"))
+        loop.later(20_000_000, loop.stop)
+
+    loop.soon(respond)
+    loop.run()
+    assert seen == ["end"]
+    assert loop.scheduler.charge(CLIENT, 0)
+
+
+def test_hook_that_a_hook_adds_runs_in_the_next_iteration(loop):
+    loop.at_iteration_end(lambda: loop.at_iteration_end(loop.stop))
+    timed_out = []
+    loop.later(60 * 10**9, lambda: (timed_out.append(True), loop.stop()))
+    loop.run()
+    assert not timed_out
 
 
 def test_timers_fire_in_time_and_can_be_cancelled(loop):
