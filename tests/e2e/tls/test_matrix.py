@@ -22,7 +22,7 @@ from quorate.tls import TlsError
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Case, cases
-from tests.e2e.tls.members import raw, tls_member
+from tests.e2e.tls.members import client_context, raw, tls_member
 from tests.support.oracle import upstream_release
 from tests.support.waiting import until
 
@@ -83,6 +83,18 @@ def request(port: int, context: ssl.SSLContext) -> str:
             return ACCEPTED if sock.recv(100).startswith(b"HTTP/") else "closed"
     except (ssl.SSLError, ConnectionError) as error:
         return go_error_text(error) if "alert" in str(error) else "closed"
+
+
+@pytest.mark.parametrize("kind", ["3.7", "quorate"])
+def test_member_prefers_aes_128_in_tls_1_3(tmp_path: Path, kind: str) -> None:
+    """Python's client offers AES-256 first."""
+    authority = Authority(tmp_path)
+    admin = authority.issue("admin")
+    with (
+        tls_member(kind, authority, authority.issue("server").flags(), admin) as member,
+        client_context(None, admin).wrap_socket(raw(member.client_port)) as sock,
+    ):
+        assert sock.cipher()[:2] == ("TLS_AES_128_GCM_SHA256", "TLSv1.3")
 
 
 def test_client_certificates_are_verified_like_upstream(tmp_path: Path) -> None:

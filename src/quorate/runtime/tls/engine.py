@@ -23,7 +23,7 @@ from OpenSSL import SSL, crypto
 
 from quorate.base import tls_errors
 from quorate.base.addresses import parse_address
-from quorate.runtime.tls.ciphers import VERSIONS, openssl_list
+from quorate.runtime.tls.ciphers import TLS13, VERSIONS, openssl_list
 from quorate.runtime.tls.info import TlsInfo
 from quorate.runtime.tls.records import BUFFER_BYTES, Records
 from quorate.tls import TlsError
@@ -111,6 +111,7 @@ class Engine:
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
         context.clear_mode(_lib.SSL_MODE_ENABLE_PARTIAL_WRITE)
         _set_groups(context)
+        context.set_tls13_ciphersuites(":".join(TLS13).encode())  # Go's order; OpenSSL prefers the slower AES-256
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_min_proto_version(VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
         if info.max_version:
