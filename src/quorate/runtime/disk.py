@@ -41,6 +41,7 @@ _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers o
 # joined first.
 _MAX_PARTS: Final = 1024 if sys.platform == "linux" else -1
 _SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
+_HAS_FDATASYNC: Final = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
 _WAIT_BEFORE_AND_WRITE: Final = 3
 _WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
 _SHORT_EXTENT: Final = 256 << 10
@@ -80,6 +81,11 @@ class OsFile(File):
         self._futile_reads = 0
         self._paused_until_s = 0.0
 
+    def _mark(self, error: OSError) -> None:
+        """Name the file in an error, and mark it like `_storage`, whose call is too slow for each write of the WAL."""
+        error.filename = self.path
+        storage_error(error)
+
     @_storage
     def named(self) -> bool:
         try:
@@ -104,7 +110,6 @@ class OsFile(File):
     def size(self) -> int:
         return os.fstat(self._fd).st_size
 
-    @_storage
     def read_at(self, length: int, offset: int) -> bytes:
         data = self._read(length, offset)
         if len(data) == length or not data:
@@ -123,10 +128,9 @@ class OsFile(File):
         try:
             return os.pread(self._fd, min(length, _MAX_IO), offset)
         except OSError as error:
-            error.filename = self.path
+            self._mark(error)
             raise
 
-    @_storage
     def write_at(self, data: bytes, offset: int) -> None:
         try:
             done = os.pwrite(self._fd, data, offset)
@@ -139,26 +143,27 @@ class OsFile(File):
                     raise OSError(errno.EIO, "write made no progress", self.path)
                 done += written
         except OSError as error:
-            error.filename = self.path
+            self._mark(error)
             raise
 
-    @_storage
     def write_parts(self, parts: list[bytes | memoryview], size: int, offset: int) -> None:
         """Write the parts without joining them, if one system call can write them all."""
         try:
             done = os.pwritev(self._fd, parts, offset) if len(parts) <= _MAX_PARTS and size <= _MAX_IO else 0
         except OSError as error:
-            error.filename = self.path
+            self._mark(error)
             raise
         if done < size:
             self.write_at(b"".join(parts)[done:], offset + done)
 
-    @_storage
     def sync(self) -> None:
         try:
-            _data_sync(self._fd)
+            if _HAS_FDATASYNC:
+                os.fdatasync(self._fd)
+            else:
+                full_sync(self._fd)
         except OSError as error:
-            error.filename = self.path
+            self._mark(error)
             raise
 
     @_storage
@@ -180,19 +185,18 @@ class OsFile(File):
                 os.posix_fallocate(self._fd, 0, length)
             except OSError as error:
                 if error.errno not in UNSUPPORTED:
-                    error.filename = self.path
+                    self._mark(error)
                     raise
             else:
                 return
         if self.size() < length:
             self.truncate(length)
 
-    @_storage
     def truncate(self, length: int) -> None:
         try:
             os.ftruncate(self._fd, length)
         except OSError as error:
-            error.filename = self.path
+            self._mark(error)
             raise
 
     @_storage
@@ -382,10 +386,3 @@ class OsDisk(Disk):
     @_storage
     def sync_dir(self, path: str) -> None:
         sync_dir(path)
-
-
-def _data_sync(fd: int) -> None:
-    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
-        os.fdatasync(fd)
-    else:
-        full_sync(fd)
