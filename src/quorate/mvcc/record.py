@@ -21,21 +21,27 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.base.protowire import BYTES, FieldScanner, message_field, signed, varint, varint_field
+from librt.strings import BytesWriter
+
+from quorate.base.protowire import BYTES, FieldScanner, message_field, signed, varint_field
+from quorate.base.varint_writer import write_varint_field
 from quorate.storage.bolt.cursor import TAIL_BYTES
 
 _DELETE: Final = b"\x08\x01"
 
 
-def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes, lease: int) -> bytes:
+def encode_key_value(key: bytes, create: int, mod: int, version: int, value: bytes | memoryview, lease: int) -> bytes:
     """Return the encoded KeyValue of a put. The key is not empty; the three numbers are positive."""
-    mod_bytes = varint(mod)
-    create_bytes = mod_bytes if create == mod else varint(create)
-    # Compiled, these formats take a third less time than a `join`, which calls malloc for more than ten parts.
-    head = b"\n%b%b\x10%b\x18%b\x20%b" % (varint(len(key)), key, create_bytes, mod_bytes, varint(version))
-    if len(value) == 0:
-        return head + varint_field(6, lease)
-    return b"%b\x2a%b%b%b" % (head, varint(len(value)), value, varint_field(6, lease))
+    head = BytesWriter()
+    write_varint_field(head, 0x0A, len(key))
+    head.write(key)
+    write_varint_field(head, 0x10, create)
+    write_varint_field(head, 0x18, mod)
+    write_varint_field(head, 0x20, version)
+    size = len(value)
+    if size > 0:
+        write_varint_field(head, 0x2A, size)
+    return b"".join((head.getvalue(), value, varint_field(6, lease)))
 
 
 def encode_tombstone(key: bytes) -> bytes:

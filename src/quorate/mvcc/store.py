@@ -125,7 +125,7 @@ class Store(StoreReader):
 
     # Writing
 
-    def put(self, key: bytes, value: bytes, lease: int, want_prev: bool) -> bytes | None:
+    def put(self, key: bytes, value: bytes | memoryview, lease: int, want_prev: bool) -> bytes | None:
         """Put one key in its own transaction. With `want_prev`, return the previous record if there was one."""
         main = self.current_rev + 1
         watch = self.watch
@@ -145,7 +145,7 @@ class Store(StoreReader):
         """Begin a transaction; call `end`, or `pause`, before anything else is done with the store."""
         return WriteTxn(self)
 
-    def _put(self, key: bytes, value: bytes, lease: int, main: int, sub: int) -> bytes:
+    def _put(self, key: bytes, value: bytes | memoryview, lease: int, main: int, sub: int) -> bytes:
         """Write a put at (main, sub) and return its record."""
         counts = self.counts
         counts.puts += 1

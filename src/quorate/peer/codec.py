@@ -22,7 +22,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.raft.codec import MAX_ENTRIES, decode_entry, decode_message, encode_message, entry_head
+from librt.strings import BytesWriter, write_u64_be
+
+from quorate.raft.codec import MAX_ENTRIES, decode_entry, decode_message, encode_message, entry_size, write_entry_head
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, Entry, Message
 from quorate.server.history.evidence import parse_id
 
@@ -80,11 +82,13 @@ class EntryRun:
         if first is self._first and last is self._last and count == self._count and commit == self._commit:
             return self._bytes
         parts: list[bytes] = [_ENTRIES, _pack(count)]
+        head = BytesWriter()
         for entry in entries:
-            head, data = entry_head(entry), entry.data or b""
-            parts.append(_pack(len(head) + len(data)))
-            parts.append(head)
-            parts.append(data)
+            write_u64_be(head, entry_size(entry))
+            write_entry_head(head, entry)
+            parts.append(head.getvalue())
+            parts.append(entry.data or b"")
+            head.truncate(0)
         parts.append(_pack(commit))
         self._commit = commit
         self._bytes = b"".join(parts)

@@ -23,7 +23,10 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final
 
+from librt.strings import BytesWriter
+
 from quorate.base.protowire import FieldScanner, message_field, varint, varint_size
+from quorate.base.varint_writer import write_varint_field
 from quorate.raft.types import (
     ConfChange,
     ConfChangeSingle,
@@ -43,10 +46,19 @@ MAX_ENTRIES: Final = 1 << 18  # per message; a MsgApp carries 1 MB of entries, a
 
 def entry_head(entry: Entry) -> bytes:
     """Return the bytes that precede an entry's data, so that callers can copy the data just once."""
-    kind, term, index, data = varint(entry.type), varint(entry.term), varint(entry.index), entry.data
-    if data is None:
-        return b"\x08%b\x10%b\x18%b" % (kind, term, index)
-    return b"\x08%b\x10%b\x18%b\x22%b" % (kind, term, index, varint(len(data)))
+    head = BytesWriter()
+    write_entry_head(head, entry)
+    return head.getvalue()
+
+
+def write_entry_head(out: BytesWriter, entry: Entry) -> None:
+    """Append the result of `entry_head`."""
+    write_varint_field(out, 0x08, entry.type)
+    write_varint_field(out, 0x10, entry.term)
+    write_varint_field(out, 0x18, entry.index)
+    data = entry.data
+    if data is not None:
+        write_varint_field(out, 0x22, len(data))
 
 
 def encode_entry(entry: Entry) -> bytes:
@@ -56,7 +68,7 @@ def encode_entry(entry: Entry) -> bytes:
 
 def entry_size(entry: Entry) -> int:
     """Return len(encode_entry(entry)) without making the bytes."""
-    size = 4 + varint_size(entry.term) + varint_size(entry.index)
+    size = 3 + varint_size(entry.type) + varint_size(entry.term) + varint_size(entry.index)
     data = entry.data
     if data is not None:
         size += 1 + varint_size(len(data)) + len(data)
@@ -65,7 +77,15 @@ def entry_size(entry: Entry) -> int:
 
 def encode_hard_state(state: HardState) -> bytes:
     """Return a hard state's bytes."""
-    return b"\x08" + varint(state.term) + b"\x10" + varint(state.vote) + b"\x18" + varint(state.commit)
+    out = BytesWriter()
+    out.write(_hard_state_head(state.term, state.vote))
+    write_varint_field(out, 0x18, state.commit)
+    return out.getvalue()
+
+
+@lru_cache(maxsize=1)  # the vote is a 64-bit ID
+def _hard_state_head(term: int, vote: int) -> bytes:
+    return b"\x08%b\x10%b" % (varint(term), varint(vote))
 
 
 def encode_conf_state(state: ConfState) -> bytes:
@@ -93,30 +113,35 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 @lru_cache(maxsize=64)  # the varints of two 64-bit IDs take half the time of a small message
 def _message_head(kind: int, to: int, frm: int, term: int) -> bytes:
-    return b"".join((b"\x08", varint(kind), b"\x10", varint(to), b"\x18", varint(frm), b"\x20", varint(term), b"\x28"))
+    return b"".join((b"\x08", varint(kind), b"\x10", varint(to), b"\x18", varint(frm), b"\x20", varint(term)))
 
 
 def encode_message(message: Message) -> bytes:
     """Return a message's bytes."""
-    head = _message_head(message.type, message.to, message.frm, message.term)
-    parts: list[bytes] = [head, varint(message.log_term), b"\x30", varint(message.index)]
+    parts: list[bytes] = []
+    out = BytesWriter()  # the bytes after `parts`, which takes the entries' data so that it is copied only once
+    out.write(_message_head(message.type, message.to, message.frm, message.term))
+    write_varint_field(out, 0x28, message.log_term)
+    write_varint_field(out, 0x30, message.index)
     for entry in message.entries:
-        head, data = entry_head(entry), entry.data or b""
-        parts += (b"\x3a", varint(len(head) + len(data)), head, data)
-    parts.append(b"\x40")
-    parts.append(varint(message.commit))
+        write_varint_field(out, 0x3A, entry_size(entry))
+        write_entry_head(out, entry)
+        parts.append(out.getvalue())
+        parts.append(entry.data or b"")
+        out.truncate(0)
+    write_varint_field(out, 0x40, message.commit)
     snapshot = message.snapshot
     if snapshot is not None:
-        parts.append(message_field(9, encode_snapshot(snapshot)))
-    parts.append(b"\x50\x01\x58" if message.reject else b"\x50\x00\x58")
-    parts.append(varint(message.reject_hint))
+        out.write(message_field(9, encode_snapshot(snapshot)))
+    write_varint_field(out, 0x50, 1 if message.reject else 0)
+    write_varint_field(out, 0x58, message.reject_hint)
     context = message.context
     if context is not None:
-        parts.append(message_field(12, context))
-    parts.append(b"\x68")
-    parts.append(varint(message.vote))
+        out.write(message_field(12, context))
+    write_varint_field(out, 0x68, message.vote)
     for response in message.responses:
-        parts.append(message_field(14, encode_message(response)))
+        out.write(message_field(14, encode_message(response)))
+    parts.append(out.getvalue())
     return b"".join(parts)
 
 

@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 NONE: Final = 0
 """The ID that means "no leader" or "no vote"."""
 
@@ -79,6 +81,7 @@ TRANSITION_NAMES: Final = (
 )
 
 
+@mypyc_attr(acyclic=True)
 class Entry:
     """One entry of the log."""
 
@@ -92,6 +95,7 @@ class Entry:
         return f"Entry({self.type}, {self.term}, {self.index}, {self.data!r})"
 
 
+@mypyc_attr(acyclic=True)
 class HardState:
     """State that must be durable before a vote or acknowledgement is sent: term, vote and, for convenience, commit."""
 
@@ -165,6 +169,7 @@ class Snapshot:
         return f"Snapshot({self.data!r}, {self.index}, {self.term}, {self.conf_state!r})"
 
 
+@mypyc_attr(acyclic=True)
 class Message:
     """One message, from a peer, to a peer, or from the member to itself. The type says which fields mean something."""
 

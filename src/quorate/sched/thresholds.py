@@ -50,6 +50,9 @@ class Thresholds:
         self.count_log_block_bytes = MIB
         self.count_log_bytes = 32 * MIB
 
+        # Writes
+        self.copied_value_bytes = 480  # a longer value of a put is passed as a view; its copy would need malloc
+
         # Reads and responses
         self.cached_range_keys = 1_000  # a longer range adds nothing to the value cache
         self.cached_record_bytes = KIB  # a larger record takes longer to send than to find, so ranges do not cache it

@@ -19,12 +19,13 @@ first entry that it may hold.
 
 from __future__ import annotations
 
-import struct
 from typing import Final
 
 import google_crc32c
+from librt.strings import BytesWriter, write_u32_le
 
-from quorate.base.protowire import FieldScanner, message_field, varint
+from quorate.base.protowire import FieldScanner, message_field, varint, varint_size
+from quorate.base.varint_writer import write_varint_field
 from quorate.raft.codec import decode_conf_state, encode_conf_state, encode_hard_state, entry_head
 from quorate.raft.types import ConfState, Entry, HardState
 
@@ -39,9 +40,6 @@ SECTOR_BYTES: Final = 512
 FRAME_BYTES: Final = 8
 
 _extend: Final = google_crc32c.extend
-_pack: Final = struct.Struct("<II").pack
-# By the number of padding bytes: the high half of the length word, and the padding itself.
-_HIGH: Final = [0] + [(0x80 | pad) << 24 for pad in range(1, 8)]
 _PAD: Final = [bytes(pad) for pad in range(8)]
 
 
@@ -108,7 +106,7 @@ class Framer:
         for entry in entries:
             head, data = entry_head(entry), entry.data or b""
             self.crc = _extend(_extend(self.crc, head), data)
-            self._add(_fields(ENTRY, self.crc, len(head) + len(data)) + head, data)
+            self._add(ENTRY, head, data)
 
     def add_state(self, state: HardState) -> None:
         """Frame a hard state."""
@@ -117,28 +115,30 @@ class Framer:
     def add(self, kind: int, data: bytes) -> None:
         """Frame a record with data."""
         self.crc = _extend(self.crc, data)
-        self._add(_fields(kind, self.crc, len(data)), data)
+        self._add(kind, b"", data)
 
     def add_crc(self) -> None:
         """Frame a record that holds the running checksum."""
-        self._add(_fields(CRC, self.crc, -1), b"")
+        self._add(CRC, b"", b"")
 
-    def _add(self, head: bytes, rest: bytes) -> None:
-        """Frame the record that consists of these two parts. `rest` is not copied."""
-        length = len(head) + len(rest)
+    def _add(self, kind: int, head: bytes, rest: bytes) -> None:
+        """Frame the record whose data consists of these two parts. `rest` is not copied."""
+        size = len(head) + len(rest)
+        length = 3 + varint_size(self.crc) + (0 if kind == CRC else 1 + varint_size(size) + size)
         pad = -length & 7
+        out = BytesWriter()
+        write_u32_le(out, length)
+        write_u32_le(out, (0x80 | pad) << 24 if pad else 0)
+        write_varint_field(out, 0x08, kind)
+        write_varint_field(out, 0x10, self.crc)
+        if kind != CRC:
+            write_varint_field(out, 0x1A, size)
+        out.write(head)
         parts = self.parts
-        parts.append(_pack(length, _HIGH[pad]) + head)
+        parts.append(out.getvalue())
         parts.append(rest)
         parts.append(_PAD[pad])
         self.size += FRAME_BYTES + length + pad
-
-
-def _fields(kind: int, crc: int, size: int) -> bytes:
-    """Return the bytes that precede a record's data. A negative size means that it has none."""
-    if size < 0:
-        return b"\x08%b\x10%b" % (varint(kind), varint(crc))
-    return b"\x08%b\x10%b\x1a%b" % (varint(kind), varint(crc), varint(size))
 
 
 def wal_name(number: int, index: int) -> str:

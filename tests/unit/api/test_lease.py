@@ -1,8 +1,11 @@
 """The Lease service: grants, lookups and the keepalive stream."""
 
+import random
+
 import pytest
 
 from quorate import errors
+from quorate.api.lease import scan_keep_alive
 from quorate.lease.lessor import Lease
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.shared.lease_lists import key_fields
@@ -115,6 +118,28 @@ def test_keep_alive_answers_each_request(api):
     assert take(call) == [(5, 60), (6, 0), (5, 60)]
     call.half_close()
     assert call.finished
+
+
+@pytest.mark.parametrize("lease_id", [0, 1, 128, 1 << 62, (1 << 63) - 1, -1, -(1 << 63)])
+def test_keep_alive_response_is_encoded_like_protobuf(api, lease_id):
+    if lease_id:
+        grant(api, lease_id)
+    (raw,) = api.stream(KEEP_ALIVE, keep_alive(lease_id)).messages
+    header = pb.LeaseKeepAliveResponse.FromString(raw).header
+    assert raw == pb.LeaseKeepAliveResponse(header=header, ID=lease_id, TTL=60 if lease_id else 0).SerializeToString()
+
+
+def test_scanned_keep_alive_has_the_id_that_protobuf_parses():
+    rng = random.Random(1)
+    scanned = 0
+    for _ in range(5000):
+        raw = bytearray(keep_alive(rng.getrandbits(rng.randrange(1, 64))).SerializeToString())
+        at = rng.randrange(len(raw) + 1)
+        raw[at : at + rng.randrange(2)] = rng.choices([0, 1, 0x08, 0x10, 0x7F, 0x80, 0xFF], k=rng.randrange(3))
+        if lease_id := scan_keep_alive(bytes(raw)):
+            scanned += 1
+            assert lease_id == pb.LeaseKeepAliveRequest.FromString(bytes(raw)).ID
+    assert 500 < scanned < 4500
 
 
 def test_keep_alive_responses_are_ordered_and_carry_the_revision_before_renewal(api):

@@ -3,9 +3,11 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from librt.strings import BytesWriter
 
 from quorate.base import protowire
 from quorate.base.protowire import FieldScanner
+from quorate.base.varint_writer import write_varint_field
 from quorate.proto import kv_pb2
 
 
@@ -52,6 +54,13 @@ def test_varint_round_trips(value):
     encoded = protowire.varint(value)
     assert protowire.read_varint(b"x" + encoded + b"\x01", 1) == (value & ((1 << 64) - 1), 1 + len(encoded))
     assert protowire.varint_size(value & ((1 << 64) - 1)) == len(encoded)
+
+
+@given(INT64 | st.integers(0, (1 << 64) - 1))
+def test_varint_writer_matches_the_tables(value):
+    out = BytesWriter()
+    write_varint_field(out, 0x10, value)
+    assert out.getvalue() == b"\x10" + protowire.varint(value)
 
 
 @given(st.binary(max_size=60))

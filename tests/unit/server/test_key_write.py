@@ -66,7 +66,7 @@ def scan(kind: int, raw: bytes) -> KeyWrite | None:
 
 def rebuilt(write: KeyWrite) -> Request:
     """Rebuild a protobuf request from the fields that the fast path decoded."""
-    put = pb.PutRequest(key=write.key, value=write.value(), lease=write.lease)
+    put = pb.PutRequest(key=write.key, value=bytes(write.value()), lease=write.lease)
     if write.kind == PUT:
         return put
     delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=write.key))

@@ -16,6 +16,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
+from quorate.sched.thresholds import thresholds
 from quorate.server.shared.entry import PUT, TXN
 
 # The targets of a compare.
@@ -44,9 +45,10 @@ class KeyWrite:
         self.gets = False  # if the compare fails
         self.stored = False  # set when the put has been executed
 
-    def value(self) -> bytes:
-        """Return the value of the put. Up to 16 KiB, this copy is faster than a memoryview."""
-        return self.data[self.value_start : self.value_end]
+    def value(self) -> bytes | memoryview:
+        """Return the value of the put."""
+        data, start, end = self.data, self.value_start, self.value_end
+        return memoryview(data)[start:end] if end - start > thresholds().copied_value_bytes else data[start:end]
 
     def message(self) -> PutRequest | TxnRequest:
         """Return the request as the general path would have parsed it."""
@@ -77,7 +79,7 @@ def scan_txn(data: bytes, start: int, end: int) -> KeyWrite | None:
     key_start, at = field_span(data, at, compare_end, 0x1A)
     if key_start == at or at == compare_end or data[at] != 0x20 + 8 * target:
         return None
-    expected, number_end = _number(data, at + 1, compare_end)
+    expected, number_end = scan_number(data, at + 1, compare_end)
     if number_end != compare_end:
         return None
     write = KeyWrite(TXN, data, start, end, data[key_start:at])
@@ -115,7 +117,7 @@ def _scan_value_and_lease(write: KeyWrite, at: int, end: int) -> bool:
         write.value_start, write.value_end = value_start, value_end
         at = value_end
     if at < end and data[at] == 0x18:
-        write.lease, at = _number(data, at + 1, end)
+        write.lease, at = scan_number(data, at + 1, end)
         if write.lease == 0:
             return False
     return at == end
@@ -125,11 +127,11 @@ def field_span(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:
     """Return the span of the content of the length-delimited field at `at`, or (0, 0) if there is none with `tag`."""
     if at >= end or data[at] != tag:
         return 0, 0
-    length, start = _number(data, at + 1, end)
+    length, start = scan_number(data, at + 1, end)
     return (start, start + length) if start > 0 and length <= end - start else (0, 0)
 
 
-def _number(data: bytes, at: int, end: int) -> tuple[int, int]:
+def scan_number(data: bytes, at: int, end: int) -> tuple[int, int]:
     """Return a varint and the offset after it, or (0, 0) if it is cut off, padded, or negative as an int64."""
     value = shift = 0
     while at < end and shift < 63:
@@ -190,10 +192,10 @@ class EntryScanner:
             except UnicodeDecodeError:
                 return 0
         elif tag == 0x18:
-            self.auth_revision, after = _number(data, at + 1, end)
+            self.auth_revision, after = scan_number(data, at + 1, end)
         elif tag == 0x8A:  # field 2001
             start, after = field_span(data, at + 1, end, 0x7D)
             self.origin = data[start:after]
         elif tag == 0x90 and at + 1 < end and data[at + 1] == 0x7D:  # field 2002
-            self.unix_ms, after = _number(data, at + 2, end)
+            self.unix_ms, after = scan_number(data, at + 2, end)
         return after

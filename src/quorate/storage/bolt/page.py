@@ -155,7 +155,7 @@ class Pages:
 
     def read(self, start: int, end: int) -> bytes:
         """Return a copy of a part of the file."""
-        return bytes(self.view[start:end])
+        return self.view[start:end].tobytes()
 
     def head(self, pgid: int) -> bytes:
         """Return a whole branch page, or the start of a leaf page that includes at least its element table.
