@@ -158,10 +158,11 @@ def build_images(base: Path, wheels: Path) -> None:
     run("podman", "tag", stand_in, BASE)
     build = ["podman", "build", "--pull=never", "--network=none", *(f"--ulimit={limit}" for limit in ULIMITS)]
     offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
+    options = [*offline, f"--build-arg=PGO={1 - pure}"]
     # The build stage has a tag so that pruning keeps its layers.
     for target in ("build", "kubernetes"):
-        run(*build, *offline, f"--target={target}", "-t", f"quorate:{target}", "-f", CONTAINERFILE, ROOT)
-    run(*build, *offline, "-t", "quorate", "-f", CONTAINERFILE, ROOT)
+        run(*build, *options, f"--target={target}", "-t", f"quorate:{target}", "-f", CONTAINERFILE, ROOT)
+    run(*build, *options, "-t", "quorate", "-f", CONTAINERFILE, ROOT)
     Path("/run/Containerfile").write_text(UPSTREAM_CONTAINERFILE)
     run(*build, "-t", "upstream-etcd", "-f", "/run/Containerfile", Path(upstream_binary("etcd")).parent)
     run("podman", "image", "prune", "--force")
