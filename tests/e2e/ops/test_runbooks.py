@@ -109,14 +109,14 @@ def test_runbooks_do_not_import_asyncio_protobuf_or_the_client() -> None:
     assert not loaded & {"asyncio", "google.protobuf", "quorate.client", "quorate.ops.probe"}
 
 
-def test_every_alert_has_a_runbook() -> None:
+def test_every_alert_is_defined_once_and_has_a_runbook() -> None:
     groups = yaml.safe_load(Path(ROOT, "deploy/prometheus/etcd-alerts.yaml").read_text())["groups"]
     page = Path(ROOT, "docs/reference/monitoring.md").read_text()
     for rule in [rule for group in groups for rule in group["rules"]]:
         checks = set(EXPLAINED.findall(rule["annotations"]["runbook"]))
         assert checks, rule["alert"]
         assert checks <= set(RUNBOOKS), rule["alert"]
-        assert f"\n### {rule['alert']}\n" in page
+        assert page.count(f"\n### {rule['alert']}\n") == 1
 
 
 def test_generated_runbooks_and_procedures_are_current_and_documented_metrics_exist() -> None:

@@ -182,36 +182,6 @@ groups:
           runbook: >-
             Look for a client that leaks connections, or raise the open-file limit. See
             `quorate doctor --explain descriptors`.
-      - alert: etcdVolumeLowSpace
-        expr: |
-          quorate_volume_free_bytes{job=~".*etcd.*"} < clamp(0.1 * quorate_volume_size_bytes{job=~".*etcd.*"}, 256e6, 5e9)
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: A member's volume has less than 256 MB free, or less than both 10% and 5 GB.
-          description: "The {{ $labels.volume }} volume of {{ $labels.instance }} has {{ $value | humanize }}B free."
-          runbook: >-
-            Enlarge the volume, or delete other programs' files from it. See `quorate doctor --explain volume-space`.
-      - alert: etcdVolumeAlmostFull
-        expr: quorate_volume_free_bytes{job=~".*etcd.*"} < 128e6
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: A member's volume has less than 128 MB free.
-          description: "The {{ $labels.volume }} volume of {{ $labels.instance }} has {{ $value | humanize }}B free."
-          runbook: >-
-            Free space now, because the member exits when its files cannot grow. Never delete WAL files. See
-            `quorate doctor --explain volume-space`.
-      - alert: etcdClientConnectionsRefused
-        expr: increase(quorate_client_connections_refused_total{job=~".*etcd.*"}[15m]) > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: A member refuses clients, because it is out of file descriptors.
-          description: "{{ $labels.instance }} has refused {{ $value | humanize }} connections in 15 minutes."
-          runbook: >-
-            Look for a client that leaks connections, or raise the open-file limit. See
-            `quorate doctor --explain descriptors`.
       - alert: etcdApplyBacklog
         expr: |
           etcd_server_proposals_committed_total{job=~".*etcd.*"} - etcd_server_proposals_applied_total{job=~".*etcd.*"} > 1000

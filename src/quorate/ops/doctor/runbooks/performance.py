@@ -43,6 +43,7 @@ RUNBOOKS = {
             - On the member's machine, look for a saturated disk and for other processes that write to it.
               $ iostat -x 1 5
               $ pidstat -d 1 5
+            - If the disk is idle, check whether a CPU limit throttles the member. That delays commits too.
         """,
         fix="""
             - Move other workloads off the data directory's disk, or use a faster one.
