@@ -86,15 +86,16 @@ def request(port: int, context: ssl.SSLContext) -> str:
 
 
 @pytest.mark.parametrize("kind", ["3.7", "quorate"])
-def test_member_prefers_aes_128_in_tls_1_3(tmp_path: Path, kind: str) -> None:
-    """Python's client offers AES-256 first."""
+def test_member_prefers_aes_128_unless_the_client_prefers_chacha20(tmp_path: Path, kind: str) -> None:
     authority = Authority(tmp_path)
     admin = authority.issue("admin")
-    with (
-        tls_member(kind, authority, authority.issue("server").flags(), admin) as member,
-        client_context(None, admin).wrap_socket(raw(member.client_port)) as sock,
-    ):
-        assert sock.cipher()[:2] == ("TLS_AES_128_GCM_SHA256", "TLSv1.3")
+    usual, without_aes_hardware = client_context(None, admin), client_context(None, admin)
+    without_aes_hardware.maximum_version = ssl.TLSVersion.TLSv1_2  # Python cannot order the suites of TLS 1.3
+    without_aes_hardware.set_ciphers("ECDHE+CHACHA20:ECDHE+AESGCM")
+    with tls_member(kind, authority, authority.issue("server").flags(), admin) as member:
+        for context, suite in ((usual, "TLS_AES_128_GCM_SHA256"), (without_aes_hardware, "CHACHA20")):
+            with context.wrap_socket(raw(member.client_port)) as sock:
+                assert suite in sock.cipher()[0]
 
 
 def test_client_certificates_are_verified_like_upstream(tmp_path: Path) -> None:

@@ -37,6 +37,7 @@ _GROUPS: Final = (
 )
 _CA_NAMES_BYTES_MAX: Final = 60_000  # a certificate request holds 64 KiB
 _CA_NAMES_BINDINGS: Final = ("d2i_X509_NAME", "sk_X509_NAME_new_null", "sk_X509_NAME_push")
+_OP_PRIORITIZE_CHACHA: Final = 1 << 21  # as in Go, a client without AES hardware can ask for ChaCha20
 _ALERT_RECORD: Final = b"\x15"
 _FATAL: Final = 2
 _lib: Final[Any] = Binding.lib
@@ -111,6 +112,7 @@ class Engine:
         context.set_mode(SSL.MODE_RELEASE_BUFFERS)
         context.clear_mode(_lib.SSL_MODE_ENABLE_PARTIAL_WRITE)
         _set_groups(context)
+        context.set_options(_OP_PRIORITIZE_CHACHA)
         context.set_tls13_ciphersuites(":".join(TLS13).encode())  # Go's order; OpenSSL prefers the slower AES-256
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_min_proto_version(VERSIONS.get(info.min_version, SSL.TLS1_2_VERSION))
