@@ -41,7 +41,6 @@ _MAX_IO: Final = 0x7FFFF000  # the most bytes that one read or write transfers o
 # joined first.
 _MAX_PARTS: Final = 1024 if sys.platform == "linux" else -1
 _SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
-_HAS_FDATASYNC: Final = hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC")
 _WAIT_BEFORE_AND_WRITE: Final = 3
 _WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
 _SHORT_EXTENT: Final = 256 << 10
@@ -158,7 +157,7 @@ class OsFile(File):
 
     def sync(self) -> None:
         try:
-            if _HAS_FDATASYNC:
+            if hasattr(os, "fdatasync") and "F_FULLFSYNC" not in vars(fcntl):  # a failing hasattr() is slow
                 os.fdatasync(self._fd)
             else:
                 full_sync(self._fd)
