@@ -217,6 +217,10 @@ class Peer(Owner):
         if writer.attached:
             self._owner.unreachable(self.id)  # undelivered messages of the previous stream are lost
         writer.attach(reply, extended)
+        if kind == MESSAGE:  # each POST needs a connection of its own, so a read could wait long behind the others
+            for message in self.pipeline.take_queued():
+                writer.add_encoded(message)
+            self.flush()
         self.drained()
         self._established("writer", kind)
 

@@ -43,6 +43,12 @@ class Pipeline:
         self._next()
         return True
 
+    def take_queued(self) -> list[bytes]:
+        """Remove and return the messages that wait, so that a stream can carry them."""
+        queued = list(self._queue)
+        self._queue.clear()
+        return queued
+
     def accepts_proposals(self) -> bool:
         """Return whether the queue is empty."""
         return not self._queue

@@ -238,7 +238,11 @@ class StreamWriter:
         if self._kind == MSGAPP:
             self._parts.append(self._encoder.encode(message))
         else:
-            self._parts.append(frame(encode_message(message)))
+            self.add_encoded(encode_message(message))
+
+    def add_encoded(self, message: bytes) -> None:
+        """Like `add`, for an encoded message. Only the message stream can take one."""
+        self._parts.append(frame(message))
 
     def flush(self) -> int:
         """Queue the added messages on the stream, and return their size in bytes."""

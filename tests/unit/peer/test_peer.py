@@ -288,3 +288,17 @@ def test_pipeline_to_unresponsive_peer_drops_messages_when_queue_is_full() -> No
     assert not notified
     peer.stop()
     assert notified == [True], "a stopped peer must release the waiter"
+
+
+def test_messages_that_wait_for_a_post_move_to_a_new_message_stream() -> None:
+    """A restarted member's first read would otherwise wait behind its acknowledgments, and block all later reads."""
+    network = Network()
+    peer = peer_in(network)
+    for index in range(WORKERS + 3):
+        peer.send(append(index + 1))
+    stream = Stream()
+    peer.attach(MESSAGE, stream)
+    assert [message.index for message in MessageDecoder().feed(stream.written)] == [WORKERS, WORKERS + 1, WORKERS + 2]
+    for _, post in list(network.sockets.dialled):
+        post.receive(b"HTTP/1.1 204 No Content\r\n\r\n")
+    assert len(network.sockets.dialled) == WORKERS
