@@ -2,6 +2,7 @@ import itertools
 
 import pytest
 
+from quorate.version import IMAGE_TAG
 from tests.compat.kubernetes.plane import ControlPlane
 from tests.containers.chart.node import HOST, Node
 from tests.containers.chart.release import Release
@@ -13,7 +14,7 @@ NAMESPACES = (f"test{number}" for number in itertools.count())
 
 @pytest.fixture(scope="package")
 def node(tmp_path_factory):
-    sh("podman tag quorate quorate:3.7.4 quorate:next")
+    sh(f"podman tag quorate quorate:{IMAGE_TAG} quorate:next")
     with (
         running("upstream") as store,
         ControlPlane(store.url, f"--advertise-address={HOST}", controllers=True) as plane,

@@ -8,7 +8,7 @@ import kubernetes_validate
 import pytest
 import yaml
 
-from quorate.version import ETCD_VERSION, VERSION
+from quorate.version import IMAGE_TAG, VERSION
 from tests.e2e.deploy.helm import CHART, helm, render
 from tests.support.oracle import ROOT
 
@@ -82,7 +82,7 @@ def test_chart_passes_lint_and_the_schemas_of_kubernetes(name):
 
 def test_versions_are_those_of_the_package():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    assert (chart["version"], chart["appVersion"]) == (VERSION, ETCD_VERSION)
+    assert (chart["version"], chart["appVersion"]) == (VERSION, IMAGE_TAG)
 
 
 def test_messages_name_sections_that_exist():

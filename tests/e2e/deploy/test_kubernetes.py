@@ -107,7 +107,7 @@ def test_static_pods_form_a_cluster_and_survive_a_rolling_image_update(site: Sit
     image, _ = commands("Build the image", "deploy/static-pods.md")
     prepare, install, check_health, update = commands("Without kubeadm", "deploy/static-pods.md")
     target, name = re.findall(r"podman build --target=(\w+) -t (\S+)", image)[0]
-    new = name.replace("3.7.4", "3.7.5")
+    new = name.partition(":")[0] + ":next"
     images = dict.fromkeys((name, new), image_user(target))
     machines = list(site.machines.values())
     machines[0].run(prepare)
@@ -121,7 +121,7 @@ def test_static_pods_form_a_cluster_and_survive_a_rolling_image_update(site: Sit
     assert healthy(machines[1].run(check_health)) == CLIENT_URLS
 
     for machine, kubelet in zip(machines, kubelets, strict=True):
-        machine.run(update)
+        machine.run(f"TAG=next\n{update}")
         assert kubelet.sync()
         assert kubelet.container["image"] == new
         kubelet.wait("readinessProbe")
