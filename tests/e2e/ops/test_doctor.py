@@ -372,6 +372,24 @@ def test_member_that_was_not_checked_prevents_no_problems_found(
     assert as_text(state, run_checks(state)).endswith(f" checks: {outcome}\n")
 
 
+@pytest.mark.parametrize(
+    ("releases", "line", "checks"),
+    [
+        (["0.2.0", "0.2.0", "0.2.0"], "Quorate 0.2.0 (m1, m2, m3)", []),
+        (["0.2.0", "0.1.0", "0.2.0"], "Quorate 0.2.0 (m1, m3), Quorate 0.1.0 (m2)", ["versions-differ"]),
+        (["0.2.0", "", None], "Quorate 0.2.0 (m1), etcd 3.7.4 (m2), etcd 3.7.4 or Quorate (m3)", []),
+    ],
+)
+def test_report_shows_the_version_of_each_member(releases, line, checks) -> None:
+    state = healthy()
+    for member, release in zip(state.members, releases, strict=True):
+        if release != "":
+            member.metrics = release and Metrics(f'{HEALTHY_METRICS}quorate_info{{version="{release}"}} 1\n')
+    findings = run_checks(state)
+    assert f"versions: {line}" in as_text(state, findings).splitlines()
+    assert [each.check for each in findings] == checks
+
+
 @pytest.mark.parametrize("use", ["server", "peer", "peer-client", "client-ca", "peer-ca"])
 def test_expired_certificate_in_the_metrics_is_an_error(use: str) -> None:
     state = healthy()

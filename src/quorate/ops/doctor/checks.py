@@ -342,6 +342,8 @@ def versions_differ(state: ClusterState) -> Found:
         if any(member.down for member in state.members):
             advice = f"Start all members first. {advice}"
         yield WARNING, f"members run different versions: {', '.join(sorted(versions))}", advice
+    elif len(releases := {member.quorate_version() for member in state.answering()} - {""}) > 1:
+        yield WARNING, f"members run different Quorate versions: {', '.join(sorted(releases))}", "Finish the upgrade."
 
 
 def old_version(state: ClusterState) -> Found:

@@ -47,6 +47,10 @@ class MemberState:
     clients: ClientLoad | None = None
     foreign: list[int] = field(default_factory=list)  # the members that it ignores, because of their history
 
+    def quorate_version(self) -> str:
+        """Return the Quorate version in the member's metrics, or "". Its status has only the etcd version."""
+        return next(iter(self.metrics.parts("quorate_info", "version")), "") if self.metrics else ""
+
     def waiting_reason(self) -> str:
         """Return the member's own explanation if it runs but does not serve, or ""."""
         return self.error.partition(WAITING)[2]

@@ -146,6 +146,11 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
         fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
         lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
     lines += [f"not checked: {each}\n" for each in unknown(state)]
+    names: dict[str, list[str]] = {}
+    for name, version in versions(state):
+        names.setdefault(version, []).append(name)
+    if names:
+        lines.append(clean("versions: " + ", ".join([f"{each} ({', '.join(names[each])})" for each in names])) + "\n")
     counts = [sum(finding.severity == each for finding in findings) for each in (found.ERROR, found.WARNING)]
     outcome = ", ".join(
         [f"{n} {name}{'s' * (n > 1)}" for n, name in zip(counts, ("error", "warning"), strict=True) if n]
@@ -159,7 +164,22 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
 
 def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
-    return json.dumps({**report, "unknown": unknown(state)}) + "\n"
+    running = [{"member": name, "version": version} for name, version in versions(state)]
+    return json.dumps({**report, "unknown": unknown(state), "versions": running}) + "\n"
+
+
+def versions(state: ClusterState) -> list[tuple[str, str]]:
+    """Return the name of each member that responds, and the server that it runs, such as "Quorate 0.2.0"."""
+    names = {each.ID: each.name for each in state.listed()}
+
+    def server(member: MemberState) -> str:
+        if member.metrics is None:  # only the metrics tell Quorate from etcd
+            return f"etcd {member.status.version} or Quorate"
+        return f"Quorate {member.quorate_version()}" if member.quorate_version() else f"etcd {member.status.version}"
+
+    return sorted(
+        (names.get(each.id) or each.endpoint, server(each)) for each in state.answering() if not each.is_proxy
+    )
 
 
 def unknown(state: ClusterState) -> list[str]:

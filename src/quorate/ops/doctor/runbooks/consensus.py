@@ -389,11 +389,12 @@ RUNBOOKS = {
     ),
     "versions-differ": runbook(
         "Members run different versions",
-        meaning="The members report more than one etcd version. This is a warning, and is expected during an upgrade.",
+        meaning="The members report more than one etcd version, or more than one Quorate version. This is a warning, "
+        "and is expected during an upgrade.",
         impact="The cluster operates at the lowest minor version. Mixed versions are meant to be temporary.",
         confirm="""
-            - Compare the VERSION column.
-              $ etcdctl endpoint status --cluster -w table
+            - Read the line that starts with "versions:".
+              $ quorate doctor
         """,
         fix="""
             - Start any member that is down, then take a backup.
