@@ -37,6 +37,8 @@ class Deployment:
             self.cluster = Cluster(kinds, [*FLAGS])
         self.members = self.cluster.members
         self.ids: dict[Member, int] = {}
+        # The members that start another Quorate build than the one of QUORATE_ETCD.
+        self.executables = {self.members[0]: other} if other and other != "upstream" else {}
         for member in self.members:
             # If a process group with a stopped process becomes orphaned, all of its processes get SIGHUP.
             member.launcher = ["setsid"]
@@ -55,8 +57,8 @@ class Deployment:
 
     def launch(self, member: Member) -> None:
         """Start a member's process, and do not wait for it."""
-        is_other_build = self.other and member is self.members[0] and member.kind == "quorate"
-        with mock.patch.dict(os.environ, {"QUORATE_ETCD": self.other, "QUORATE_PATH": ""} if is_other_build else {}):
+        build = {"QUORATE_ETCD": self.executables[member], "QUORATE_PATH": ""} if member in self.executables else {}
+        with mock.patch.dict(os.environ, build):
             member.start(wait=False)
 
     def close(self) -> None:

@@ -1,0 +1,111 @@
+"""Upgrade a cluster from an earlier release and downgrade it again, one member at a time: `make upgrade-check`.
+
+    python -m tests.compat.released.upgrade OLD/bin/etcd
+
+Three members run with mutual TLS, the settings of deploy/, backups and the audit log, under the load of bench.failover.
+After each direction, no acknowledged write may be lost or repeated, the members must agree, and `quorate doctor` must
+report no error. The backup must be one history without a gap, which both releases restore to the cluster's keys.
+Failed requests are only reported, because an earlier release may fail some when its leader stops.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import bench.failover
+from bench.failover.events import TIMEOUT_S, prefix_of, run_round
+from bench.failover.members import Deployment
+from bench.failover.results import summary
+from bench.kubernetes.processes import build_load, workspace
+from quorate.proto.rpc_pb2 import RangeRequest
+from tests.e2e.backup.harness import content_of_file
+from tests.support.oracle import environment, quorate_command
+from tests.support.waiting import until
+
+
+def output(etcd: Path, program: str, *words: object, allowed: tuple[int, ...] = (0,)) -> str:
+    """Run a command of the build that has this `etcd`."""
+    command = [etcd.with_name(program), *map(str, words)]
+    done = subprocess.run(command, env=environment({"PYTHONPATH": ""}), capture_output=True, text=True, check=False)
+    assert done.returncode in allowed, (command, done.stdout, done.stderr)
+    return done.stdout
+
+
+def check_members(deployment: Deployment, running: Path, new: Path) -> None:
+    """All members run the build `running`, and hold the same data."""
+    (version,) = re.findall(r"Quorate Version: (\S+)", output(running, "etcd", "--version"))
+    deployment.cluster.agree(TIMEOUT_S)
+    flags = [f"-{flag}" for flag in deployment.load_command[1:]]
+    endpoint = f"--endpoints={deployment.members[0].url}"
+    report = json.loads(output(new, "quorate", "doctor", "-w", "json", endpoint, *flags, allowed=(0, 1)))
+    assert [each["version"] for each in report["versions"]] == [f"Quorate {version}"] * 3, report
+    print("    doctor's warnings:", ", ".join(each["check"] for each in report["findings"]) or "none")
+
+
+def check_backup(deployment: Deployment, archive: Path, builds: list[Path], folder: Path) -> None:
+    """Each build finds one complete window in the archive, and restores the cluster's keys from it."""
+    stored = deployment.cluster.call(deployment.members[0], "KV/Range", RangeRequest(key=b"\0", range_end=b"\0"))
+    for etcd in builds:
+        history = wait_for_backup(etcd, archive, stored.header.revision)
+        assert (len(history["windows"]), history["gaps"], history["problems"]) == (1, [], []), history
+        output(etcd, "quorate", "backup", "verify", archive)
+        output(etcd, "quorate", "restore", archive, f"--output={folder}/restored.db")
+        assert content_of_file(folder / "restored.db").keys == {each.key: each for each in stored.kvs}
+        (folder / "restored.db").unlink()
+    print(f"    both releases restore all {len(stored.kvs)} keys")
+
+
+def wait_for_backup(etcd: Path, archive: Path, revision: int) -> dict:
+    """Wait until the archive reaches a revision, and return its only history."""
+
+    def histories() -> list[dict]:
+        return json.loads(output(etcd, "quorate", "backup", "list", archive, "-w", "json"))["histories"]
+
+    def archived() -> bool:
+        return any(window["last_revision"] >= revision for each in histories() for window in each["windows"])
+
+    until(archived, TIMEOUT_S, lambda: f"the backup has not reached revision {revision}: {histories()}")
+    (history,) = histories()
+    return history
+
+
+def upgrade_and_back(deployment: Deployment, old: Path, new: Path, folder: Path) -> None:
+    archive = folder / "archive"
+    archive.mkdir()
+    for member in deployment.members:
+        member.flags += [f"--backup-url={archive}", "--audit-log=audit.log"]
+    deployment.executables = dict.fromkeys(deployment.members, str(old))
+    deployment.start()
+    wait_for_backup(old, archive, 1)
+    rounds = []
+    for direction, target in (("upgrade", new), ("downgrade", old)):
+        deployment.executables = dict.fromkeys(deployment.members, str(target))
+        rounds.append(run_round(deployment, "restart", len(rounds)))
+        for number, each in enumerate(rounds):
+            for member in deployment.members:
+                each.check(deployment.versions(member, prefix_of(number)))
+        print(summary(direction, rounds[-1:]))
+        assert all(each.correct for each in rounds), summary("both directions", rounds)
+        check_members(deployment, target, new)
+        check_backup(deployment, archive, [old, new], folder)
+
+
+def main(old: Path) -> None:
+    with workspace() as folder:
+        load = build_load(Path(bench.failover.__file__).parent, folder)
+        with contextlib.closing(Deployment(folder, load, ["quorate"] * 3, tls=True, other=None)) as deployment:
+            try:
+                upgrade_and_back(deployment, old, Path(quorate_command()[0]), folder)
+            except Exception:
+                for member in deployment.members:
+                    print(f"The log of {member.name} ends with:\n{member.log_tail()}", file=sys.stderr)
+                raise
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]).resolve())
