@@ -102,8 +102,9 @@ def download_base(folder: Path, release: str, installed: str, *wanted: str) -> N
     shutil.rmtree(root)
 
 
-def download_wheels(folder: Path, version: str, *wanted: str) -> None:
-    options = [f"--python-version={version}", "--only-binary=:all:", f"--dest={folder}"]
+def download_wheels(folder: Path, version: str, lock: str, *wanted: str) -> None:
+    (folder / "lock").write_text(lock)
+    options = [f"--python-version={version}", "--only-binary=:all:", f"--constraint={folder}/lock", f"--dest={folder}"]
     run(sys.executable, "-m", "pip", "download", *options, *wanted)
 
 
@@ -121,7 +122,7 @@ def downloads() -> tuple[Path, Path]:
     unconditional = [requirement.partition(";")[0] for requirement in requirements]
     return (
         cached("base", download_base, DEBIAN, BASE_PACKAGES, *packages.split()),
-        cached("wheels", download_wheels, "3.11", *unconditional),
+        cached("wheels", download_wheels, "3.11", (ROOT / "requirements.lock").read_text(), *unconditional),
     )
 
 

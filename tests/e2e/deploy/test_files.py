@@ -68,7 +68,7 @@ def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Pat
     (wheel,) = (tmp_path / "source" / "dist").glob("quorate-*.whl")
     with zipfile.ZipFile(wheel) as archive:
         assert any(name.endswith(".dist-info/licenses/LICENSE") for name in archive.namelist())
-    assert (tmp_path / "usr/share/doc/quorate/LICENSE").exists()
+    assert {path.name for path in (tmp_path / "usr/share/doc/quorate").iterdir()} == {"LICENSE", "NOTICE"}
     assert os.access(tmp_path / image_command()[0].lstrip("/"), os.X_OK)
 
 

@@ -39,7 +39,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.egg-info", "build")
     for name in ("src", "packaging"):
         shutil.copytree(ROOT / name, tree / name, ignore=ignored, symlinks=True)
-    shutil.copy(ROOT / "LICENSE", tree)
+    for name in ("LICENSE", "NOTICE"):
+        shutil.copy(ROOT / name, tree)
     build = "from setuptools import build_meta; print(build_meta.build_wheel('.'))"
     subprocess.run([sys.executable, "-c", build], cwd=tree / "packaging" / "client", check=True, capture_output=True)
     return next((tree / "packaging" / "client").glob("*.whl"))
@@ -50,6 +51,9 @@ def test_client_wheel_works_with_only_protobuf_installed(wheel: Path, tmp_path: 
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
     packages = next((tmp_path / "env").glob("lib/python*/site-packages"))
     shutil.unpack_archive(wheel, packages, "zip")
+    assert (packages / f"quorate_client-{VERSION}.dist-info/licenses/NOTICE").read_text() == (
+        ROOT / "NOTICE"
+    ).read_text()
     protobuf = find_spec("google")
     assert protobuf is not None
     assert protobuf.submodule_search_locations is not None

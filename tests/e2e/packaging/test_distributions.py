@@ -35,6 +35,7 @@ with BlockingClient("127.0.0.1:2379") as client:
 def run(*command: str | Path, **env: str) -> str:
     """Run a command outside the source tree, and return its output."""
     clean = {key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "QUORATE_", "ETCD"))}
+    clean |= dict.fromkeys(("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"), (ROOT / "requirements.lock").as_uri())
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=clean | env, cwd="/")
     assert done.returncode == 0, (command, done.stdout[-2000:], done.stderr[-4000:])
     return done.stdout
@@ -133,6 +134,7 @@ def test_wheel_has_the_expected_files_and_entry_points(wheel: Path) -> None:
         scripts = archive.read(f"quorate-{VERSION}.dist-info/entry_points.txt").decode()
     others = {name for name in names if not name.startswith(("quorate/", f"quorate-{VERSION}.dist-info/"))}
     assert others == {f"quorate-{VERSION}.data/scripts/etcdctl", "quorate_pytest.py"}
+    assert f"quorate-{VERSION}.dist-info/licenses/NOTICE" in names
     assert "quorate/py.typed" in names
     assert "quorate/proto/rpc_pb2.pyi" in names
     assert {"quorate/console/static/index.html", "quorate/console/static/main.js"} <= set(names)
@@ -153,6 +155,6 @@ def test_sdist_has_no_unexpected_top_level_files(sdist: Path) -> None:
     with tarfile.open(sdist) as archive:
         top = {name.split("/")[1] for name in archive.getnames() if "/" in name}
     assert top <= {
-        "CHANGELOG.md", "LICENSE", "MANIFEST.in", "PKG-INFO", "README.md", "packaging", "pyproject.toml", "setup.cfg",
-        "setup.py", "src", "tools",
+        "CHANGELOG.md", "LICENSE", "MANIFEST.in", "NOTICE", "PKG-INFO", "README.md", "packaging", "pyproject.toml",
+        "setup.cfg", "setup.py", "src", "tools",
     }  # fmt: skip
