@@ -14,6 +14,10 @@ NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
 MODULE := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" PYTHONPATH=src:. $(BIN)/python -m
 PYTEST := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" $(BIN)/python -m pytest
 
+# pip installs the versions of the lock file, also into its build environments. It splits these variables at spaces.
+CHECKOUT_URL := file://$(subst $() ,%20,$(CURDIR))
+LOCKED := PIP_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock" PIP_BUILD_CONSTRAINT="$(CHECKOUT_URL)/requirements.lock"
+
 # The formatter of the console's JavaScript is optional, except in CI.
 BIOME := npx --yes --prefer-offline @biomejs/biome@2.6.9 format
 ifeq ($(shell command -v npx)$(QUORATE_STRICT_SKIPS),)
@@ -36,25 +40,6 @@ run: .venv/.base ## Start a member on 127.0.0.1:2379; it serves while the packag
 	@if test -n "$$QUORATE_PURE"; then $(MAKE) build; fi
 	@if $(MAKE) -q .venv/.built; then exec $(BIN)/etcd; else exec $(BIN)/python tools/run.py; fi
 
-dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/; on Linux with profile-guided optimization
-	rm -rf dist
-	$(BIN)/python -c "from setuptools import build_meta; build_meta.build_sdist('dist')"
-	mkdir -p dist/work/source
-	tar -xzf dist/*.tar.gz -C dist/work/source --strip-components=1
-ifeq ($(shell uname),Linux)
-	$(BIN)/python -m venv dist/work/venv
-	QUORATE_PROFILE=generate dist/work/venv/bin/pip install -q --disable-pip-version-check ./dist/work/source
-	dist/work/venv/bin/python tools/train.py
-	QUORATE_PROFILE=use QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist/work ./dist/work/source
-	PATH="$(CURDIR)/$(BIN):$$PATH" auditwheel repair -w dist dist/work/*.whl
-else
-	QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist ./dist/work/source
-endif
-	rm -rf dist/work
-
-client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
-	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client
-
 site: .venv/site/.installed ## Build the manual as a searchable website in build/site
 	.venv/site/bin/python tools/build_site.py
 
@@ -75,6 +60,9 @@ lint: .venv/.dev ## Check style, types, import layers and size limits; compiles 
 	PYTHONPATH=src $(BIN)/lint-imports
 	$(BIN)/python tools/structure.py --check
 	$(BIN)/python tools/gen_proto.py --check
+
+lint-workflows: $(CACHE)/actionlint/bin/actionlint ## Check the GitHub workflows; needs micromamba
+	PATH="$(<D):$$PATH" actionlint
 
 format: .venv/.dev ## Format the code
 	$(BIN)/ruff format .
@@ -98,7 +86,7 @@ smoke smoke-compiled:
 	rm -rf .venv/$@
 	if python$(NEWEST) -V 2>/dev/null; then python$(NEWEST) -m venv .venv/$@; else \
 	  $(MAKE) $(NEWEST_PYTHON) && $(NEWEST_PYTHON) -m venv .venv/$@; fi
-	.venv/$@/bin/python tools/install.py
+	$(LOCKED) .venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
 
 containers: .venv/.dev $(ETCD) $(KUBERNETES) helm minio ## Test the image and the chart in a private Podman; needs root. ARGS goes to pytest
@@ -204,12 +192,69 @@ bench-instructions: build .venv/.dev ## Fail if a row needs over 5% more instruc
 	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
 	$(MODULE) bench.instructions $(BASE_ETCD) $(BIN)/etcd $(ROWS) $(ARGS)
 
+##@ Release
+
+release-check: ## Run everything that CI leaves out, and resume where it stopped: STAGES="name ...", SINCE=revision; ARGS=--help
+	@$(PYTHON) tools/release_check.py $(STAGES) $(if $(SINCE),--since $(SINCE)) $(ARGS)
+
+upgrade-check: build .venv/.dev ## Upgrade a cluster from the last release and back, under load and with backups; needs Go
+	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
+	$(MODULE) tests.compat.released.upgrade $(BASE_ETCD)
+
+# Outside the checkout, and with the ranges of pyproject.toml instead of the lock file, as a user installs.
+install-check: dist ## Install the wheel, and then the last commit from its git URL; each must start a member
+	folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && cd "$$folder" && \
+	for package in "$(CURDIR)"/dist/quorate-*.whl "git+$(CHECKOUT_URL)"; do \
+	  "$(CURDIR)/$(BIN)/python" -m venv --clear env && env/bin/pip install -q "$$package" && \
+	  env/bin/python "$(CURDIR)/tools/smoke.py" compiled || exit 1; done
+
+version_field = $(shell $(PYTHON) -c 'import runpy; print(runpy.run_path("src/quorate/version.py")["$(1)"])')
+version: ## Print Quorate's version
+	@echo $(call version_field,VERSION)
+
+dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/; on Linux with profile-guided optimization
+	rm -rf dist
+	$(BIN)/python -c "from setuptools import build_meta; build_meta.build_sdist('dist')"
+	mkdir -p dist/work/source
+	tar -xzf dist/*.tar.gz -C dist/work/source --strip-components=1
+ifeq ($(shell uname),Linux)
+	$(BIN)/python -m venv dist/work/venv
+	$(LOCKED) QUORATE_PROFILE=generate dist/work/venv/bin/pip install -q --disable-pip-version-check ./dist/work/source
+	dist/work/venv/bin/python tools/train.py
+	$(LOCKED) QUORATE_PROFILE=use QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist/work ./dist/work/source
+	PATH="$(CURDIR)/$(BIN):$$PATH" auditwheel repair -w dist dist/work/*.whl
+else
+	$(LOCKED) QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist ./dist/work/source
+endif
+	rm -rf dist/work
+
+client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
+	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client
+
+ENGINE ?= podman
+IMAGE_TAG = $(call version_field,IMAGE_TAG)
+image: ## Build both images, and save them in dist/: ENGINE=podman or docker. ARGS goes to the build
+	mkdir -p dist
+	$(ENGINE) build $(ARGS) -f deploy/container/Containerfile -t localhost/quorate:$(IMAGE_TAG) .
+	$(ENGINE) build $(ARGS) -f deploy/container/Containerfile -t localhost/quorate/etcd:$(IMAGE_TAG) --target=kubernetes .
+	rm -f dist/image*.tar
+	$(ENGINE) save -o dist/image.tar localhost/quorate:$(IMAGE_TAG)
+	$(ENGINE) save -o dist/image-kubernetes.tar localhost/quorate/etcd:$(IMAGE_TAG)
+
+chart: helm ## Package the Helm chart in dist/
+	$(CACHE)/helm/bin/helm package -d dist deploy/helm/etcd
+
 ##@ Regenerate checked-in files
 
 docs: export PYTHONPATH = src
 docs: .venv/.dev ## The generated pages and the package diagram
 	$(BIN)/python tools/structure.py
 	for page in config commands limits monitoring client; do $(BIN)/python tools/gen_$${page}_doc.py || exit 1; done
+
+lock: .venv/.base ## requirements.lock; ARGS=--upgrade takes the newest versions that pyproject.toml allows
+	$(BIN)/python tools/requirements.py lock | xargs $(BIN)/pip install -q --disable-pip-version-check
+	$(BIN)/uv pip compile -q $(ARGS) pyproject.toml -o requirements.lock --universal --python-version 3.11 --all-extras \
+	  --group compile --group dev --group site --no-annotate --custom-compile-command "make lock"
 
 proto: .venv/.dev ## The protobuf modules
 	$(BIN)/python tools/gen_proto.py
@@ -245,7 +290,7 @@ override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 	touch $@
 
 # The stamp holds a checksum of the package's files, so that added, removed and restored files are noticed too.
-PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml setup.py tools/compiled.py
+PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml requirements.lock setup.py tools/compiled.py
 CHECKSUM := $(shell find $(PACKAGE) -type f -not -path '*/__pycache__/*' -exec cksum {} + | LC_ALL=C sort | cksum)
 BUILD := $(CHECKSUM) pure=$(filter 1,$(QUORATE_PURE)) opt=$(QUORATE_OPT)
 ifneq ($(BUILD),$(shell cat .venv/.built 2>/dev/null))
@@ -254,24 +299,24 @@ endif
 
 .venv/.built: | .venv/.base
 	rm -f $@
-	$(BIN)/python tools/install.py
+	$(LOCKED) $(BIN)/python tools/install.py
 	echo '$(BUILD)' >$@
 
 # The dependencies and the commands. Tests put src/ before the installed package, so any build of that will do.
-.venv/.commands: pyproject.toml | .venv/.base
-	test -e .venv/.built || QUORATE_PURE=1 $(BIN)/python tools/install.py
+.venv/.commands: pyproject.toml requirements.lock | .venv/.base
+	test -e .venv/.built || $(LOCKED) QUORATE_PURE=1 $(BIN)/python tools/install.py
 	touch $@
 
 .venv/.dev: .venv/.commands
-	$(BIN)/python tools/requirements.py | xargs $(BIN)/pip install -q --disable-pip-version-check --no-compile
+	$(BIN)/python tools/requirements.py | $(LOCKED) xargs $(BIN)/pip install -q --disable-pip-version-check --no-compile
 	touch $@
 
 # Other programs
 
 # The site generator has its own environment, so that neither it nor the package needs the other.
-.venv/site/.installed: pyproject.toml
+.venv/site/.installed: pyproject.toml requirements.lock
 	$(PYTHON) -m venv .venv/site
-	.venv/site/bin/python tools/requirements.py site | xargs .venv/site/bin/pip install -q --disable-pip-version-check --no-compile
+	.venv/site/bin/python tools/requirements.py site | $(LOCKED) xargs .venv/site/bin/pip install -q --disable-pip-version-check --no-compile
 	touch $@
 
 # etcd 3.5 has its own folder, because its commands have the same names as Quorate's.
@@ -325,6 +370,9 @@ $(CACHE)/minio/bin/minio:
 
 $(CACHE)/helm/bin/helm:
 	micromamba create -q -y -p $(CACHE)/helm -c conda-forge kubernetes-helm
+
+$(CACHE)/actionlint/bin/actionlint:
+	micromamba create -q -y -p $(CACHE)/actionlint -c conda-forge actionlint shellcheck
 
 $(CACHE)/python-%/bin/python:
 	micromamba create -q -y -p $(CACHE)/python-$* -c conda-forge python=$*

@@ -9,6 +9,8 @@ not pass on Quorate, and that result is cached in the folder `upstream`.
 
 The tests use fixed ports. If permitted, each runs in its own network and PID namespaces; otherwise they run one at a
 time. A test that fails in a parallel run is retried once on its own.
+
+The exit status is 1 if a test passes only on upstream etcd, unless docs/develop/testing.md lists it.
 """
 
 from __future__ import annotations
@@ -32,6 +34,7 @@ UNSHARE = [
     "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc",
     "sh", "-c", f'{NETWORK}; "$@"; exit $?', "sh",
 ]  # fmt: skip
+TESTING_PAGE = Path(__file__).resolve().parent.parent / "docs/develop/testing.md"
 TIME_LIMIT = 600
 OUTCOME = re.compile(r"^\s*--- (PASS|FAIL|SKIP): (\S+)", re.MULTILINE)
 
@@ -112,8 +115,11 @@ def main() -> int:
     upstream.all([test for test in not_passed if not upstream.output(test).exists()], options.jobs)
     failed = [test for test in not_passed if upstream.outcome(test) == "PASS"]
     report(failed, upstream, quorate)
+    unlisted = [test for test in failed if f"| `{test.split('/')[1]}` |" not in TESTING_PAGE.read_text()]
     print(f"\n{len(tests) - len(not_passed)} of {len(tests)} tests pass, {len(failed)} pass only on upstream etcd")
-    return min(len(failed), 1)
+    if unlisted:
+        print(f"The testing page does not list: {', '.join(unlisted)}")
+    return min(len(unlisted), 1)
 
 
 def listed() -> list[str]:

@@ -1,7 +1,7 @@
 """A pytest plugin: with QUORATE_STRICT_SKIPS=1, as in CI, a skip that is not listed here fails the run.
 
-All unexpected skips are reported together at the end. To fix one, install what the test needs in .ci/run. If the skip
-is deliberate, add a line to ALLOWED.
+All unexpected skips are reported together at the end. To fix one, install what the test needs in .ci/install. If the
+skip is deliberate, add a line to ALLOWED.
 """
 
 from __future__ import annotations
@@ -60,7 +60,9 @@ class StrictSkips:
             terminalreporter.line(reason)
             for test in sorted(set(tests)):
                 terminalreporter.line(f"    {test}")
-        terminalreporter.line("Install what these tests need in .ci/run, or allow the skip in tests/support/skips.py.")
+        terminalreporter.line(
+            "Install what these tests need in .ci/install, or allow the skip in tests/support/skips.py."
+        )
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -20,7 +20,7 @@ def make(tree, *arguments):
 def tree(tmp_path):
     """A source tree in which `make build` has just run."""
     stamps = (".venv/.base", ".venv/.commands", ".venv/.dev")
-    for name in (MODULE, SCRIPT, "pyproject.toml", *stamps, ".venv/bin/python"):
+    for name in (MODULE, SCRIPT, "pyproject.toml", "requirements.lock", *stamps, ".venv/bin/python"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
     shutil.copy(shutil.which("true"), tmp_path / ".venv/bin/python")

@@ -1,0 +1,43 @@
+"""The lock file, the version and the workflows agree with what they are derived from."""
+
+import re
+import runpy
+import tomllib
+
+import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
+
+from quorate.version import IMAGE_TAG, VERSION
+from tests.support.oracle import ROOT
+
+
+def test_lock_file_pins_every_requirement_within_its_range():
+    lines = [line for line in (ROOT / "requirements.lock").read_text().splitlines() if not line.startswith("#")]
+    pins = [re.fullmatch(r"([\w-]+)==([\w.]+)( ; [^/]+)?", line) for line in lines]
+    assert all(pins), "the lock file must hold only versions, and no URL or option"
+    config = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    wanted = [
+        *config["build-system"]["requires"],
+        *config["project"]["dependencies"],
+        *(each for extra in config["project"]["optional-dependencies"].values() for each in extra),
+        *(each for group in ("compile", "dev", "site") for each in config["dependency-groups"][group]),
+    ]
+    for requirement in map(Requirement, wanted):
+        versions = [pin[2] for pin in pins if pin[1] == canonicalize_name(requirement.name)]
+        assert versions, f"run `make lock`: {requirement}"
+        assert all(each in requirement.specifier for each in versions), f"run `make lock`: {requirement}"
+
+
+def test_manual_and_manifests_name_the_current_version():
+    paths = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/**/*.yaml")]
+    text = "".join(path.read_text() for path in paths)
+    assert set(re.findall(r"\b\d[\d.]+-quorate\.[\d.]+\d", text)) == {IMAGE_TAG}
+    assert set(re.findall(r"versions: Quorate (\S+)", text)) == {VERSION}
+    assert re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
+
+
+def test_nightly_workflow_runs_every_stage_of_the_release_check():
+    workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yaml").read_text())
+    stages = runpy.run_path(str(ROOT / "tools/release_check.py"))["stages"]
+    assert workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"] == list(stages(0))
