@@ -7,8 +7,8 @@ entries of a range. So such a permission can be lowered only by revoking it and 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, NamedTuple
 
 from quorate.base.gosort import STABLE_MAX
 
@@ -24,6 +24,11 @@ class Grant(NamedTuple):
     range_end: bytes
 
 
+def grants_of(permissions: Iterable[Any]) -> list[Grant]:
+    """Convert `authpb.Permission` messages."""
+    return [Grant(each.permType, each.key, each.range_end) for each in permissions]
+
+
 def access_name(access: int) -> str:
     """Return the name that etcdctl has for a permission type."""
     return ACCESS_NAMES.get(access, f"type {access}")
@@ -35,11 +40,16 @@ def needs_revoke(held: Sequence[Grant], wanted: Grant) -> bool:
     return any(each.range_end == wanted.range_end and _exceeds(each, wanted) for each in same_key[1:])
 
 
-def overriding(held: Sequence[Grant], wanted: Grant) -> list[Grant]:
-    """If `wanted` lowers a permission, return those of other ranges that still give more access to some of its keys."""
+def override_warnings(
+    quoted_role: str, held: Sequence[Grant], wanted: Grant, range_text: Callable[[bytes, bytes], str]
+) -> list[str]:
+    """If `wanted` lowers a permission, name those of other ranges that still give more access to some of its keys."""
     higher = [each for each in held if _exceeds(each, wanted) and _overlap(each, wanted)]
     others = [each for each in higher if each.key != wanted.key or each.range_end != wanted.range_end]
-    return others if len(others) < len(higher) else []
+    return [
+        f"role {quoted_role} keeps {access_name(access)} access to {range_text(key, end)} through another permission"
+        for access, key, end in (others if len(others) < len(higher) else [])
+    ]
 
 
 def conflicts(held: Sequence[Grant]) -> list[list[Grant]]:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from os import PathLike, fspath
 
-from quorate.base.permissions import Grant, access_name, needs_revoke, overriding
+from quorate.base.permissions import Grant, grants_of, needs_revoke, override_warnings
 from quorate.client import methods
 from quorate.client.errors import REJECTED_CODES, EtcdError
 from quorate.client.keys import KeyClient
@@ -389,10 +389,7 @@ class Client(KeyClient):
         permission = auth_pb2.Permission(permType=_KINDS[kind], key=start, range_end=range_end)
         request = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
         try:
-            held = [
-                Grant(each.permType, each.key, each.range_end)
-                for each in await self.role_get(name, timeout_s=timeout_s)
-            ]
+            held = grants_of(await self.role_get(name, timeout_s=timeout_s))
         except EtcdError as error:
             if error.code not in REJECTED_CODES:
                 raise
@@ -402,11 +399,8 @@ class Client(KeyClient):
             response = await self._replace_permission(request, timeout_s)
         else:
             response = await self.channel.unary(methods.ROLE_GRANT_PERMISSION, request, timeout_s)
-        for each in overriding(held, wanted):
-            kept = access_name(each.access), range_text(each.key, each.range_end)
-            logging.getLogger("quorate.client").warning(
-                "role %r keeps %s access to %s through another permission", name, *kept
-            )
+        for text in override_warnings(repr(name), held, wanted, range_text):
+            logging.getLogger("quorate.client").warning(text)
         return response
 
     async def _replace_permission(

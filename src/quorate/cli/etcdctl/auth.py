@@ -7,7 +7,7 @@ from itertools import takewhile
 
 from quorate import errors
 from quorate.base.gotext import SPACES, encode, quote
-from quorate.base.permissions import Grant, access_name, needs_revoke, overriding
+from quorate.base.permissions import Grant, grants_of, needs_revoke, override_warnings
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import ExitError, bad_args
@@ -177,11 +177,8 @@ def role_grant(context: Context) -> None:
         _replace(context, request)
     else:
         context.answer("role-grant", methods.ROLE_GRANT_PERMISSION, request, args[0], limited=False)
-    for each in overriding(held, wanted):
-        sys.stderr.write(
-            f"Warning: role {quote(args[0])} keeps {access_name(each.access)} access to "
-            f"{range_text(each.key, each.range_end)} through another permission\n"
-        )
+    for text in override_warnings(quote(args[0]), held, wanted, range_text):
+        sys.stderr.write(f"Warning: {text}\n")
 
 
 def _permissions(context: Context, role: str) -> list[Grant]:
@@ -192,7 +189,7 @@ def _permissions(context: Context, role: str) -> list[Grant]:
         if error.code not in REJECTED_CODES:
             raise
         return []
-    return [Grant(each.permType, each.key, each.range_end) for each in found.perm]
+    return grants_of(found.perm)
 
 
 def _replace(context: Context, request: pb.AuthRoleGrantPermissionRequest) -> None:

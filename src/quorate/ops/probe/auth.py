@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from quorate.base.permissions import Grant, conflicts
+from quorate.base.permissions import Grant, conflicts, grants_of
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.errors import ROLE_NOT_FOUND, UNAVAILABLE, USER_NOT_FOUND
@@ -242,4 +242,4 @@ async def _content(client: Client, name: Name) -> Content:
         return None
     if name.text == "root":  # its permissions have no effect, and etcd's releases report different ones
         return ()
-    return tuple([Grant(each.permType, each.key, each.range_end) for each in permissions])
+    return tuple(grants_of(permissions))
