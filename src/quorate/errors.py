@@ -43,7 +43,7 @@ class RpcError(Exception):
         self.text = text
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self.code, self.text)
+        return type(self), (self.code, self.text), vars(self)
 
 
 _STATUS: Final = "rpc error: code = "
@@ -77,7 +77,7 @@ class CorruptError(Exception):
         self.text = text
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self.path, self.offset, self.text)
+        return type(self), (self.path, self.offset, self.text), vars(self)
 
 
 class LostEntriesError(CorruptError):

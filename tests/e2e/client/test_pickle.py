@@ -36,8 +36,9 @@ def test_public_error_keeps_its_type_text_and_attributes(kind, clone):
 
 
 def test_server_errors_and_grpcio_errors_survive(clone):
-    assert clone(errors.COMPACTED).code == errors.OUT_OF_RANGE
-    assert clone(errors.CorruptError("db", 4, "text")).offset == 4
+    for error in (errors.RpcError(errors.OUT_OF_RANGE, "text"), errors.CorruptError("db", 4, "text")):
+        error.add_note("a note")
+        assert (str(clone(error)), vars(clone(error))) == (str(error), vars(error))
     found = clone(exceptions.new_rpc_error(3, "text", True))
     assert (isinstance(found, grpc.RpcError), found.details(), found.maybe_applied) == (True, "text", True)
 
