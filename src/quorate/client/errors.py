@@ -3,7 +3,7 @@
 EtcdError
     ClosedError             the client is closed; also a RuntimeError
     CompactedError          the requested revision has been compacted
-        RestoredError       the cluster of a watch was restored from a backup or replaced
+        RestoredError       the cluster of a watch or a scan was restored from a backup or replaced
     DeadlineError           the call timed out; also a TimeoutError
     LeaseLostError          a lease has expired or was revoked
     NoLeaderError           an election has no leader
@@ -65,14 +65,14 @@ class CompactedError(EtcdError):
 
 
 class RestoredError(CompactedError):
-    """A watch cannot resume, because the cluster was restored from a backup or replaced by another cluster.
+    """A watch or a scan cannot continue, because the cluster was restored from a backup or replaced by another.
 
-    Recover as after a compaction: read the range again and start a new watch. `compact_revision` is 0.
+    Recover as after a compaction: read the range again, and then start any new watch. `compact_revision` is 0.
     """
 
     def __init__(self) -> None:
         super().__init__(0)
-        self.text = "cannot resume the watch: the cluster was restored or replaced; read the keys and watch again"
+        self.text = "the cluster was restored or replaced; read the keys again, and then start any new watch"
         self.args = (self.text,)
 
 

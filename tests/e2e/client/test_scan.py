@@ -31,7 +31,7 @@ def test_scan_raises_if_the_next_page_is_from_another_cluster(member):
         values = client.scan("other/", prefix=True, page_size=1)
         next(values)
         values._inner._pages.history.cluster_id += 1
-        with pytest.raises(RestoredError):
+        with pytest.raises(RestoredError, match=r"^the cluster was restored or replaced; read the keys again"):
             next(values)
 
 
