@@ -2,19 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from quorate.client.aio import Client
-from quorate.client.errors import EtcdError
 from quorate.client.method import Method
-from quorate.proto.autopilot_pb2 import (
-    AutopilotAction,
-    AutopilotStatusRequest,
-    AutopilotStatusResponse,
-    AutopilotWarning,
-)
+from quorate.proto.autopilot_pb2 import AutopilotAction, AutopilotStatusResponse, AutopilotWarning
 
 AUTOPILOT_STATUS = Method("/quorate.Autopilot/AutopilotStatus", AutopilotStatusResponse.FromString, read=True)
 
@@ -37,15 +29,3 @@ def merge(responses: Iterable[AutopilotStatusResponse]) -> AutopilotReport:
         actions=sorted(actions, key=lambda action: -action.unix_nanos),
         warnings=[warning for each in by_member.values() for warning in each.warnings],
     )
-
-
-async def fetch_autopilot(clients: Iterable[Client], timeout_s: float | None = None) -> AutopilotReport:
-    """Query the members concurrently, given one client for each. Members that fail or refuse are left out."""
-
-    async def ask(client: Client) -> AutopilotStatusResponse | None:
-        try:
-            return await client.channel.unary(AUTOPILOT_STATUS, AutopilotStatusRequest(), timeout_s)
-        except EtcdError:
-            return None
-
-    return merge(each for each in await asyncio.gather(*map(ask, clients)) if each is not None)
