@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
-from concurrent.futures import Future
 from dataclasses import asdict, replace
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
+from quorate.client.process import in_thread
 from quorate.console.health import Health
 from quorate.errors import UNAVAILABLE
 from quorate.ops.backup.errors import ArchiveError
@@ -79,15 +78,12 @@ class Backups:
     async def _list(self, again: bool) -> ArchiveListing | None:
         """Return a recent listing, or None if one is still running. Only one runs at a time."""
         if self._listing is None or (self._listing.done() and (again or time.monotonic() > self._expires_s)):
-            result: Future[ArchiveListing] = Future()
-            # A daemon thread, because the console would wait for a thread of the default executor before it exits.
-            threading.Thread(target=self._read, args=[result], daemon=True).start()
-            self._listing = asyncio.wrap_future(result)
+            self._listing = in_thread(self._read)
         listing = self._listing
         await asyncio.wait([listing], timeout=WAIT_S)
         return listing.result() if listing.done() else None
 
-    def _read(self, result: Future[ArchiveListing]) -> None:
+    def _read(self) -> ArchiveListing:
         from quorate.ops.backup.store import open_store
 
         begun_s = time.monotonic()
@@ -95,11 +91,8 @@ class Backups:
             listing = list_archive(open_store(self._url))
         except ArchiveError as error:  # the URL is invalid, and may hold a secret
             listing = ArchiveListing("", time.time(), [], str(error))
-        except Exception as error:
-            result.set_exception(error)
-            return
         self._expires_s = time.monotonic() + max(FRESH_S, FRESH_FACTOR * (time.monotonic() - begun_s))
-        result.set_result(listing)
+        return listing
 
 
 def _findings(state: ClusterState) -> list[dict[str, Any]]:

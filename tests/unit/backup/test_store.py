@@ -195,7 +195,7 @@ def test_only_records_may_use_the_reserve(
     store.put("h/changes/a", io.BytesIO(b"fits"))
     with pytest.raises(FullError, match=r"h/changes/b: no space left .* must stay free"):
         store.put("h/changes/b", io.BytesIO(b"too large"))
-    for name in ("h/heads/a", "h/retention.json"):
+    for name in ("h/heads/a.json", "h/retention.json"):
         store.put(name, io.BytesIO(b"too large"))
 
 

@@ -164,7 +164,7 @@ class DirectoryStore(Store):
             _make_folder(self.url)
             with self._folder_of(name, create=True) as folder:
                 # Records may use the reserve, because they report the failure and let retention free space.
-                if size > SMALL_BYTES or not (name.endswith(".json") or "/heads/" in name):
+                if size > SMALL_BYTES or not name.endswith(".json"):
                     self._check_space(folder, size)
                 with _atomic_file_in(folder, os.path.basename(name), _TEMPORARY) as target:
                     _inherit_owner(target.fileno(), folder)

@@ -18,6 +18,7 @@ from quorate.cli.quorate.shared.hints import show_key
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import PERMISSION_DENIED_ERROR
+from quorate.ops.backup.objects import show_revisions
 from quorate.ops.keys.audit import OFF, ON, UNREACHABLE, UPSTREAM, Findings, MemberLog, search
 from quorate.proto.audit_pb2 import AuditRecord
 
@@ -189,9 +190,8 @@ def _notes(found: Findings) -> list[str]:
     listed = [each.revision for each in found.records if _is_change(each) and not each.history]
     for gap in found.gaps[:_GAPS_SHOWN]:
         first, last = gap.first_revision, gap.last_revision
-        revisions = f"revision {last}" if first == last else f"revisions {first} to {last}"
         extent = "Incomplete" if any(first <= each <= last for each in listed) else "No"
-        notes.append(f"{extent} records of {revisions}: {_show(gap.reason)}.")
+        notes.append(f"{extent} records of {show_revisions(first, last)}: {_show(gap.reason)}.")
     if len(found.gaps) > _GAPS_SHOWN:
         notes.append(f"{len(found.gaps) - _GAPS_SHOWN} more gaps are listed with -w json.")
     unseen = max([gap.first_revision for gap in found.gaps if "recovered" in gap.reason], default=0)

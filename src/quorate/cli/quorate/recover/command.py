@@ -41,7 +41,7 @@ def run(context: Context) -> None:
             return
         survivors = list(local)
         for path in context.strings("report"):
-            survivors += [each for each in _read_report(path) if _place(each) not in map(_place, survivors)]
+            survivors += [each for each in _read_report(path) if _identity(each) not in map(_identity, survivors)]
         plan = make_plan(survivors)
         if not wants_json:
             context.print(text.survivors(plan, local))
@@ -159,9 +159,9 @@ def _inspect_all(context: Context) -> list[Survivor]:
     return [inspect(OsDisk(), host, data_dir, wal_dir, urls) for data_dir, wal_dir in distinct.items()]
 
 
-def _place(survivor: Survivor) -> tuple[object, ...]:
+def _identity(survivor: Survivor) -> tuple[object, ...]:
     """Identify a survivor's directory. Machines can have the same host name, so the IDs are included."""
-    return survivor.host, survivor.data_dir, survivor.cluster_id, survivor.member_id
+    return survivor.place, survivor.cluster_id, survivor.member_id
 
 
 def _write_report(context: Context, local: list[Survivor]) -> None:

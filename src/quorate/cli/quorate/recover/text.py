@@ -43,7 +43,7 @@ def survivors(plan: Plan, local: list[Survivor]) -> str:
         role = "voter" if each.member_id in each.voters else role
         role = "corrupt" if each in plan.corrupt else "empty" if each in plan.emptied else role
         role = "damaged" if each.damage else "quarantined" if each.is_quarantined else role
-        place = clean(each.data_dir if each in local else f"{each.host}:{each.data_dir}")
+        place = clean(each.data_dir if each in local else each.place)
         place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
         data = (each.contents.revision, each.contents.keys, _alarms(each) or "none") if each.contents else ("?",) * 3
         cells = (each.last_term, each.last_index, each.commit_index, *data)

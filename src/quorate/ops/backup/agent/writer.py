@@ -294,15 +294,15 @@ class Writer:
 
     def _pack(self, batch: _Batch, previous: str, snapshot: str) -> tuple[str, bytes]:
         """Compress and encrypt a segment, in memory, so that a full disk does not stop the uploads."""
-        times_us, unobserved = batch.times_us, batch.unobserved or ()
+        (start_us, end_us), unobserved = batch.times_us, batch.unobserved or ()
         header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": unobserved}
         plain = io.BytesIO()
         with io.BufferedWriter(codec.zstd().ZstdFile(plain, "w"), CHUNK_BYTES) as file:
-            for frame in [Frame(HEADER, min(times_us), batch.first, json.dumps(header).encode()), *batch.frames]:
+            for frame in [Frame(HEADER, start_us, batch.first, json.dumps(header).encode()), *batch.frames]:
                 file.write(frame.prefix())
                 file.write(frame.payload)
         stored, tail, suffix = self.prepare(plain, io.BytesIO())
-        name = segment_name(self.history, (batch.first, batch.last), (min(times_us), max(times_us)), tail)
+        name = segment_name(self.history, (batch.first, batch.last), (start_us, end_us), tail)
         stored.seek(0)
         return name + suffix, stored.read()
 

@@ -107,7 +107,7 @@ def make_plan(survivors: list[Survivor]) -> Plan:
     Equal logs are ranked the same way on every machine. Otherwise two machines could each choose their own member.
     Copies of one member's directory keep their order.
     """
-    places = {each.cluster_id: _place(each) for each in survivors}
+    places = {each.cluster_id: each.place for each in survivors}
     if len(places) > 1:
         named = ", ".join(f"{hex_id(cluster_id)} ({place})" for cluster_id, place in places.items())
         raise BackupError(f"the survivors belong to different clusters: {named}; pass those of one cluster only")
@@ -169,7 +169,7 @@ def _check_common_origin(best: Survivor, other: Survivor) -> None:
 
 def _undecided(problem: str, survivors: list[Survivor]) -> BackupError:
     facts = "".join(
-        f"{_place(each)} has {each.contents.keys} keys at revision {each.contents.revision}. "
+        f"{each.place} has {each.contents.keys} keys at revision {each.contents.revision}. "
         for each in survivors
         if each.contents
     )
@@ -184,12 +184,8 @@ def _check_one_history(survivors: list[Survivor]) -> None:
     for old, new in permutations(survivors, 2):
         if new.last_term > old.term and new.last_index < old.commit_index:
             raise _undecided(
-                f"the survivors have different histories: {_place(old)} has committed {old.commit_index} entries by "
-                f"term {old.term}, but the log of {_place(new)} ends at index {new.last_index} in term "
+                f"the survivors have different histories: {old.place} has committed {old.commit_index} entries by "
+                f"term {old.term}, but the log of {new.place} ends at index {new.last_index} in term "
                 f"{new.last_term}. One of them was probably emptied, restored or already recovered",
                 [old, new],
             )
-
-
-def _place(survivor: Survivor) -> str:
-    return f"{survivor.host}:{survivor.data_dir}"

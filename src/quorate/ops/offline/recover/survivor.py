@@ -56,6 +56,10 @@ class Survivor:
     is_quarantined: bool = False
 
     @property
+    def place(self) -> str:
+        return f"{self.host}:{self.data_dir}"
+
+    @property
     def paths(self) -> Paths:
         return Paths(self.data_dir, self.wal_dir)
 
