@@ -23,7 +23,7 @@ from quorate.client.ranges import span
 from quorate.console import audit, browse, change, clients, leases
 from quorate.console import users as accounts
 from quorate.console.backups import Backups
-from quorate.console.browse import EVERYTHING, Entry, Ranges
+from quorate.console.browse import EVERYTHING, Entry
 from quorate.console.change import ConflictError
 from quorate.console.display import difference, is_text, metadata, render_value, shown
 from quorate.console.escaping import escape_for_diff
@@ -35,6 +35,7 @@ from quorate.console.space import Reports
 from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
 from quorate.ops.keys.history import DELETE, history
+from quorate.ops.keys.paging import Ranges
 from quorate.ops.keys.times import times_of
 from quorate.proto.kv_pb2 import Event
 
@@ -439,5 +440,5 @@ async def undelete(request: Request) -> Response:
         raise HTTPException(410, f"the history has been compacted: {rest}") from None
     if done:
         deletions.pop(number, None)
-    skipped = {"keys": [_display_key(key) for key in what.skipped_keys], "count": what.skipped}
+    skipped = {"keys": [_display_key(key) for key in what.skipped.named], "count": what.skipped.count}
     return JSONResponse({"written": what.written, "more": not done, "away": skipped})

@@ -22,12 +22,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
+from quorate.client import Client, EtcdError, PermissionDeniedError
 from quorate.client.ops import range_request
 from quorate.client.ranges import prefix_end, span
 from quorate.console.urls import quote_key
 from quorate.errors import NOT_SUPPORTED_FOR_LEARNER, OUT_OF_RANGE, TOO_MANY_OPS
-from quorate.ops.keys.space import behind
+from quorate.ops.keys.paging import Pager, Ranges
 from quorate.ops.probe.cluster import agrees
 from quorate.proto import rpc_pb2 as pb
 
@@ -46,7 +46,6 @@ SEARCH_S = 0.5
 MATCHES = 100
 NO_END = b"\0"
 
-Ranges = list[tuple[bytes, bytes]]
 """Half-open key ranges, as (start, end)."""
 
 EVERYTHING: Ranges = [(b"\0", NO_END)]
@@ -336,24 +335,16 @@ async def search(
     found: list[bytes] = []
     searched = 0
     until_s = time.monotonic() + SEARCH_S
-    rest = cut(permitted, start, NO_END)
-    while rest:
-        at, end = rest[0]
-        try:
-            response = await client.range(
-                at, end, limit=strategy.batch_size, revision=revision, keys_only=True, serializable=True
-            )
-        except CompactedError:
-            revision = 0
-            continue
-        revision = revision or response.header.revision
+    size = strategy.batch_size
+    pager = Pager(cut(permitted, start, NO_END), revision, follow=True, first=size, most=size)
+    while pager.rest:
+        response = await pager.next_page(client, keys_only=True, serializable=True)
         for pair in response.kvs:
             searched += 1
             if text in pair.key.lower():
                 found.append(pair.key)
                 if len(found) == MATCHES:
-                    return Matches(found, _from(pair.key + b"\0"), searched, revision)
-        rest = [*behind(response, end), *rest[1:]]
-        if rest and time.monotonic() > until_s:
-            return Matches(found, _from(rest[0][0]), searched, revision)
-    return Matches(found, b"", searched, revision)
+                    return Matches(found, _from(pair.key + b"\0"), searched, pager.revision)
+        if pager.rest and time.monotonic() > until_s:
+            return Matches(found, _from(pager.rest[0][0]), searched, pager.revision)
+    return Matches(found, b"", searched, pager.revision)

@@ -6,26 +6,21 @@ Every write is a transaction that takes effect only if its keys have not been mo
 from __future__ import annotations
 
 import time
-from asyncio import Lock, gather
+from asyncio import Lock
 from collections import deque
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from quorate.client import Client, CompactedError, EtcdError, KeyValue, LeaseLostError, PermissionDeniedError
-from quorate.client.ops import create_revision, mod_revision, nested
-from quorate.console.browse import Ranges
+from quorate.client import Client, CompactedError, EtcdError, KeyValue, PermissionDeniedError
+from quorate.client.ops import mod_revision
 from quorate.console.past import Past
-from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE, REQUEST_TOO_LARGE, TOO_MANY_OPS
-from quorate.ops.keys.space import behind, next_limit
+from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE
+from quorate.ops.keys.paging import Pager, Ranges
+from quorate.ops.keys.writer import LEASE_ENDED, NAMED_KEYS, RECREATE, TOO_LARGE, Keys, Step, Writer
 from quorate.proto import rpc_pb2 as pb
 
-NAMED = 100  # keys listed by name in a deletion preview or an undo report
 BULK_TIMEOUT_S = 60.0  # timeout of requests that cover many keys
-FIRST_KEYS = 100  # size of an undo's first page, before the size of the values is known
 AHEAD_BYTES = 128 << 20  # how much an undo reads ahead of its writes
-BATCH_KEYS, BATCH_BYTES = 100, 1 << 20  # per transaction; the default limits are 128 operations and 1.5 MiB
-BATCHES = 8  # transactions in flight
 STEP_S = 1.0  # how long an undo runs before it reports progress
 
 
@@ -42,7 +37,7 @@ class DeletePreview:
     """The keys that deleting `ranges` would remove, as of `past`."""
 
     ranges: Ranges
-    keys: list[bytes]  # the first NAMED keys
+    keys: list[bytes]  # the first NAMED_KEYS keys
     count: int
     past: Past
 
@@ -77,10 +72,10 @@ async def _replace(client: Client, request: pb.PutRequest, seen: int) -> int:
 async def preview_delete(client: Client, ranges: Ranges) -> DeletePreview:
     """Count the keys in `ranges`, and list the first of them. Raises EtcdError."""
     now = await client.status()
-    found = [await client.range(start, end, limit=NAMED, keys_only=True) for start, end in ranges]
+    found = [await client.range(start, end, limit=NAMED_KEYS, keys_only=True) for start, end in ranges]
     keys = [pair.key for each in found for pair in each.kvs]
     past = Past(now.header.cluster_id, now.raftAppliedIndex, found[0].header.revision)
-    return DeletePreview(ranges, keys[:NAMED], sum(each.count for each in found), past)
+    return DeletePreview(ranges, keys[:NAMED_KEYS], sum(each.count for each in found), past)
 
 
 @dataclass
@@ -95,19 +90,15 @@ class Deletion:
     count: int = 0  # keys deleted; 0 until the response arrives
     pages: deque[pb.RangeResponse] = field(default_factory=deque)  # read, but not yet written back
     ahead: int = 0  # size of `pages` in bytes
-    limit: int = FIRST_KEYS  # key limit of the next page
     last: bytes = b""  # the last key that was read
-    rest: Ranges = field(init=False)  # the ranges that remain to be read
+    pager: Pager = field(init=False)  # has the ranges that remain to be read
     lost: bool = False  # true if the keys after `last` were compacted before they were read
     written: int = 0
-    skipped: int = (
-        0  # keys not restored: their lease has expired or is not accessible to the user, or they are too large
-    )
-    skipped_keys: list[bytes] = field(default_factory=list)  # the first NAMED of those keys
+    skipped: Keys = field(default_factory=Keys)  # too large, or their lease has expired or is forbidden to the user
     lock: Lock = field(default_factory=Lock)  # held while an undo runs
 
     def __post_init__(self) -> None:
-        self.rest = self.ranges
+        self.pager = Pager(self.ranges, first=NAMED_KEYS, most=NAMED_KEYS)
 
 
 async def delete(client: Client, what: Deletion) -> None:
@@ -192,15 +183,15 @@ async def undelete(client: Client, what: Deletion) -> bool:
     """
     async with what.lock:
         until_s = time.monotonic() + STEP_S
-        while what.pages or what.rest:
-            if what.rest and what.ahead < AHEAD_BYTES:
+        while what.pages or what.pager.rest:
+            if what.pager.rest and what.ahead < AHEAD_BYTES:
                 await _read(client, what)
             else:
-                await _write_page(client, what, list(what.pages[0].kvs))
+                await _write(client, what, what.pages[0])
                 what.ahead -= what.pages.popleft().ByteSize()
             if time.monotonic() > until_s:
                 break
-        if what.pages or what.rest:
+        if what.pages or what.pager.rest:
             return False
         if what.lost:
             raise CompactedError(0)
@@ -209,77 +200,31 @@ async def undelete(client: Client, what: Deletion) -> bool:
 
 async def _read(client: Client, what: Deletion) -> None:
     """Read the next page of the deleted keys."""
-    (start, end), *others = what.rest
+    what.pager.revision = what.revision - 1
     try:
-        page = await client.range(start, end, limit=what.limit, revision=what.revision - 1, timeout_s=BULK_TIMEOUT_S)
+        page = await what.pager.next_page(client, timeout_s=BULK_TIMEOUT_S)
     except CompactedError:
-        what.rest, what.lost = [], True
+        what.pager.rest, what.lost = [], True
         return
     what.pages.append(page)
     what.ahead += page.ByteSize()
     if page.kvs:
         what.last = page.kvs[-1].key
-    what.rest = [*behind(page, end), *others]
-    if page.more:
-        what.limit = next_limit(what.limit, page)
 
 
-async def _write_page(client: Client, what: Deletion, pairs: list[KeyValue]) -> None:
-    batches = [*_batches(pairs)]
-    skipped: list[bytes] = []
-    for at in range(0, len(batches), BATCHES):
-        for names in await gather(*[_write(client, what, batch) for batch in batches[at : at + BATCHES]]):
-            skipped += names
-    what.skipped += len(skipped)
-    what.skipped_keys += skipped[: NAMED - len(what.skipped_keys)]
-
-
-async def _write(client: Client, what: Deletion, pairs: list[KeyValue]) -> list[bytes]:
-    """Write the keys that do not exist, and return the keys that cannot be restored."""
-    usable = {0}
-    for lease in {pair.lease for pair in pairs} - usable:
+async def _write(client: Client, what: Deletion, page: pb.RangeResponse) -> None:
+    """Recreate a page's keys that are absent. They are counted only at the end, because a failed page is repeated."""
+    writer = Writer(skip_forbidden_leases=True)
+    writer.ended_leases = {pair.lease for pair in page.kvs} - {0}
+    for lease in list(writer.ended_leases):
         with suppress(PermissionDeniedError):
             if await _lease_alive(client, lease):
-                usable.add(lease)
-    skipped = [pair.key for pair in pairs if pair.lease not in usable]
-    pairs = [pair for pair in pairs if pair.lease in usable]
-    if not pairs:
-        return skipped
-    puts = [pb.PutRequest(key=pair.key, value=pair.value, lease=pair.lease) for pair in pairs]
-    steps = [nested([create_revision(put.key, "=", 0)], [pb.RequestOp(request_put=put)]) for put in puts]
-    try:
-        response = await client.txn([], steps, timeout_s=BULK_TIMEOUT_S)
-    except EtcdError as error:
-        if not _splitting_may_help(error, pairs):
-            raise
-        if len(pairs) == 1:
-            return [*skipped, pairs[0].key]
-        half = len(pairs) // 2
-        return [*skipped, *await _write(client, what, pairs[:half]), *await _write(client, what, pairs[half:])]
-    what.written += sum(each.response_txn.succeeded for each in response.responses)
-    return skipped
-
-
-def _splitting_may_help(error: EtcdError, pairs: list[KeyValue]) -> bool:
-    """Return whether the error is caused by the batch's size or by individual keys, so that splitting it can help."""
-    if isinstance(error, PermissionDeniedError):
-        return any(pair.lease for pair in pairs)
-    too_much = error.text in (TOO_MANY_OPS.text, REQUEST_TOO_LARGE.text) or "message larger than max" in error.text
-    return too_much or isinstance(error, LeaseLostError)
-
-
-def _batches(pairs: list[KeyValue]) -> Iterator[list[KeyValue]]:
-    batch: list[KeyValue] = []
-    size = 0
-    for pair in pairs:
-        pair_size = 2 * len(pair.key) + len(pair.value)
-        if batch and (size + pair_size > BATCH_BYTES or len(batch) == BATCH_KEYS):
-            yield batch
-            batch, size = [], 0
-        batch.append(pair)
-        size += pair_size
-    if batch:
-        yield batch
+                writer.ended_leases.remove(lease)
+    for batch in writer.batches(Step(pair.key, RECREATE, 0, pair.value, pair.lease) for pair in page.kvs):
+        await writer.write(client, batch)
+    what.written += writer.written[RECREATE]
+    for key in sorted(writer.skipped[LEASE_ENDED].named + writer.skipped[TOO_LARGE].named):  # a page has no more
+        what.skipped.add(key)
 
 
 async def _lease_alive(client: Client, lease: int) -> bool:

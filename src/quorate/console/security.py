@@ -34,10 +34,11 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from quorate.client import Client, EtcdError, PermissionDeniedError
-from quorate.console.browse import QueryStrategy, Ranges
+from quorate.console.browse import QueryStrategy
 from quorate.console.change import Deletion
 from quorate.console.health import Health
 from quorate.errors import FAILED_PRECONDITION, PERMISSION_DENIED
+from quorate.ops.keys.paging import Ranges
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import asks_for_users
 

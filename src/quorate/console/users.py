@@ -9,9 +9,10 @@ from typing import Any, TypeVar
 
 from quorate.client import Client, EtcdError
 from quorate.client.ranges import prefix_end
-from quorate.console.browse import Ranges, joined
+from quorate.console.browse import joined
 from quorate.console.urls import range_json
 from quorate.errors import USER_NOT_FOUND
+from quorate.ops.keys.paging import Ranges
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.cluster import asks_for_users

@@ -126,7 +126,7 @@ def test_undo_skips_only_keys_that_share_a_lease_with_forbidden_keys(kind: str) 
                 return await change.undelete(alice, deletion)
 
         assert asyncio.run(undo())
-    assert (deletion.count, deletion.written, deletion.skipped, sorted(deletion.skipped_keys)) == (
+    assert (deletion.count, deletion.written, deletion.skipped.count, deletion.skipped.named) == (
         50,
         48,
         2,
@@ -176,7 +176,7 @@ def test_undo_is_refused_after_the_cluster_was_restored_or_replaced(etcd: Embedd
     """
     deletion = deleted(etcd, 3)
     with_client(etcd.endpoint, lambda client: change._read(client, deletion))
-    assert not deletion.rest
+    assert not deletion.pager.rest
     known = deletion.past
     others = [
         replace(known, cluster=1),
@@ -208,7 +208,7 @@ def test_undo_reads_at_most_100_keys_per_request(etcd: EmbeddedMember) -> None:
 def test_undo_completes_if_compaction_happens_after_all_keys_were_read(etcd: EmbeddedMember) -> None:
     deletion = deleted(etcd, 250)
     with patch.object(change, "STEP_S", 0):
-        while deletion.rest:
+        while deletion.pager.rest:
             assert not with_client(etcd.endpoint, lambda client: change.undelete(client, deletion))
     with etcd.client() as client:
         client.compact(deletion.revision)
@@ -266,4 +266,8 @@ def test_undo_skips_only_a_key_that_is_too_large_for_a_transaction(kind: str) ->
         deletion = Deletion(b"/d/", PREFIX_RANGES, Past(0, 0, revision), 0)
         with_client(member.endpoint, lambda client: change.delete(client, deletion))
         assert with_client(member.endpoint, lambda client: change.undelete(client, deletion))
-        assert (deletion.written, deletion.skipped, client.range("/d/", prefix=True).kvs[0].key) == (1, 1, b"/d/a")
+        assert (deletion.written, deletion.skipped.count, client.range("/d/", prefix=True).kvs[0].key) == (
+            1,
+            1,
+            b"/d/a",
+        )

@@ -18,7 +18,7 @@ from quorate import errors
 from quorate.cli.quorate.du.command import as_text
 from quorate.client import BlockingClient, Client, EtcdError
 from quorate.client.errors import DeadlineError
-from quorate.ops.keys import space
+from quorate.ops.keys import paging, space
 from quorate.ops.keys.space import Usage, measure
 from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
@@ -251,8 +251,8 @@ def test_each_key_is_read_once(sizes: dict[bytes, int], prefix: bytes) -> None:
     sizes.pop(b"", None)
     inside = {key: size for key, size in sizes.items() if key.startswith(prefix)}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(space, "PAGES", 2)
-        patch.setattr(space, "FIRST", 1)
+        patch.setattr(paging, "PAGES", 2)
+        patch.setattr(paging, "FIRST", 1)
         top = FakeUpstream(sizes).measured(prefix).top
     assert (top.keys, top.size) == (len(inside), sum(len(key) + size for key, size in inside.items()))
 
@@ -279,7 +279,7 @@ def test_every_page_of_large_values_stays_near_the_size_limit(monkeypatch: pytes
 
     with running("upstream") as member:
         asyncio.run(work(member))
-    assert max(page.ByteSize() for page in pages) < 2 * space.PAGE_BYTES
+    assert max(page.ByteSize() for page in pages) < 2 * paging.PAGE_BYTES
 
 
 @pytest.mark.process

@@ -3,5 +3,5 @@
 Reading order: `space` (usage by prefix), `writes` (current write rates by prefix), `history` (the revisions of a key),
 `changes` (the revisions under a prefix), `times` (revisions to and from wall-clock times), `rendering` (values for
 display) with `linediff`, then `kubernetes` and `kubectl` (decoding of Kubernetes objects). `audit` searches the
-members' audit logs.
+members' audit logs. `paging` reads large ranges, and `writer` puts keys back for `quorate undo` and the console.
 """

@@ -13,26 +13,21 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from quorate.client.aio import Client
-from quorate.client.errors import CompactedError, EtcdError
+from quorate.client.errors import EtcdError
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNIMPLEMENTED
+from quorate.ops.keys.paging import MOST, Pager, Ranges
 from quorate.proto import LEVEL_NAME_MAX, insight_pb2
-from quorate.proto import rpc_pb2 as pb
 
 LEVELS_MAX = 100_000  # levels tracked separately; keys under further levels count toward their parent
-PAGE_BYTES = 4 << 20  # target size of a page; a larger one delays other clients
-FIRST, MOST = 10, 100  # keys per page, initially and at most; every value could have the maximum size, usually 1.5 MB
 # In a database this small no page can be too large, so pages may have more keys.
 SMALL_BYTES, MOST_OF_SMALL = 100_000_000, 10_000
-PAGES = 20  # split a range with more pages, because the member counts all remaining keys for each page
 DOMINANT_SHARE = 0.95  # a level with this share of all bytes is replaced by its children
 DOMINANT_LEVELS = 2  # the usual number of such levels: "/" and "/registry/" in Kubernetes
 DEPTH_MAX = 2**31 - 1  # the largest depth that a request can carry
 COUNT_TIMEOUT_S = 600.0  # the member may have to read its whole database
 _NO_COUNTS = (UNIMPLEMENTED, RESOURCE_EXHAUSTED, PERMISSION_DENIED)  # upstream etcd, too deep, or not permitted
 _TOO_LARGE = (DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED)  # errors that can mean that a page was too large
-
-Ranges = list[tuple[bytes, bytes]]
 
 
 @dataclass
@@ -183,55 +178,22 @@ async def _scan(client: Client, usage: Usage, most: int, gentle: bool, advance: 
 
     All pages are read at one revision. If it is compacted meanwhile, the scan continues at the current revision.
     """
-    rest = usage.gaps()
-    limit, revision = FIRST, 0
-    while rest:
+    pager = Pager(usage.gaps(), follow=True, most=most)
+    while pager.rest:
         begun_s = time.monotonic()
-        start, end = rest[0]
         try:
-            page = await client.range(start, end, limit=limit, revision=revision, serializable=True)
-        except CompactedError:
-            revision = 0
-            continue
+            page = await pager.next_page(client, serializable=True)
         except EtcdError as error:
-            if limit == 1 or error.code not in _TOO_LARGE:
+            if pager.limit == 1 or error.code not in _TOO_LARGE:
                 raise
-            limit = max(limit // 10, 1)
+            pager.limit = max(pager.limit // 10, 1)
             continue
-        revision = revision or page.header.revision
         for pair in page.kvs:
             usage.add(pair.key, len(pair.value))
         if advance is not None:
             advance()
-        rest = [*behind(page, end), *rest[1:]]
-        if page.more:
-            limit = next_limit(limit, page, most)
-        if gentle and rest:
+        if gentle and pager.rest:
             await asyncio.sleep(time.monotonic() - begun_s)
-
-
-def next_limit(limit: int, page: pb.RangeResponse, most: int = MOST) -> int:
-    """Return the limit for the next page after a full one."""
-    return max(1, min(limit * PAGE_BYTES // page.ByteSize(), 2 * limit, most))
-
-
-def behind(page: pb.RangeResponse, end: bytes) -> Ranges:
-    """Return the ranges that remain after a page, up to `end`, in key order.
-
-    If many keys remain, they are split by the prefix that they share with the page's last key. The first range shares
-    one byte more than the page's keys share with each other, and each further range shares one byte less.
-    """
-    if not page.more:
-        return []
-    first, last = page.kvs[0].key, page.kvs[-1].key
-    start, found = last + b"\0", []
-    if page.count > PAGES * len(page.kvs):
-        for length in range(len(last), 0, -1):
-            near = prefix_end(last[:length])
-            if first.startswith(last[: length - 1]) and start < near and (near < end or end == b"\0"):
-                found.append((start, near))
-                start = near
-    return [*found, (start, end)]
 
 
 def _sorted(levels: Iterable[Level]) -> list[Level]:

@@ -30,9 +30,10 @@ from quorate.ops.backup.objects import now_us, show_time
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Target
 from quorate.ops.backup.undo.apply import Applier
-from quorate.ops.backup.undo.plan import RECREATE, Plan
+from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Progress, Scope
 from quorate.ops.backup.undo.source import Origin, Source
+from quorate.ops.keys.writer import RECREATE
 from quorate.ops.probe.access import Access
 
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")

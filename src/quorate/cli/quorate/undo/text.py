@@ -8,9 +8,10 @@ from typing import Final
 from quorate.cli.etcdctl.printers import lease_id
 from quorate.cli.quorate.shared.hints import plural, show_key
 from quorate.ops.backup.objects import show_time
-from quorate.ops.backup.undo.apply import CHANGED, LEASE_ENDED, TOO_LARGE, Applier
-from quorate.ops.backup.undo.plan import DELETE, NAMED_KEYS, RECREATE, RESET, Keys, Plan
+from quorate.ops.backup.undo.apply import Applier
+from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.source import Origin
+from quorate.ops.keys.writer import CHANGED, DELETE, LEASE_ENDED, NAMED_KEYS, RECREATE, RESET, TOO_LARGE, Keys
 
 SAMPLES: Final = 5
 _ACTIONS: Final = {

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final
 
 from quorate.client.aio import Client
 from quorate.client.errors import PermissionDeniedError
@@ -17,47 +16,12 @@ from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.scope import Progress, Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.backup.undo.source import OldKey
+from quorate.ops.keys.writer import ACTIONS, DELETE, RECREATE, RESET, Keys, Step
 from quorate.proto.kv_pb2 import KeyValue
 
-RECREATE: Final = "recreate"
-RESET: Final = "reset"
-DELETE: Final = "delete"
-ACTIONS: Final = (RECREATE, RESET, DELETE)
-
-NAMED_KEYS: Final = 100
 LEASES_CACHED: Final = 100_000
 PENDING_KEYS, PENDING_BYTES = 200, 4 << 20  # of keys that wait until their leases are looked up together
 _FIRST, _PUTS, _DELETES, _LAST = range(4)
-
-
-@dataclass
-class Keys:
-    """A number of keys, and the first NAMED_KEYS of them."""
-
-    count: int = 0
-    named: list[bytes] = field(default_factory=list)
-
-    def add(self, key: bytes) -> None:
-        """Count a key."""
-        self.count += 1
-        if len(self.named) < NAMED_KEYS:
-            self.named.append(key)
-
-
-class Step(NamedTuple):
-    """One write. It takes effect only if the key's mod revision is still `seen`, which is 0 for an absent key."""
-
-    key: bytes
-    action: str
-    seen: int
-    value: bytes = b""
-    lease: int = 0
-    needs_lease: bool = False  # its lease has ended, and it gets a new one
-
-    @property
-    def size(self) -> int:
-        """Roughly its bytes in a transaction."""
-        return 2 * len(self.key) + len(self.value) + 48
 
 
 class Plan:

@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.client.aio import Client
-from quorate.client.errors import CompactedError
 from quorate.client.ranges import prefix_end, span
-from quorate.ops.keys.space import FIRST, behind, next_limit
+from quorate.ops.keys.paging import Pager
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import KeyValue
 
@@ -68,21 +67,17 @@ class Scan:
     def __init__(self, client: Client, scope: Scope, revision: int, follow: bool = False) -> None:
         self._client = client
         self._scope = scope
-        self._revision = revision
-        self._follow = follow
+        self._pager = Pager([], revision, follow, most=PAGE_KEYS_MAX)
 
     async def pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
         """Iterate over the keys in ascending order. Raises EtcdError."""
-        rest = [span(prefix, None, prefix=True) for prefix in reversed(await self._prefixes())]
-        total = sum([(await self._range(start, end, count_only=True)).count for start, end in rest])
-        limit, keys, size = FIRST, 0, 0
-        while rest:
-            start, end = rest.pop()
-            page = await self._range(start, end, limit)
+        pager = self._pager
+        pager.rest = [span(prefix, None, prefix=True) for prefix in await self._prefixes()]
+        total = sum([(await self._range(start, end, count_only=True)).count for start, end in pager.rest])
+        keys, size = 0, 0
+        while pager.rest:
+            page = await pager.next_page(self._client, timeout_s=READ_TIMEOUT_S)
             yield [pair for pair in page.kvs if pair.key in self._scope]
-            rest += reversed(behind(page, end))
-            if page.more:
-                limit = next_limit(limit, page, PAGE_KEYS_MAX)
             keys, size = keys + len(page.kvs), size + page.ByteSize()
             progress(stage, size, size * total // max(keys, 1))
 
@@ -91,7 +86,7 @@ class Scan:
         scope = self._scope
         found = [*scope.prefixes, *scope.namespace_keys]
         start, end = span(scope.root, None, prefix=True)
-        while scope.namespaces and (pairs := (await self._range(start, end, 1)).kvs):
+        while scope.namespaces and (pairs := (await self._range(start, end, limit=1)).kvs):
             resource = scope.resource_of(pairs[0].key)
             found += [resource + name + b"/" for name in scope.namespaces if resource]
             start = prefix_end(resource) if resource else pairs[0].key + b"\0"
@@ -101,13 +96,5 @@ class Scan:
                 disjoint.append(prefix)
         return disjoint
 
-    async def _range(self, start: bytes, end: bytes, limit: int = 0, count_only: bool = False) -> pb.RangeResponse:
-        while True:
-            try:
-                return await self._client.range(
-                    start, end, limit=limit, revision=self._revision, count_only=count_only, timeout_s=READ_TIMEOUT_S
-                )
-            except CompactedError:
-                if not self._follow or not self._revision:
-                    raise
-                self._revision = 0
+    async def _range(self, start: bytes, end: bytes, **options: int) -> pb.RangeResponse:
+        return await self._pager.read(self._client, start, end, timeout_s=READ_TIMEOUT_S, **options)
