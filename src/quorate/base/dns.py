@@ -61,10 +61,10 @@ def join_host_port(host: str, port: int | str) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def dial_error(address: str, error: OSError) -> str:
+def dial_error(address: str, error: OSError, network: str = "tcp") -> str:
     """Return Go's text for a failed connection attempt."""
     reason = (os.strerror(error.errno) if error.errno else str(error)).lower()
-    return f"dial tcp {address}: connect: {reason}"
+    return f"dial {network} {address}: connect: {reason}"
 
 
 def service_of(service: str, name: str, scheme: str) -> str:

@@ -61,35 +61,38 @@ class RemotePeers(PeerProbe):
         return resolve
 
     def get(
-        self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
+        self, urls: list[str], path: str, limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[Answer | None]:
-        """GET all URLs concurrently. The result for a URL is None if its request failed."""
+        """GET a path from all peer URLs concurrently. The result for a URL is None if its request failed."""
         if not urls:
             return []
         with ThreadPoolExecutor(min(len(urls), THREADS_MAX)) as pool:
-            return list(pool.map(lambda url: self._get(url, limit_ns / SECOND, headers or {}, body), urls))
+            return list(pool.map(lambda url: self._get(url, path, limit_ns / SECOND, headers or {}, body), urls))
 
-    def _get(self, text: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
+    def _get(self, text: str, path: str, limit_s: float, sent: dict[str, str], request_body: bytes) -> Answer | None:
         # 0.5 MB that only a joining member needs. While another thread imports it, `http.client` may still be unset.
         from http.client import HTTPConnection, HTTPException
 
-        base, _, path = text.partition("://")[2].partition("/")
         try:
-            url = parse_url(f"{text.partition('://')[0]}://{base}")
-            host, port = url.host_port()
+            url = parse_url(text)
+            host, port = (url.host.partition(":")[0], "0") if url.is_unix else url.host_port()
             connection = HTTPConnection(host, int(port), limit_s, self._from)
-            target = "/" + path
             try:
-                if not url.is_unix and (proxy := proxy_for(url.scheme, host, int(port))) is not None:
+                if url.is_unix:
+                    connection.sock = socket.socket(socket.AF_UNIX)
+                    connection.sock.settimeout(limit_s)
+                    connection.sock.connect(url.host)
+                    sent = {**sent, "Host": "localhost"}  # a socket's path is not a valid host
+                elif (proxy := proxy_for(url.scheme, host, int(port))) is not None:
                     forwards = proxy.forwards(url.scheme)
                     connection.sock = proxy.connect(None if forwards else (host, int(port)), limit_s, self._from)
                     if forwards:
-                        target = url.text + target
+                        path = url.text + path
                     if forwards and proxy.authorization:
                         sent = {**sent, "Proxy-Authorization": proxy.authorization}
                 if url.is_secure:
                     self._secure(connection)
-                connection.request("GET", target, request_body or None, sent)
+                connection.request("GET", path, request_body or None, sent)
                 response = connection.getresponse()
                 body = response.read(MAX_RESPONSE_BYTES)
                 headers = {name.lower(): value for name, value in response.getheaders()}
@@ -97,7 +100,7 @@ class RemotePeers(PeerProbe):
             finally:
                 connection.close()
         except (OSError, UrlError, TlsError, HTTPException) as error:
-            self._failures[text] = _in_go_words(base, error)
+            self._failures[text] = _in_go_words(text, error)
             return None
 
     def pause(self, delay_ns: int) -> bool:
@@ -118,11 +121,12 @@ class RemotePeers(PeerProbe):
         connection.sock = context.wrap_socket(connection.sock, server_hostname=tls.server_name(connection.host))
 
 
-def _in_go_words(address: str, error: Exception) -> str:
+def _in_go_words(url: str, error: Exception) -> str:
+    network, address = "unix" if url.startswith("unix") else "tcp", url.partition("://")[2]
     if isinstance(error, socket.gaierror):
         return f"dial tcp: {lookup_failed(split_host_port(address)[0], error)}"
     if isinstance(error, TimeoutError):
-        return f"dial tcp {address}: i/o timeout"
+        return f"dial {network} {address}: i/o timeout"
     if isinstance(error, OSError) and error.errno and not isinstance(error, ssl.SSLError):
-        return dial_error(address, error)
+        return dial_error(address, error, network)
     return go_error_text(error)

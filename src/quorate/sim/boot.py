@@ -37,22 +37,21 @@ class RemoteMembers(PeerProbe):
         self._node = node
 
     def get(
-        self, urls: list[str], _limit_ns: int, _headers: dict[str, str] | None = None, _body: bytes = b""
+        self, urls: list[str], path: str, _limit_ns: int, _headers: dict[str, str] | None = None, _body: bytes = b""
     ) -> list[Answer | None]:
         """Respond to /members and /version for reachable members only."""
-        return [self._answer(url) for url in urls]
+        return [self._answer(url, path) for url in urls]
 
-    def _answer(self, url: str) -> Answer | None:
-        base, _, path = url.rpartition("/")
-        other = self._world.listener(base)
+    def _answer(self, url: str, path: str) -> Answer | None:
+        other = self._world.listener(url)
         if other is None or other.server is None or not self._world.network.linked(self._node.name, other.name):
             return None
         cluster = other.server.cluster
         headers = {"x-etcd-cluster-id": hex_id(cluster.cluster_id)}
-        if path == "members":
+        if path == "/members":
             members = b",".join(member_json(member) for member in cluster.member_list())
             return Answer(200, headers, b"[" + members + b"]\n")
-        if path == "version":
+        if path == "/version":
             return Answer(200, headers, b'{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}')
         return None
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import socketserver
 import threading
 from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
@@ -77,7 +79,7 @@ def test_dialed_peer_certificate_must_have_allowed_name(
     with embedded(tmp_path, None, TlsInfo(*files)) as member:
         url = f"https://127.0.0.1:{member.peer_port}"
         assert get_version(loop, url, context) == ((200, "") if good else (0, NOT_ALLOWED))
-        (answer,) = RemotePeers(NullLog(), lambda: context).get([f"{url}/version"], 10 * SECOND)
+        (answer,) = RemotePeers(NullLog(), lambda: context).get([url], "/version", 10 * SECOND)
         assert (answer is not None) is good
 
 
@@ -86,6 +88,7 @@ def test_dialed_peer_certificate_must_have_allowed_name(
     [
         ("http://127.0.0.1:1", "dial tcp 127.0.0.1:1: connect: connection refused"),
         ("http://here.invalid:1", "dial tcp: lookup here.invalid: no such host"),
+        ("unix://missing:1", "dial unix missing:1: connect: no such file or directory"),
     ],
 )
 def test_joining_member_logs_why_peer_is_unreachable(monkeypatch: pytest.MonkeyPatch, url: str, reason: str) -> None:
@@ -103,6 +106,22 @@ def test_joining_member_logs_why_peer_is_unreachable(monkeypatch: pytest.MonkeyP
         join(initial, 2, RemotePeers(log, lambda: PLAIN), log)
     fields = {"address": f"{url}/members", "error": f'Get "{url}/members": {reason}'}
     assert log.lines == [("failed to get cluster response", fields)]
+
+
+@pytest.mark.parametrize("name", ["127.0.0.1:1", "./peer.sock"])
+def test_starting_member_reaches_peer_over_unix_socket(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    class Echo(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + self.path.encode())
+
+    monkeypatch.chdir(tmp_path)
+    with socketserver.UnixStreamServer(name, Echo) as peer:
+        threading.Thread(target=peer.handle_request, daemon=True).start()
+        (answer,) = RemotePeers(NullLog(), lambda: PLAIN).get([f"unix://{name}"], "/members/hashkv", 20 * SECOND)
+    assert answer is not None
+    assert answer.body == b"/members/hashkv"
 
 
 def test_hanging_dns_lookup_does_not_block_other_lookups(loop: UvLoop, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -193,7 +212,7 @@ def test_peer_connections_use_configured_source_address(loop: UvLoop) -> None:
         caller.close()
         dialer.close()
         requester = threading.Thread(
-            target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], SECOND)
+            target=RemotePeers(NullLog(), lambda: PLAIN, "127.0.0.9").get, args=([url], "/", SECOND)
         )
         requester.start()
         caller, address = listener.accept()

@@ -172,9 +172,10 @@ class FakePeerProbe(PeerProbe):
         self.requested_urls: list[str] = []
 
     def get(
-        self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
+        self, urls: list[str], path: str, limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[HttpAnswer | None]:
         assert headers, "a restart must not request the member list"
+        urls = [url + path for url in urls]
         self.requested_urls += urls
         fields = [(name.encode(), value.encode()) for name, value in headers.items()]
         answers: list[HttpAnswer | None] = []

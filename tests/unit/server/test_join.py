@@ -30,9 +30,9 @@ class FakePeers(PeerProbe):
         self.at_c = at_c
 
     def get(
-        self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
+        self, urls: list[str], path: str, limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[Answer | None]:
-        return [self._answer(url) for url in urls]
+        return [self._answer(url + path) for url in urls]
 
     def _answer(self, url: str) -> Answer | None:
         peer = url[len("http://")]
@@ -91,9 +91,9 @@ class ScriptedPeers(PeerProbe):
         self.rounds = list(rounds)
 
     def get(
-        self, urls: list[str], limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
+        self, urls: list[str], path: str, limit_ns: int, headers: dict[str, str] | None = None, body: bytes = b""
     ) -> list[Answer | None]:
-        return [self._answer(url) for url in urls]
+        return [self._answer(url + path) for url in urls]
 
     def _answer(self, url: str) -> Answer | None:
         if (running := self.rounds[0].get(url[len("http://")])) is None:

@@ -60,7 +60,7 @@ def _ask(member: Member, rev: int, cluster: Cluster, probe: PeerProbe, limit_ns:
     headers = {"Content-Type": "application/json", "X-Etcd-Cluster-ID": hex_id(cluster.cluster_id)}
     result = PeerHash(member.id, "no peer URL")
     for url in member.peer_urls:
-        answer = probe.get([url + HASH_KV_PATH], limit_ns, headers, hash_request(rev))[0]
+        answer = probe.get([url], HASH_KV_PATH, limit_ns, headers, hash_request(rev))[0]
         result = PeerHash(member.id, "no response")
         if answer is not None:
             result = read_hash(member.id, answer.status, answer.body)

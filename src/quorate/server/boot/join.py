@@ -55,15 +55,16 @@ class PeerProbe:
     def get(
         self,
         urls: list[str],
+        path: str,  # noqa: ARG002
         limit_ns: int,  # noqa: ARG002
         headers: dict[str, str] | None = None,  # noqa: ARG002
         body: bytes = b"",  # noqa: ARG002
     ) -> list[Answer | None]:
-        """GET all URLs concurrently, with an optional body. The result has None for each that fails or times out."""
+        """GET a path from all peer URLs concurrently. The result has None for each that fails or times out."""
         return [None] * len(urls)
 
     def failure(self, url: str) -> str:  # noqa: ARG002
-        """Return why the last request to a URL got no response."""
+        """Return why the last request to a peer URL got no response."""
         return "no response"
 
     def resolver(self, limit_ns: int) -> Resolve:  # noqa: ARG002
@@ -120,11 +121,11 @@ def _other_urls(initial: Cluster, local_id: int) -> list[str]:
 def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> list[RunningCluster]:
     """Return the member lists from the URLs that respond, in the order of the URLs."""
     reported: list[RunningCluster] = []
-    addresses = [url + "/members" for url in urls]
-    for address, answer in zip(addresses, probe.get(addresses, limit_ns), strict=True):
+    for url, answer in zip(urls, probe.get(urls, "/members", limit_ns), strict=True):
+        address = url + "/members"
         if answer is None:
             if log is not None:
-                error = f'Get "{address}": {probe.failure(address)}'
+                error = f'Get "{address}": {probe.failure(url)}'
                 log.warn(_CALLER, "failed to get cluster response", address=address, error=error)
             continue
         try:
@@ -135,7 +136,7 @@ def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> l
             if log is not None:
                 log.warn(_CALLER, "failed to unmarshal cluster response", address=address, error=str(error))
             continue
-        reported.append(RunningCluster(cluster_id, members, address.removesuffix("/members")))
+        reported.append(RunningCluster(cluster_id, members, url))
     return reported
 
 
@@ -271,7 +272,7 @@ def _check_versions(joined: Cluster, probe: PeerProbe, log: Log, local_name: str
     """Raise StartError unless at least one peer reports a cluster version, and all reported ones are supported."""
     others = [member for member in joined.member_list() if member.name != local_name]
     urls = [url for member in others for url in member.peer_urls]
-    versions = probe.get([url + "/version" for url in urls], EXISTING_LIMIT_NS)
+    versions = probe.get(urls, "/version", EXISTING_LIMIT_NS)
     lowest, highest = MIN_CLUSTER_VERSION, SERVER_VERSION.minor_version()
     if _downgrading(urls, probe):
         lowest = highest = Version(highest.major, highest.minor + 1)
@@ -301,7 +302,7 @@ def _cluster_version(answer: Answer | None) -> Version | None:
 
 
 def _downgrading(urls: list[str], probe: PeerProbe) -> bool:
-    for answer in probe.get([url + "/downgrade/enabled" for url in urls], DOWNGRADE_LIMIT_NS):
+    for answer in probe.get(urls, "/downgrade/enabled", DOWNGRADE_LIMIT_NS):
         if answer is not None and answer.status == 200:
             return answer.body == b"true"
     return False

@@ -58,8 +58,8 @@ class _Port(Port):
 class _Probe(RemoteMembers):
     _world: Site
 
-    def _answer(self, url: str) -> Answer | None:
-        return super()._answer(url) if self._world.resolves(url.rpartition("/")[0]) else None
+    def _answer(self, url: str, path: str) -> Answer | None:
+        return super()._answer(url, path) if self._world.resolves(url) else None
 
 
 class Machine(Node):
