@@ -148,7 +148,7 @@ class _WatchCall(WatchSink):
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests
         self._paused = False  # requests wait until the client has read these
         self._timer: Timer | None = None
-        self._started_ns = server.loop.monotonic_ns()
+        self._due_ns = server.loop.monotonic_ns()  # of the latest tick that was scheduled
         # Up to a tenth more, so that the streams of a client that restarted do not all tick together.
         spread = service.progress_ns // 10
         self._period_ns = service.progress_ns + (server.loop.random_bits(32) * spread >> 32)
@@ -298,8 +298,10 @@ class _WatchCall(WatchSink):
 
     def _start_ticking(self) -> None:
         # Ticks are aligned to the start of the stream, no matter when the first watcher asks for them.
-        since = self._server.loop.monotonic_ns() - self._started_ns
-        self._timer = self._server.loop.later(self._period_ns - since % self._period_ns, self._call.guarded(self._tick))
+        now_ns = self._server.loop.monotonic_ns()
+        late_ns = max(0, now_ns - self._due_ns)  # a timer may also fire slightly early
+        self._due_ns += (late_ns // self._period_ns + 1) * self._period_ns
+        self._timer = self._server.loop.later(self._due_ns - now_ns, self._call.guarded(self._tick))
 
     def _tick(self) -> None:
         self._timer = None

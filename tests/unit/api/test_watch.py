@@ -219,6 +219,18 @@ def test_progress_interval_counts_from_stream_creation(api):
     assert [timer for timer in api.server.loop.timers if timer.call] == []
 
 
+def test_timer_that_fires_early_does_not_repeat_a_progress_notification(api):
+    api.stream(PATH, create(progress_notify=True))
+    loop = api.server.loop
+    started = loop.now_ns
+    api.turns()
+    (timer,) = [timer for timer in loop.timers if timer.call]
+    timer.at_ns -= SECOND // 2000
+    tick(api)
+    tick(api)
+    assert loop.now_ns - started == 2 * (SECOND + SECOND // 20)
+
+
 def test_progress_interval_is_at_least_100_ms():
     assert ApiHarness(watch_progress_ns=1).services.watch.progress_ns == SECOND // 10
 
