@@ -134,7 +134,7 @@ def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd:
     with BlockingClient(etcd.endpoint, timeout_s=30) as client:
         for number in range(1, 12):
             client.put(f"key{number}", "value")
-    etcd.expect("saved snapshot")
+    etcd.expect("saved snapshot to disk")
     assert '"Count" : 12' in ctl(etcd, "get", "key", "--prefix", "--count-only", "-w", "fields")
     ctl(etcd, "compaction", "5")
     etcd.expect("finished scheduled compaction")

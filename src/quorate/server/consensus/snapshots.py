@@ -164,7 +164,7 @@ class Snapshots:
     def recorded(self, record: WalSnapshot) -> None:
         """Release the WAL segments and Raft entries that the snapshot replaces."""
         self._release_wal(record.index)
-        self._log.info(_CALLER, "saved snapshot", **{"snapshot-index": record.index})
+        self._log.info(_CALLER, "saved snapshot to disk", **{"snapshot-index": record.index})
         if self._compact(record.index):
             self._log.info(_CALLER, "compacted Raft logs", **{"compact-index": self._storage.first_index() - 1})
         self.busy = False
