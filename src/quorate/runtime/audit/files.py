@@ -120,6 +120,7 @@ class AuditFiles:
             with suppress(OSError):
                 try:
                     if sync:
+                        fcntl.flock(fd, fcntl.LOCK_UN)  # a slow fsync must not keep the next start out
                         os.fsync(fd)
                 finally:
                     os.close(fd)

@@ -9,6 +9,7 @@ from the Raft log. A commit waits for this at most COMMIT_WAIT_S, and not at all
 
 from __future__ import annotations
 
+import errno
 import os
 import queue
 import threading
@@ -249,7 +250,8 @@ class AuditLog:
             self._newest = newest(files)
         except OSError as error:
             files.close()
-            if error.errno not in DISK_FULL and not member_has_data(settings):
+            # A member that retried a locked file would take it over when its owner restarts.
+            if error.errno == errno.EBUSY or (error.errno not in DISK_FULL and not member_has_data(settings)):
                 raise AuditStartError(f"--audit-log={settings.audit_log}: {reason_of(error)}") from None
             log.warn(_CALLER, "failed to open the audit log; retrying", path=files.path, error=reason_of(error))
             with suppress(OSError):
