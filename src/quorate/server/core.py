@@ -190,10 +190,16 @@ class Server(RaftEvents):
         self.loop.later(self._tick_due_ns - now_ns, self._tick)
 
     def _advance(self) -> None:
-        """Bring the first election forward once two peers are connected and there is no leader (etcd: adjustTicks)."""
+        """Bring the first election forward once two peers are connected and there is no leader (etcd: adjustTicks).
+
+        Without a snapshot, a member learns that it is the sole voter only by replaying its log.
+        """
         if self.raft.stopping or self.raft.dead or self.raft.leader != 0:
             return
-        if self._transport.active_peers() > 1:
+        raft_log = self.node.raft.log
+        if self.raft.sole_voter and raft_log.applied >= raft_log.committed:
+            self.raft.campaign()
+        elif self._transport.active_peers() > 1:
             ticks = self.config.election_ticks - 2
             fields: dict[str, object] = {"local-member-id": hex_id(self.member_id), "forward-ticks": ticks}
             self.log.info(_CALLER, "initialized peer connections; fast-forwarding election ticks", **fields)

@@ -413,6 +413,15 @@ def test_mass_lease_expiry_runs_at_most_16_revocations_at_a_time() -> None:
     assert node.server.stats.lease_expired_total == 100
 
 
+def test_sole_voter_without_a_snapshot_restarts_without_waiting_for_an_election_timeout() -> None:
+    """Its configuration is unknown until the log is replayed, which first waits for an fsync."""
+    node = Node().start()
+    node.stop()
+    started_ns = node.loop.now_ns
+    again = Node(disk=node.disk, loop=node.loop, config=ServerConfig(sync_inline_ns=0)).start()
+    assert node.loop.now_ns - started_ns < again.config.election_ns // 2
+
+
 def test_leases_outlive_a_restart() -> None:
     node = Node().start()
     node.grant(5, 10)
