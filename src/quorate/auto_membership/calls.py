@@ -10,10 +10,10 @@ from functools import partial
 from typing import Final
 
 from quorate.auto_membership.decisions import Reports
-from quorate.auto_membership.report import RUNNING, URLS_MAX, Report, decode, decode_members, encode
+from quorate.auto_membership.report import RUNNING, URLS_MAX, Report, decode, encode
 from quorate.base.units import SECOND
 from quorate.interfaces import Loop
-from quorate.membership.member import parse_hex_id
+from quorate.membership.member import decode_members, parse_hex_id
 from quorate.peer.exchange import TOO_LONG, Dialer, Exchange, Reply, header_of, request_of
 from quorate.wire.web import Field, HttpReply, HttpRequest
 

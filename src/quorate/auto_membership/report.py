@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from quorate.base.urls import parse_url
 from quorate.membership.member import Member, member_from_fields, member_json
@@ -80,20 +80,22 @@ def encode(record: object) -> bytes:
 def decode(kind: type[_Record], data: bytes) -> _Record:
     """Decode what `encode` wrote. Unknown fields are ignored, so that a release can add some. Raises ValueError."""
     record = kind()
-    fields = _parse(data, dict)
+    try:
+        fields = json.loads(data)
+    except RecursionError:
+        fields = None
+    if type(fields) is not dict:
+        raise ValueError("unexpected JSON structure")
     for name, default in vars(record).items():
         value = fields.get(name, default)
         if type(value) is not type(default) or (isinstance(value, int) and not 0 <= value < 1 << 64):
             raise ValueError(f"invalid {name}")
         if name == "peer_urls":
             check_urls(value)
-        setattr(record, name, _members(value) if name in ("members", "outdated") else value)
+        elif name in ("members", "outdated"):
+            value = [member_from_fields(member)[0] for member in value]
+        setattr(record, name, value)
     return record
-
-
-def decode_members(data: bytes) -> list[Member]:
-    """Decode the response of etcd's /members. Raises ValueError."""
-    return _members(_parse(data, list))
 
 
 def check_urls(urls: list[str]) -> None:
@@ -102,17 +104,3 @@ def check_urls(urls: list[str]) -> None:
         raise ValueError(f"more than {URLS_MAX} peer URLs")
     for url in urls:
         parse_url(str(url))
-
-
-def _members(listed: list[Any]) -> list[Member]:
-    return [member_from_fields(fields)[0] for fields in listed]
-
-
-def _parse(data: bytes, kind: type) -> Any:
-    try:
-        parsed = json.loads(data)
-    except RecursionError:
-        parsed = None
-    if type(parsed) is not kind:
-        raise ValueError("unexpected JSON structure")
-    return parsed

@@ -139,6 +139,17 @@ def _strings(value: object) -> list[str]:
     return list(value)
 
 
+def decode_members(data: bytes) -> list[Member]:
+    """Decode the response of GET /members on the peer port. Raises ValueError."""
+    try:
+        listed = json.loads(data)
+    except RecursionError:
+        listed = None
+    if not isinstance(listed, list):
+        raise MalformedError("unexpected JSON structure")
+    return [member_from_fields(fields)[0] for fields in listed]
+
+
 def member_from_fields(fields: object, member_id: int = 0) -> tuple[Member, bool]:
     """Return the member a decoded JSON object describes, and whether the object asks for a promotion.
 

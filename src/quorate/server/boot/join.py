@@ -23,7 +23,7 @@ from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.interfaces import Log
 from quorate.membership.cluster import Cluster
-from quorate.membership.member import Member, hex_id, member_from_fields, parse_hex_id
+from quorate.membership.member import Member, decode_members, hex_id, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION, SERVER_VERSION, Version, parse_version
 from quorate.server.boot.url_compare import Resolve, difference, no_address
 
@@ -129,10 +129,9 @@ def _ask(probe: PeerProbe, urls: list[str], limit_ns: int, log: Log | None) -> l
                 log.warn(_CALLER, "failed to get cluster response", address=address, error=error)
             continue
         try:
-            listed = json.loads(answer.body)
+            members = decode_members(answer.body)
             cluster_id = parse_hex_id(answer.headers.get(_CLUSTER_ID, ""))
-            members = [member_from_fields(fields)[0] for fields in listed]
-        except (ValueError, TypeError) as error:
+        except ValueError as error:
             if log is not None:
                 log.warn(_CALLER, "failed to unmarshal cluster response", address=address, error=str(error))
             continue
