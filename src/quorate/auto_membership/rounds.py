@@ -11,6 +11,7 @@ from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import Reports
 from quorate.auto_membership.report import COPY, REMOVED, Report, check_urls
 from quorate.auto_membership.state import StateFile
+from quorate.base.throttle import Throttle
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.interfaces import Disk, Log, Loop
 from quorate.peer.exchange import Dialer
@@ -55,7 +56,7 @@ class Rounds(HttpHandler):
 
         self.stopped = False
         self.began_ns = loop.monotonic_ns()
-        self._logged = ("", self.began_ns)
+        self._throttle = Throttle(LOG_REPEAT_NS, LOG_MIN_NS, self.began_ns)
 
     def run(self, dialer: Dialer, then: Callable[[], None]) -> None:
         """Call `then` once the member may start. For a copy, or a member that was removed on purpose, that is never."""
@@ -112,9 +113,6 @@ class Rounds(HttpHandler):
     def wait(self, reason: str, pause_ns: int = ROUND_NS) -> None:
         """Begin the next round after a pause."""
         self.reason = reason
-        now_ns = self._loop.monotonic_ns()
-        logged, logged_ns = self._logged
-        if now_ns >= logged_ns + (LOG_REPEAT_NS if reason == logged else LOG_MIN_NS):
-            self._logged = (reason, now_ns)
+        if self._throttle.allows(self._loop.monotonic_ns(), reason):
             self._log.warn(CALLER, "member is waiting", reason=reason)
         self._loop.later(pause_ns, self.ask)

@@ -20,6 +20,7 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.base.start_error import StartError
+from quorate.base.throttle import Throttle
 from quorate.base.units import MINUTE, SECOND
 from quorate.base.urls import Url
 from quorate.peer.stream import OUTPUT_BYTES
@@ -88,7 +89,7 @@ class Listeners:
         self._tasks: set[asyncio.Task[None]] = set()
         self._refused = 0  # client connections
         self._refused_s = 0
-        self._next_refusal_log_ns = 0
+        self._refusal_throttle = Throttle(MINUTE)
 
     # Bind
 
@@ -210,8 +211,7 @@ class Listeners:
     def _client_refused(self) -> None:
         self._refused += 1
         self._refused_s = self._loop.time_ns() // SECOND
-        if self._loop.monotonic_ns() >= self._next_refusal_log_ns:
-            self._next_refusal_log_ns = self._loop.monotonic_ns() + MINUTE
+        if self._refusal_throttle.allows(self._loop.monotonic_ns()):
             text = "refusing client connections: out of file descriptors"
             advice = "see `quorate doctor --explain descriptors`"
             self._log.warn("runtime/listeners.py", text, refused_total=self._refused, advice=advice)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.gotext import format_duration
+from quorate.base.throttle import Throttle
 from quorate.base.units import SECOND, human_bytes
 from quorate.interfaces import Log, Loop
 
@@ -20,14 +21,13 @@ class Progress:
         self._activity = activity
         self._total = total
         self._started_ns = loop.monotonic_ns()
-        self._logged_ns = self._started_ns
+        self._throttle = Throttle(INTERVAL_NS, since_ns=self._started_ns)
 
     def report(self, done: int) -> None:
         """Note that `done` bytes have been processed since the start."""
         now_ns = self._loop.monotonic_ns()
-        if now_ns - self._logged_ns < INTERVAL_NS:
+        if not self._throttle.allows(now_ns):
             return
-        self._logged_ns = now_ns
         fields = {"done": human_bytes(done)}
         if self._total:
             fields["total"] = human_bytes(max(done, self._total))
