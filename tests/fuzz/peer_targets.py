@@ -30,6 +30,7 @@ from quorate.storage.bolt.db import Db
 from quorate.wire.web import HttpReply, HttpRequest
 from tests.fuzz.target import split_chunks, target
 from tests.support.fakes.disk import SimDisk
+from tests.unit.raft.group import encode_entry
 from tests.unit.storage.loop import FakeLoop
 
 _SNAPSHOT = Snapshot(b"{}", 9, 3, ConfState([1, 2], [3], [], [], False))
@@ -83,7 +84,7 @@ _DECODERS = [
 
 def _raft_values() -> list[bytes]:
     values = [
-        codec.encode_entry(Entry(0, 3, 8, b"data")),
+        encode_entry(Entry(0, 3, 8, b"data")),
         codec.encode_hard_state(HardState(3, 1, 7)),
         codec.encode_conf_state(ConfState([1, 2], [3], [1], [4], True)),
         codec.encode_snapshot(_SNAPSHOT),
@@ -103,7 +104,7 @@ def raft_value(data: bytes) -> None:
         value = _DECODERS[kind](data[1:])
     except ValueError:
         return
-    encoders = [codec.encode_entry, codec.encode_hard_state, codec.encode_conf_state, codec.encode_snapshot]
+    encoders = [encode_entry, codec.encode_hard_state, codec.encode_conf_state, codec.encode_snapshot]
     encoders += [codec.encode_conf_change, codec.encode_conf_change_v2]
     encoded = encoders[kind](value)  # type: ignore[operator]
     assert encoders[kind](_DECODERS[kind](encoded)) == encoded  # type: ignore[operator]

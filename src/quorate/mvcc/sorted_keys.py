@@ -169,10 +169,6 @@ class SortedKeys:
             chunk = self._chunks[at]
             low = 0
 
-    def chunk_lengths(self) -> list[int]:
-        """Return how the keys are spread. For tests and inspection."""
-        return [len(chunk) for chunk in self._chunks]
-
     def _split(self, at: int, chunk: list[bytes]) -> None:
         # A chunk that overflowed at its end is probably being filled in ascending order: leave the first part full.
         half = len(chunk) - 1 if at + 1 == len(self._chunks) else len(chunk) // 2

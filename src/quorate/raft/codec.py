@@ -61,13 +61,8 @@ def write_entry_head(out: BytesWriter, entry: Entry) -> None:
         write_varint_field(out, 0x22, len(data))
 
 
-def encode_entry(entry: Entry) -> bytes:
-    """Return an entry's bytes."""
-    return entry_head(entry) + (entry.data or b"")
-
-
 def entry_size(entry: Entry) -> int:
-    """Return len(encode_entry(entry)) without making the bytes."""
+    """Return the size of an entry's head and data, without making the bytes."""
     size = 3 + varint_size(entry.type) + varint_size(entry.term) + varint_size(entry.index)
     data = entry.data
     if data is not None:

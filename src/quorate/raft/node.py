@@ -441,18 +441,6 @@ class RawNode:
         return Status(self.raft)
 
 
-def bootstrap_entries(peers: list[tuple[int, bytes | None]]) -> list[Entry]:
-    """Return the first entries of a new group's log: one committed ConfChange for each (id, context), at term 1.
-
-    The owner stores them with a hard state of term 1 and commit len(peers) before it makes the RawNode.
-    """
-    entries: list[Entry] = []
-    for place, (member, context) in enumerate(peers):
-        data = codec.encode_conf_change(ConfChange(0, 0, member, context))
-        entries.append(Entry(ENTRY_CONF_CHANGE, 1, place + 1, data))
-    return entries
-
-
 def _check(message: Message, own_term: int) -> None:
     kind = message.type
     if message.frm == NONE and kind not in _TERMLESS:

@@ -43,11 +43,6 @@ TIMEOUT_UNITS: Final = {
 }
 
 
-def frame_message(message: bytes) -> bytes:
-    """Return an uncompressed message with its prefix."""
-    return len(message).to_bytes(PREFIX_BYTES, "big") + message
-
-
 def check_binary(value: bytes) -> None:
     """Raise ValueError with Go's text unless the value of a -bin field is base64, with or without padding."""
     text = value.rstrip(b"=") if len(value) % 4 == 0 else value

@@ -66,7 +66,7 @@ def test_bulk_add_and_remove_match_a_sorted_list(seed: int) -> None:
         compare(
             actual, sorted(reference), rng.choice(names), rng.choice([b"", rng.choice(names)]), rng.choice([0, 700])
         )
-        assert max(actual.chunk_lengths()) <= thresholds().index_chunk_keys
+        assert max(map(len, actual._chunks)) <= thresholds().index_chunk_keys
     for name in rng.sample(names, 300):  # single adds and removes must still work after the bulk operations
         (actual.remove if name in reference else actual.add)(name)
         reference ^= {name}

@@ -10,6 +10,11 @@ from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import ConfState, Entry, HardState, Message, Snapshot
 
 
+def encode_entry(entry: Entry) -> bytes:
+    """Return an entry's bytes."""
+    return codec.entry_head(entry) + (entry.data or b"")
+
+
 def storage_with(
     entries: list[Entry], voters: list[int], state: HardState | None = None, learners: list[int] | None = None
 ) -> MemoryStorage:

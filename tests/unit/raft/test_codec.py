@@ -19,6 +19,7 @@ from quorate.raft.types import (
     Message,
     Snapshot,
 )
+from tests.unit.raft.group import encode_entry
 
 U64 = st.one_of(st.integers(0, 300), st.integers(0, 2**64 - 1))
 DATA = st.one_of(st.none(), st.binary(max_size=300))
@@ -76,7 +77,7 @@ def message_pb(message: Message) -> pb.Message:
 
 @given(ENTRIES)
 def test_entry_encoding_matches_protobuf(entry: Entry) -> None:
-    data = codec.encode_entry(entry)
+    data = encode_entry(entry)
     assert data == entry_pb(entry).SerializeToString()
     assert len(data) == codec.entry_size(entry)
     assert repr(codec.decode_entry(data)) == repr(entry)
@@ -126,7 +127,7 @@ def test_conf_change_v2_encoding_matches_protobuf(change: ConfChangeV2) -> None:
 
 
 def test_docstring_example_encodes_as_documented() -> None:
-    assert codec.encode_entry(Entry(1, 1, 1, b"\x08\x00")).hex(" ") == "08 01 10 01 18 01 22 02 08 00"
+    assert encode_entry(Entry(1, 1, 1, b"\x08\x00")).hex(" ") == "08 01 10 01 18 01 22 02 08 00"
 
 
 def test_entry_encoding_matches_an_upstream_etcd_wal() -> None:
@@ -134,14 +135,14 @@ def test_entry_encoding_matches_an_upstream_etcd_wal() -> None:
     context = b'{"id":10945563741364682675,"peerURLs":["http://127.0.0.1:24701"],"name":"m1"}'
     member = 0x97E6743B0E6FFFB3
     change = ConfChange(0, 0, member, context)
-    data = codec.encode_entry(Entry(1, 1, 1, codec.encode_conf_change(change)))
+    data = encode_entry(Entry(1, 1, 1, codec.encode_conf_change(change)))
     assert data == bytes.fromhex("080110011801225e0800100018b3ffbff3b0879df39701224d") + context
     assert repr(codec.decode_conf_change(codec.decode_entry(data).data or b"")) == repr(change)
 
 
 def test_an_absent_byte_field_differs_from_an_empty_one() -> None:
-    assert codec.encode_entry(Entry(0, 1, 2, None)) == bytes.fromhex("080010011802")
-    assert codec.encode_entry(Entry(0, 1, 2, b"")) == bytes.fromhex("0800100118022200")
+    assert encode_entry(Entry(0, 1, 2, None)) == bytes.fromhex("080010011802")
+    assert encode_entry(Entry(0, 1, 2, b"")) == bytes.fromhex("0800100118022200")
     assert codec.decode_entry(bytes.fromhex("080010011802")).data is None
     assert codec.decode_entry(bytes.fromhex("0800100118022200")).data == b""
 

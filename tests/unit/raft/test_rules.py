@@ -14,7 +14,7 @@ from quorate.errors import CorruptError
 from quorate.raft import codec
 from quorate.raft.core import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, READ_ONLY_LEASE_BASED, Config, ProposalDropped
 from quorate.raft.logger import DEBUG, Logger
-from quorate.raft.node import StepError, bootstrap_entries
+from quorate.raft.node import StepError
 from quorate.raft.storage import MemoryStorage
 from quorate.raft.types import (
     ADD_LEARNER_NODE,
@@ -854,7 +854,8 @@ def test_pending_reads_are_dropped_when_the_term_changes() -> None:
 
 def test_bootstrap_entries_define_the_initial_voters() -> None:
     storage = MemoryStorage()
-    first = bootstrap_entries([(1, b"one"), (2, None)])
+    changes = [ConfChange(0, ADD_NODE, 1, b"one"), ConfChange(0, ADD_NODE, 2, None)]
+    first = [Entry(ENTRY_CONF_CHANGE, 1, change.node_id, codec.encode_conf_change(change)) for change in changes]
     storage.append(first)
     storage.set_hard_state(HardState(1, 0, 2))
     member = Member.__new__(Member)

@@ -16,7 +16,6 @@ from quorate.base.protowire import varint
 from quorate.errors import CorruptError
 from quorate.interfaces import LOCK_OFD, NullLog
 from quorate.proto import raft_pb2, wal_pb2
-from quorate.raft.codec import encode_entry
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.runtime.disk import OsDisk
 from quorate.server.consensus.received_snapshot import save_received
@@ -28,6 +27,7 @@ from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.memory import MemoryDisk
+from tests.unit.raft.group import encode_entry
 from tests.unit.storage.loop import FakeLoop, Lines
 
 LOG = NullLog()

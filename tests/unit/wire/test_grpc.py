@@ -12,10 +12,6 @@ from quorate.errors import RpcError
 from quorate.wire import grpc
 
 
-def test_message_is_framed_with_flag_and_length_prefix():
-    assert grpc.frame_message(bytes.fromhex("0a016b")).hex() == "00000000030a016b"
-
-
 @pytest.mark.parametrize(
     ("value", "expected"),
     [
