@@ -19,13 +19,13 @@ from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream, add_raw, add_unary
 from quorate.api.decode_errors import stream_error
 from quorate.auth.access import NEEDS_USER
+from quorate.base.protowire import scan_number
 from quorate.base.varint_writer import write_varint_field
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import BACKLOG_BYTES, KEEPALIVES_MAX, STEP_NS
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.core import Server
-from quorate.server.kv.key_write import scan_number
 from quorate.server.kv.quota import LEASE_COST
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.rpc import Router, ServerCall

@@ -116,6 +116,19 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     raise ValueError("protobuf: message ends inside a varint")
 
 
+def scan_number(data: bytes, at: int, end: int) -> tuple[int, int]:
+    """Return a varint and the offset after it, or (0, 0) if it is cut off, padded, or negative as an int64."""
+    value = shift = 0
+    while at < end and shift < 63:
+        byte = data[at]
+        at += 1
+        value |= (byte & 0x7F) << shift
+        if byte < 0x80:
+            return (value, at) if byte != 0 or shift == 0 else (0, 0)
+        shift += 7
+    return 0, 0
+
+
 def signed(value: int) -> int:
     """Return a decoded varint as int64."""
     return value - (1 << 64) if value >> 63 else value

@@ -15,6 +15,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.protowire import scan_number
 from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
 from quorate.sched.thresholds import thresholds
 from quorate.server.shared.entry import PUT, TXN
@@ -129,19 +130,6 @@ def field_span(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:
         return 0, 0
     length, start = scan_number(data, at + 1, end)
     return (start, start + length) if start > 0 and length <= end - start else (0, 0)
-
-
-def scan_number(data: bytes, at: int, end: int) -> tuple[int, int]:
-    """Return a varint and the offset after it, or (0, 0) if it is cut off, padded, or negative as an int64."""
-    value = shift = 0
-    while at < end and shift < 63:
-        byte = data[at]
-        at += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return (value, at) if byte != 0 or shift == 0 else (0, 0)
-        shift += 7
-    return 0, 0
 
 
 class EntryScanner:
