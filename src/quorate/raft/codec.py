@@ -73,14 +73,10 @@ def entry_size(entry: Entry) -> int:
 def encode_hard_state(state: HardState) -> bytes:
     """Return a hard state's bytes."""
     out = BytesWriter()
-    out.write(_hard_state_head(state.term, state.vote))
+    write_varint_field(out, 0x08, state.term)
+    write_varint_field(out, 0x10, state.vote)
     write_varint_field(out, 0x18, state.commit)
     return out.getvalue()
-
-
-@lru_cache(maxsize=1)  # the vote is a 64-bit ID
-def _hard_state_head(term: int, vote: int) -> bytes:
-    return b"\x08%b\x10%b" % (varint(term), varint(vote))
 
 
 def encode_conf_state(state: ConfState) -> bytes:
