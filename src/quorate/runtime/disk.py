@@ -52,15 +52,22 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
+def _mark(error: OSError, owner: object) -> None:
+    """Mark a storage error, and name its file. An unhandled OSError stops the member only if it is marked."""
+    if isinstance(owner, OsFile):
+        error.filename = owner.path
+    storage_error(error)
+
+
 def _storage(method: Callable[P, R]) -> Callable[P, R]:
-    """Mark a method's OSErrors as storage errors. An unhandled OSError stops the member only if it is marked."""
+    """Pass a method's OSErrors to `_mark`. Writes and fsyncs do that themselves, which saves them a call."""
 
     @wraps(method)
     def marking(*args: P.args, **kwargs: P.kwargs) -> R:
         try:
             return method(*args, **kwargs)
         except OSError as error:
-            storage_error(error)
+            _mark(error, args[0])
             raise
 
     return marking
@@ -79,11 +86,6 @@ class OsFile(File):
         self._random = False
         self._futile_reads = 0
         self._paused_until_s = 0.0
-
-    def _mark(self, error: OSError) -> None:
-        """Name the file in an error, and mark it like `_storage`, whose call is too slow for each write of the WAL."""
-        error.filename = self.path
-        storage_error(error)
 
     @_storage
     def named(self) -> bool:
@@ -123,12 +125,9 @@ class OsFile(File):
             got += len(data)
         return b"".join(parts)
 
+    @_storage
     def _read(self, length: int, offset: int) -> bytes:
-        try:
-            return os.pread(self._fd, min(length, _MAX_IO), offset)
-        except OSError as error:
-            self._mark(error)
-            raise
+        return os.pread(self._fd, min(length, _MAX_IO), offset)
 
     def write_at(self, data: bytes, offset: int) -> None:
         try:
@@ -139,10 +138,10 @@ class OsFile(File):
             while done < len(data):
                 written = os.pwrite(self._fd, view[done : done + _MAX_IO], offset + done)
                 if written == 0:
-                    raise OSError(errno.EIO, "write made no progress", self.path)
+                    raise OSError(errno.EIO, "write made no progress")
                 done += written
         except OSError as error:
-            self._mark(error)
+            _mark(error, self)
             raise
 
     def write_parts(self, parts: list[bytes | memoryview], size: int, offset: int) -> None:
@@ -150,7 +149,7 @@ class OsFile(File):
         try:
             done = os.pwritev(self._fd, parts, offset) if len(parts) <= _MAX_PARTS and size <= _MAX_IO else 0
         except OSError as error:
-            self._mark(error)
+            _mark(error, self)
             raise
         if done < size:
             self.write_at(b"".join(parts)[done:], offset + done)
@@ -162,7 +161,7 @@ class OsFile(File):
             else:
                 full_sync(self._fd)
         except OSError as error:
-            self._mark(error)
+            _mark(error, self)
             raise
 
     @_storage
@@ -174,7 +173,7 @@ class OsFile(File):
         elif _SYNC_FILE_RANGE(self._fd, ctypes.c_int64(0), ctypes.c_int64(0), _WAIT_BEFORE_AND_WRITE):
             number = ctypes.get_errno()
             if number not in (*UNSUPPORTED, errno.EPERM):  # a later fsync would not report this error again
-                raise OSError(number, os.strerror(number), self.path)
+                raise OSError(number, os.strerror(number))
 
     @_storage
     def allocate(self, length: int) -> None:
@@ -184,19 +183,15 @@ class OsFile(File):
                 os.posix_fallocate(self._fd, 0, length)
             except OSError as error:
                 if error.errno not in UNSUPPORTED:
-                    self._mark(error)
                     raise
             else:
                 return
         if self.size() < length:
             self.truncate(length)
 
+    @_storage
     def truncate(self, length: int) -> None:
-        try:
-            os.ftruncate(self._fd, length)
-        except OSError as error:
-            self._mark(error)
-            raise
+        os.ftruncate(self._fd, length)
 
     @_storage
     def lock(self, kind: int, wait: bool) -> bool:
