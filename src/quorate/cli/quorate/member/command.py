@@ -13,6 +13,8 @@ import sys
 import textwrap
 import time
 
+from quorate.base.throttle import Throttle
+from quorate.base.units import SECOND
 from quorate.base.urls import UrlError, check_advertised, unique_urls
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
@@ -27,7 +29,7 @@ from quorate.ops.repair.replace_plan import Plan, Request, RunningError
 from quorate.ops.repair.session import Session
 from quorate.ops.repair.view import Node, View, labels
 
-CHANGED_S, REPEAT_S = 2.0, 30.0  # the least time between progress lines that differ, and that are equal
+CHANGED_NS, REPEAT_NS = 2 * SECOND, 30 * SECOND  # the least time between progress lines that differ, and that are equal
 MAX_WIDTH = 100
 
 
@@ -183,8 +185,7 @@ class _Output:
     def __init__(self, context: Context, wants_json: bool) -> None:
         self._context = context
         self._wants_json = wants_json
-        self._progress = ""
-        self._progress_s = 0.0
+        self._progress = Throttle(REPEAT_NS, CHANGED_NS)
 
     def _event(self, event: str, **fields: object) -> None:
         if self._wants_json:
@@ -203,8 +204,7 @@ class _Output:
         self._event(event, id=f"{node.id:x}" if node else None, message=text)
 
     def waiting(self, text: str) -> None:
-        if time.monotonic() - self._progress_s >= (REPEAT_S if text == self._progress else CHANGED_S):
-            self._progress, self._progress_s = text, time.monotonic()
+        if self._progress.allows(time.monotonic_ns(), text):
             _say(clean(text))
 
     def settings(self, node: Node, settings: dict[str, str]) -> None:

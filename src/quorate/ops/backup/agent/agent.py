@@ -17,6 +17,8 @@ from contextlib import aclosing, suppress
 from typing import Any, Final
 
 from quorate import errors
+from quorate.base.throttle import Throttle
+from quorate.base.units import MINUTE
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.process import in_thread
@@ -46,7 +48,7 @@ RECONNECT_S: Final = 0.2
 LOOKUP_WAIT_S: Final = 0.2  # how long an upload waits for the TTLs of new leases
 STALLED_S: Final = 600.0  # upstream etcd can be silent for minutes while it prepares a large response
 FINAL_UPLOAD_S: Final = 5.0
-LOG_AGAIN_S: Final = 60.0
+LOG_AGAIN_NS: Final = MINUTE
 PRUNE_AGAIN_S: Final = 60.0
 RECORDED: Final = ("take a snapshot", "delete expired objects")  # activities whose errors the head shows
 LOGIN_HINT: Final = "check --user and its password, or --cert: the agent needs the root role"
@@ -77,7 +79,7 @@ class Agent:
         self._standby = Standby(access, self._store, log) if settings.supervised else None
         self._writer: Writer | None = None
         self._gaps = self._errors = 0
-        self._failing: dict[str, tuple[str, float]] = {}  # by activity: the error, and when it was logged
+        self._failing: dict[str, tuple[str, Throttle]] = {}  # by activity: the error, and when to log it again
         self._established = settings.supervised  # until then, an error that suggests wrong settings ends the agent
         self._received_s = 0.0
         self._admission = Admission(settings)
@@ -139,11 +141,10 @@ class Agent:
         text = str(error) or type(error).__name__
         if isinstance(error, PermissionDeniedError):
             text += f"; {LOGIN_HINT}"
-        before, logged_s = self._failing.get(activity, ("", 0.0))
-        if time.monotonic() >= logged_s + LOG_AGAIN_S or _NUMBERS.sub("", text) != _NUMBERS.sub("", before):
-            logged_s = time.monotonic()
+        _, throttle = self._failing.get(activity, ("", Throttle(LOG_AGAIN_NS)))
+        if throttle.allows(time.monotonic_ns(), _NUMBERS.sub("", text)):
             self._log.warn(CALLER, f"failed to {activity}; retrying", error=text)
-        self._failing[activity] = text, logged_s
+        self._failing[activity] = text, throttle
         self._record_failures()
 
     def _record_failures(self) -> None:
