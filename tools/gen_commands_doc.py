@@ -40,10 +40,50 @@ A flag without a type is a switch. To turn off a switch that is on by default, w
 name. Each flag is also an environment variable: `--dial-timeout` is `ETCDCTL_DIAL_TIMEOUT`. If a flag and its variable
 differ, `etcdctl` fails, and `quorate` uses the flag. The output formats of `quorate` are `simple` and `json`."""
 
+JSON_OUTPUT = """## JSON output
+
+With `-w json`, a command of `quorate` prints one JSON object. Errors go to stderr as text. `member` prints one line per
+event (such as `plan`, `removed`, `added`, `settings` and `done`), `top` one per interval, and `console` one
+`{"address": URL}` per sign-in URL.
+
+| Command | Fields |
+|---|---|
+| `doctor` | `members`, `checks`, `findings` and `unknown`. |
+| `clients` | `clients`, `connections`, `omitted` and `errors`. Each client also has totals since it connected. |
+| `slow` | `requests`, `total` and `errors`. Times are in nanoseconds. |
+| `blame` | Those of the [audit log](audit-format.md#fields), with keys in base64. |
+| `maintain` | `ok`, `events` and the members' sizes. |
+| `recover` | `result` is `planned`, `recovered`, `replayed`, `not-needed` or `elsewhere`. |
+| `undo` | The plan and the result. Each list has a count and its first 100 keys, in base64. |
+| `certs` | `layout`, `cas`, `members` and `warnings`. Each CA and member has `path`, `status` and `expires`. |
+| `version` | `quorate`, `etcd` and `python`. |
+
+Each finding of `doctor` has `check`, `severity`, `text`, `advice` and `runbook`. The plan of `recover` for a replay has
+`replayOnly`.
+
+For `benchmark`, the output is `{"benchmark": NAME, "reports": [...]}`. `txn-mixed`, `watch` and `watch-latency` have
+two reports, and the others have one. `put --check-hashkv` adds `hashkv`.
+
+| Field of a report | Meaning |
+|---|---|
+| `operation` | What was measured, such as `put` or `txn-mixed-read`. |
+| `succeeded` | Number of successful requests. |
+| `errors` | Number of failed requests, by error text. |
+| `total_seconds`, `requests_per_second` | Duration of the run, and successful requests per second. |
+| `latency_seconds` | `min`, `mean`, `max`, `stddev`, and the percentiles `p10` to `p99.9`. |
+| `samples` | With `--sample`: the count and the `min`, `mean` and `max` latency for each second. |
+
+A percentile is missing if there are too few requests. Failed requests are counted in the report and do not change the
+exit code, so scripts should check `errors`."""
+
 # What the declarations do not say. Each note follows the description of its command.
 NOTES = {
     "quorate certs": "`--name` and `--hosts` replace NAME, and write the files of one member directly into `--dir`.",
-    "quorate benchmark": "`quorate-benchmark` has upstream's connection flags instead of the global flags.",
+    "quorate benchmark": "`--clients` is the number of concurrent requests, and `--conns` the number of connections to "
+    "each endpoint. `--dial-timeout` defaults to 5 s, the default of `--command-timeout` does not apply, and "
+    "`--max-request-bytes` has no effect. Unlike upstream's tool, it uses exactly `--key-space-size` keys, and reports "
+    "an error instead of a panic. `quorate-benchmark` has upstream's connection flags instead of the global flags, "
+    "ignores the `ETCDCTL_*` variables, and has no `-w`.",
     "quorate server": "It accepts the [settings](configuration.md) and the [subcommands](#etcd) of `etcd`.",
     "quorate ctl": "It accepts the commands of [`etcdctl`](#etcdctl).",
     "quorate utl": "It accepts the commands of [`etcdutl`](#etcdutl).",
@@ -134,7 +174,7 @@ def sections(path: Sequence[Command]) -> Iterator[str]:
 
 def page() -> str:
     blocks = [block for program in (QUORATE, ETCDCTL, ETCDUTL, PROXIES.root) for block in sections([program])]
-    return "\n\n".join([INTRO, flag_table(ETCDCTL.flags), *blocks]) + "\n"
+    return "\n\n".join([INTRO, flag_table(ETCDCTL.flags), JSON_OUTPUT, *blocks]) + "\n"
 
 
 if __name__ == "__main__":
