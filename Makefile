@@ -74,8 +74,8 @@ test: .venv/.dev ## Run the quick tests on the source; compiles nothing. ARGS go
 check: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run the long tests, and test the compiled build. ARGS goes to pytest
 	$(BIN)/python tools/test.py --long $(ARGS)
 
-slow: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run the tests that take minutes each
-	QUORATE_SLOW=1 $(PYTEST) -s -m slow
+slow: build .venv/.dev .venv/real-3.4 .venv/oracle upstream ## Run the tests that take minutes each, except Kubernetes'; needs Go
+	QUORATE_SLOW=1 $(PYTEST) -s -m slow --ignore=tests/compat/kubernetes
 
 # The interpreter is python3.14 from PATH; without one, micromamba installs it.
 smoke: export QUORATE_PURE = 1

@@ -2,7 +2,8 @@
 
 Each stage's result and output are kept in the user's cache directory, and a stage that has passed is not run again. So
 an interrupted check resumes, and several checks with different stages can run at once. A pass counts only for the
-source that it ran on, which must be committed. A change of tests or docs does not outdate it.
+source that it ran on; a later change of tests or docs does not outdate it. All changes must be committed, and the
+checkout must not change while a stage runs. To work meanwhile, run the check in another clone.
 
 A test that skips fails its stage, as in CI. `.ci/install release` installs the programs that the stages need.
 """
@@ -26,9 +27,11 @@ RESULTS = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "qu
 # The files that the wheels, the image and the chart are made from.
 SOURCE = (
     "src", "deploy", "packaging", "pyproject.toml", "requirements.lock", "setup.py", "tools/backend.py",
-    "tools/compiled.py", "tools/train.py", ":(exclude)*.md",
+    "tools/compiled.py", "tools/train.py", "LICENSE", "NOTICE", "MANIFEST.in", "Makefile", ".containerignore",
+    ":(exclude)*.md",
 )  # fmt: skip
 HELP = re.compile(r" ## .*")  # of a target in the Makefile
+SWITCHES = ("QUORATE_", "PYTEST_")
 PASSED, FAILED = "passed", "FAILED"
 
 
@@ -68,6 +71,14 @@ def git(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+def clean_commit() -> str:
+    """Return the commit that is checked out. Exit if the checkout differs from it."""
+    status = git("status", "--short")
+    if status.returncode or status.stdout:
+        sys.exit(f"release-check needs a git checkout without uncommitted changes:\n{status.stdout}{status.stderr}")
+    return git("rev-parse", "HEAD").stdout.strip()
+
+
 def load(stage: str) -> Result | None:
     path = RESULTS / f"{stage}.json"
     return Result(**json.loads(path.read_text())) if path.exists() else None
@@ -90,11 +101,11 @@ def run_stage(stage: str, commands: list[str], verbose: bool) -> None:
     """Run a stage's commands until one fails, and save the result. An interrupted stage has none."""
     # The targets' options, such as ROWS, and variables such as QUORATE_PURE would shrink a stage.
     options = {"ARGS", "MAKEFLAGS", *re.findall(r"([A-Z]+)=", "".join(HELP.findall((ROOT / "Makefile").read_text())))}
-    env = {name: value for name, value in os.environ.items() if name not in options and not name.startswith("QUORATE_")}
+    env = {name: value for name, value in os.environ.items() if name not in options and not name.startswith(SWITCHES)}
     env |= {"QUORATE_STRICT_SKIPS": "1", "PYTHONUNBUFFERED": "1"}
     path, log = RESULTS / f"{stage}.json", RESULTS / f"{stage}.log"
+    commit, started, outcome = clean_commit(), time.monotonic(), PASSED
     path.unlink(missing_ok=True)
-    commit, started, outcome = git("rev-parse", "HEAD").stdout.strip(), time.monotonic(), PASSED
     with log.open("w") as output:
         for command in commands:
             print(f"{time.strftime('%H:%M')} {stage}: make {command}", flush=True)
@@ -104,6 +115,8 @@ def run_stage(stage: str, commands: list[str], verbose: bool) -> None:
             if subprocess.call(words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=target, stderr=target):
                 outcome = FAILED
                 break
+    if clean_commit() != commit:
+        sys.exit(f"The checkout changed while the stage {stage} ran, so its result is discarded.")
     path.with_suffix(".new").write_text(json.dumps(asdict(Result(outcome, commit, time.monotonic() - started))))
     path.with_suffix(".new").replace(path)
 
@@ -136,9 +149,6 @@ def main(words: list[str]) -> int:
         parser.error(f"unknown stage {unknown[0]}: choose from {', '.join(commands)}")
     if options.since and git("merge-base", "--is-ancestor", options.since, "HEAD").returncode:
         parser.error(f"--since {options.since} is not a commit of this branch")
-    status = git("status", "--short", "--", *SOURCE)
-    if status.returncode or status.stdout:
-        parser.exit(2, f"The source must be committed in a git checkout:\n{status.stdout}{status.stderr}")
     names = options.stages or list(commands)
     RESULTS.mkdir(parents=True, exist_ok=True)
     try:

@@ -11,10 +11,12 @@ from tests.support.oracle import ROOT
 
 MAKEFILE = """
 slow: ## ROWS="name ..."
-\techo "slow$(ROWS)$$QUORATE_PURE" >>ran
+\techo "slow$(ROWS)$$QUORATE_PURE$$PYTEST_ADDOPTS" >>ran
 soak:
 \techo soak >>ran
 \ttest ! -e broken
+mutation:
+\ttouch src/edited.py
 """
 
 
@@ -25,6 +27,7 @@ class Repository:
             (folder / name).mkdir()
         shutil.copy(ROOT / "tools/release_check.py", folder / "tools")
         self.git("init")
+        self.commit(".gitignore", "ran\nbroken\ncache\n")
         self.commit("Makefile", MAKEFILE)
 
     def git(self, *words):
@@ -33,7 +36,7 @@ class Repository:
 
     def commit(self, name, text):
         (self.folder / name).write_text(text)
-        self.git("add", name)
+        self.git("add", ".")
         self.git("commit", "-m", name)
 
     def check(self, *words, **variables):
@@ -76,10 +79,16 @@ def test_only_a_change_of_the_source_outdates_a_pass(repository):
     assert repository.check("slow", "--since=HEAD") == (0, {"slow": "passed"}, ["slow"])
 
 
-def test_uncommitted_source_is_refused(repository):
-    (repository.folder / "src/new.py").touch()
-    assert repository.check("slow") == (2, {}, [])
+def test_uncommitted_change_is_refused(repository):
+    (repository.folder / "test_new.py").touch()
+    assert repository.check("slow") == (1, {}, [])
+
+
+def test_stage_during_which_the_checkout_changed_has_no_result(repository):
+    assert repository.check("mutation")[0] == 1
+    (repository.folder / "src/edited.py").unlink()
+    assert repository.check("mutation", "--table")[1] == {"mutation": "not run"}
 
 
 def test_options_of_the_targets_do_not_reach_a_stage(repository):
-    assert repository.check("slow", ROWS="few", QUORATE_PURE="1")[2] == ["slow"]
+    assert repository.check("slow", ROWS="few", QUORATE_PURE="1", PYTEST_ADDOPTS="-k few")[2] == ["slow"]
