@@ -1,4 +1,4 @@
-"""`etcdctl check perf` and `check datascale` print the same messages, progress bars and results as upstream.
+"""`etcdctl check perf` and `check datascale` print the same messages and results as upstream.
 
 The full-length checks run only with `make slow`.
 """
@@ -12,7 +12,6 @@ import pytest
 from tests.compat.etcdctl.comparison import ClientComparison
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
-STEP = re.compile(r"(?m)^ \d+ / \d+ +\d+\.\d\d%( \d\dm\d\ds| (\d+m)?\d+s)?")
 
 
 @pytest.mark.parametrize("name", ["perf", "datascale"])
@@ -31,13 +30,7 @@ def test_check_output_matches_upstream(clients: ClientComparison, name: str) -> 
     for setup in clients.setups:  # Run sequentially, because the commands measure performance.
         done = setup.run(["check", name, "--auto-compact", "--auto-defrag", "--prefix=c/"], limit_s=300)
         assert done.code == 0, done
-        # Upstream may print its next message on the progress bar's line, before the bar reaches 100%.
-        out = done.stdout.replace("\r", "\n")
-        steps = [match[0] for match in STEP.finditer(out)]
-        assert steps[0].endswith("  0.00%")
-        assert setup is clients.upstream or "100.00%" in steps[-1]
-        rest = [setup.normalize(line) for line in STEP.sub("\n", out).splitlines() if line]
-        shown.append([re.sub(r"\d+(\.\d+)?", "#", line) for line in rest])
+        shown.append(re.sub(r"\d+(\.\d+)?", "#", setup.normalize(done.stdout)))
     assert shown[1] == shown[0]
     assert shown[2] == shown[0]
     for setup in clients.setups:  # The number of written keys depends on speed, so check only that all were deleted.

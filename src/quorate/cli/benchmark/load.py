@@ -7,7 +7,6 @@ chunk of socket input is processed go out in one write.
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Iterator
 from time import perf_counter
 
@@ -132,7 +131,7 @@ class Run:
         self.follow = follow
         self.headers = context.pool.headers
         self.timeout_ns = context.pool.timeout_ns
-        self.progress = Bar(total, sys.stderr)
+        self.progress = Bar(total)
         self._pool = context.pool
         self._left = context.clients
         self._over: asyncio.Future[None] = self.loop.create_future()

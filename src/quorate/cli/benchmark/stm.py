@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import sys
 import time
 from collections.abc import Iterator
 
@@ -186,7 +185,7 @@ async def stm(context: Context) -> None:
     if kind is None:
         raise RefusedError(f'unexpected stm locker "{context.text("stm-locker")}"')
     total, size = context.number("total"), context.number("val-size")
-    rate, report, progress = Rate(context.number("rate")), context.report(), Bar(total, sys.stderr)
+    rate, report, progress = Rate(context.number("rate")), context.report(), Bar(total)
 
     def chosen() -> Iterator[list[bytes]]:
         for _ in range(total):

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-import sys
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -67,7 +66,7 @@ class Expected:
 
     def __init__(self, total: int) -> None:
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.progress = Bar(total, sys.stderr)
+        self.progress = Bar(total)
         self._total = total
         self.add(0)
 
@@ -121,7 +120,7 @@ async def watch(context: Context) -> None:
         raise RefusedError("expected positive --watched-key-total, got (0)")
 
     made = context.report("watch-make")
-    progress = Bar(total_streams * each, sys.stderr)
+    progress = Bar(total_streams * each)
     watchers = dict.fromkeys(keys, 0)
     next_keys = itertools.cycle(keys)
 

@@ -88,7 +88,7 @@ async def _perf(load: Load, rate: int) -> Load:
     tasks: set[asyncio.Task[None]] = set()
     begun_s = time.perf_counter()
     sent = 0
-    bar = Bar(DURATION_S, sys.stdout).start()
+    bar = Bar(DURATION_S).start()
     while (passed_s := time.perf_counter() - begun_s) < DURATION_S:
         while sent < passed_s * rate and len(tasks) < len(load.clients):
             task = asyncio.create_task(load.put(sent))
@@ -154,7 +154,7 @@ def datascale(context: Context) -> None:
             f"Start data scale check for work load [{limit} key-value pairs, {VALUE_BYTES} bytes per key-value, "
             f"{count} concurrent clients].\n"
         )
-        bar = Bar(limit, sys.stdout).start()
+        bar = Bar(limit).start()
 
         async def work(number: int) -> None:
             for _ in range(number, limit, count):

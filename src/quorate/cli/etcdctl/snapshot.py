@@ -50,7 +50,7 @@ def save(context: Context) -> None:
             part = methods.SNAPSHOT.decode(data)
             version = part.version or version
             file.write(part.blob)
-            bar = bar or Bar(file.size + part.remaining_bytes, sys.stderr, human_bytes)
+            bar = bar or Bar(file.size + part.remaining_bytes, human_bytes)
             bar.show(file.size)
         if bar is not None:
             bar.finish()

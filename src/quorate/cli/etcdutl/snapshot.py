@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 
 from quorate.base.units import human_bytes
@@ -65,7 +64,7 @@ def _progress() -> Callable[[int, int], None]:
 
     def show(done: int, total: int) -> None:
         nonlocal bar
-        bar = bar or Bar(total, sys.stderr, human_bytes)
+        bar = bar or Bar(total, human_bytes)
         if done < total:
             bar.show(done)
         else:

@@ -113,19 +113,17 @@ def name_and_password(user: str, prompt: str = "Password: ") -> tuple[str, str]:
 
 
 class Bar:
-    """A progress line in the format of etcd's tools (cheggaaa/pb), redrawn at most every 200 ms.
+    """A progress bar on stderr, redrawn at most every 200 ms. It is drawn only if stderr is a terminal.
 
         1272 / 10000   12.72% 00m01s        then         10000 / 10000  100.00% 1s
 
-    On a terminal the line includes a bar. On stderr it is drawn only if stderr is a terminal. `amount` formats a number
-    of work units.
+    `amount` formats a number of work units.
     """
 
-    def __init__(self, total: int, stream: TextIO, amount: Callable[[int], str] = str) -> None:
+    def __init__(self, total: int, amount: Callable[[int], str] = str) -> None:
         self.done = 0
-        self.shown = stream is sys.stdout or stream.isatty()
+        self.shown = sys.stderr.isatty()
         self._total = total
-        self._stream = stream
         self._amount = amount
         self._begun_s = time.monotonic()
         self._next_s = 0.0
@@ -160,14 +158,11 @@ class Bar:
     def _draw(self, when: str, end: str = "") -> None:
         share = self.done / self._total if self._total else 1.0
         head, tail = f" {self._amount(self.done)} / {self._amount(self._total)} ", f"{share * 100:7.2f}%{when}"
-        padded = 0
-        if self._stream.isatty():
-            padded = self._width
-            bar_width = min(shutil.get_terminal_size().columns - len(head) - len(tail) - 4, 60)
-            filled = int(bar_width * min(share, 1.0))
-            if bar_width > 9:
-                head += f"[{'=' * filled}{'>' if filled < bar_width else ''}{' ' * (bar_width - filled - 1)}] "
+        bar_width = min(shutil.get_terminal_size().columns - len(head) - len(tail) - 4, 60)
+        filled = int(bar_width * min(share, 1.0))
+        if bar_width > 9:
+            head += f"[{'=' * filled}{'>' if filled < bar_width else ''}{' ' * (bar_width - filled - 1)}] "
         line = head + tail
-        self._stream.write("\r" + line.ljust(padded) + end)
-        self._stream.flush()
+        sys.stderr.write("\r" + line.ljust(self._width) + end)
+        sys.stderr.flush()
         self._width = len(line) if not end else 0

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 
 from quorate.base.gotext import encode
 from quorate.base.units import human_bytes
@@ -43,7 +42,7 @@ class _Progress:
     def show(self) -> None:
         usage = self._usage
         if self._bar is None and usage.top.keys < usage.expected:
-            self._bar = Bar(usage.expected, sys.stderr).start()
+            self._bar = Bar(usage.expected).start()
         if self._bar is not None:
             self._bar.show(usage.top.keys)
 
