@@ -30,8 +30,8 @@ from quorate.storage.bolt.db import Db
 from quorate.wire.web import HttpReply, HttpRequest
 from tests.fuzz.target import split_chunks, target
 from tests.support.fakes.disk import SimDisk
+from tests.support.fakes.loop import FakeLoop
 from tests.unit.raft.group import encode_entry
-from tests.unit.storage.loop import FakeLoop
 
 _SNAPSHOT = Snapshot(b"{}", 9, 3, ConfState([1, 2], [3], [], [], False))
 
@@ -257,9 +257,9 @@ def snapshot_stream(data: bytes) -> None:
     assert request.on_body_end is not None
     for part in split_chunks(data[1:], step):
         request.on_body(part)
-        loop.run()
+        loop.settle()
     request.on_body_end()
-    loop.run()
+    loop.settle()
     assert len(replies) == len(ends) == 1
     names = disk.list_dir("s")
     if ends[0]:

@@ -34,7 +34,8 @@ from quorate.sched.budget import Budgets
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
-from tests.unit.server.harness import MS, SECOND, FakeLoop, Node
+from tests.support.fakes.loop import MS, SECOND, FakeLoop, member_loop
+from tests.unit.server.harness import Node
 
 
 class Reply(HttpReply):
@@ -76,7 +77,7 @@ class Reply(HttpReply):
         self.ended = True
 
 
-LOOP = FakeLoop()
+LOOP = member_loop()
 
 
 def call_of(

@@ -18,7 +18,7 @@ from quorate.sched.budget import Budgets
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import HttpRequest
 from tests.compat.gateway.test_call import Reply
-from tests.unit.server.harness import FakeLoop
+from tests.support.fakes.loop import member_loop
 
 WORK_NS = 20_000
 
@@ -42,7 +42,7 @@ class FakeServices:
     """A gateway with fake Watch and Txn services, which record the messages that they receive."""
 
     def __init__(self) -> None:
-        self.loop = FakeLoop()
+        self.loop = member_loop()
         self.received: list[bytes] = []
         self.half_closed = False
         self.ends = 0

@@ -22,9 +22,9 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import END, RecordReader, WalContents, valid_snapshots
 from quorate.storage.wal_record import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Framer, WalSnapshot
 from tests.compat.members import SingleMember, copy_sparse
+from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member
 from tests.support.waiting import until
-from tests.unit.storage.loop import FakeLoop
 
 pytestmark = pytest.mark.oracle
 

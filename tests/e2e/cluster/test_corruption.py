@@ -10,9 +10,9 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import KEY
 from tests.e2e.cluster.harness import CommandError, cluster
+from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member
 from tests.support.waiting import until
-from tests.unit.server.harness import FakeLoop
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -22,7 +22,7 @@ PERIODIC_CHECK = "--corrupt-check-time=1s"
 
 def tamper(member: Member, key: bytes) -> None:
     """Change the value of a key in a stopped member's database."""
-    loop = FakeLoop()
+    loop = member_loop()
     backend = Backend(loop, OsDisk(), f"{member.data_dir}/member/snap/db", NullLog(), BackendOptions())
     changed = 0
     for revision, record in backend.range(KEY, b"", b"\xff" * 18):

@@ -35,9 +35,10 @@ from quorate.storage.bolt.freelist import FREE
 from quorate.storage.bolt.page import LEAF, MAGIC, Pages
 from quorate.storage.bolt.reach import Reach
 from tests.compat.interchange.visible import Client
+from tests.support.fakes.loop import MS, SECOND
 from tests.support.fakes.memory import MemoryDisk
 from tests.support.oracle import Member
-from tests.unit.server.harness import MS, SECOND, Answer, Node
+from tests.unit.server.harness import Answer, Node
 
 Files = dict[str, bytes]
 Dump = dict[str, list[tuple[bytes, bytes]]]
@@ -81,10 +82,10 @@ def start(files: Files) -> Outcome:
     try:
         node = Node(disk=disk, config=ServerConfig(snapshot_count=60, snapshot_catchup_entries=10), log=warnings)
         node.server.start()
-        node.loop.run_until(lambda: node.server.members.published or node.loop.dead is not None)
+        node.loop.run_until(lambda: node.server.members.published or node.loop.fatal_error is not None)
         node.loop.advance(SECOND)
-        if node.loop.dead is not None:
-            raise node.loop.dead
+        if node.loop.fatal_error is not None:
+            raise node.loop.fatal_error
         return Outcome(dump=dump_of(node), warnings=warnings.lines)
     except REFUSALS as error:
         return Outcome(refused=f"{type(error).__name__}: {error}", warnings=warnings.lines)

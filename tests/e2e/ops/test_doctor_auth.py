@@ -32,9 +32,9 @@ from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import AUTH, AUTH_ROLES, AUTH_USERS, decode_u64, encode_u64
 from tests.e2e.cluster.harness import cluster, metric_sum
 from tests.e2e.ops.test_doctor import HEALTHY_METRICS, doctor, healthy
+from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member, environment, upstream_binary
 from tests.support.waiting import until
-from tests.unit.server.harness import FakeLoop
 
 M1, M2, M3 = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
 PREFIX = "members have different users or roles: "
@@ -300,7 +300,7 @@ def test_alarm_of_an_undefined_type_is_named_and_hides_no_other_alarm() -> None:
 
 def tamper(member: Member, bucket: bytes, record: Role | User) -> None:
     """In a stopped member's database, replace a role or user, as a change that the others never applied."""
-    loop = FakeLoop()
+    loop = member_loop()
     backend = Backend(loop, OsDisk(), f"{member.data_dir}/member/snap/db", NullLog(), BackendOptions())
     backend.put(bucket, record.name, record.SerializeToString())
     backend.put(AUTH, b"authRevision", encode_u64(decode_u64(backend.get(AUTH, b"authRevision")) + 1))

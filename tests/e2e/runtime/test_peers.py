@@ -30,7 +30,7 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.server.boot.join import join
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import embedded
-from tests.unit.storage.loop import Lines
+from tests.unit.storage.log_lines import Lines
 
 SECOND = 10**9
 PLAIN = ClientContext(TlsInfo(), NullLog())

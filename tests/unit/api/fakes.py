@@ -38,7 +38,8 @@ from quorate.server.shared.refusals import Refusals
 from quorate.server.shared.stats import ServerStats
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
-from tests.unit.mvcc.fakes import FakeBackend, FakeLoop
+from tests.support.fakes.loop import WorkLoop
+from tests.unit.mvcc.fakes import FakeBackend
 
 CONNECTION_BYTES = 4 << 20
 """The number of unread response bytes above which a connection is backpressured."""
@@ -141,27 +142,6 @@ class FakeCall(ServerCall):
         """Parse and return the responses sent since the previous `take`."""
         messages, self.messages = self.messages, []
         return [message_type.FromString(message) for message in messages]
-
-
-class WorkLoop(FakeLoop):
-    """A fake event loop that runs worker-thread jobs in its next iteration.
-
-    Its random numbers are always in the middle of the requested range.
-    """
-
-    def work(self, job, done):
-        def run():
-            try:
-                result = job()
-            except Exception as error:
-                done(None, error)
-            else:
-                done(result, None)
-
-        self.soon(run)
-
-    def random_bits(self, bits):
-        return 1 << (bits - 1)
 
 
 class FakeView:
@@ -494,7 +474,7 @@ class ApiHarness:
     def turns(self, count: int = 20) -> None:
         """Run up to `count` event-loop iterations without firing timers."""
         for _ in range(count):
-            if not self.server.loop.calls:
+            if not self.server.loop.ready:
                 return
             self.server.loop.turn()
 

@@ -187,7 +187,7 @@ def cancel_while_acquiring(api):
 
 
 def resume(api):
-    while api.server.held or api.server.loop.calls:
+    while api.server.held or api.server.loop.ready:
         api.server.release()
         api.turns()
     api.server.hold = False
@@ -316,7 +316,7 @@ def test_cleanup_after_mass_cancellation_has_bounded_concurrency(api, lease, out
     assert len(api.server.held) == CLEANING_MAX
     if outcome is not None:
         api.server.submit = api.server.revoke = lambda *request: request[-1].fail(outcome)
-    while api.server.held or api.server.loop.calls:
+    while api.server.held or api.server.loop.ready:
         assert len(api.server.held) <= CLEANING_MAX
         api.server.release()
         api.turns()

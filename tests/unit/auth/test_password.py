@@ -10,7 +10,8 @@ from quorate import errors
 from quorate.auth.password import JOBS_MAX, MAX_BYTES, RANDOM_JOBS, Passwords, hash_password, matches
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
-from tests.unit.api.fakes import FakeCall, WorkLoop
+from tests.support.fakes.loop import WorkLoop
+from tests.unit.api.fakes import FakeCall
 from tests.unit.server.harness import interpreted_only
 
 

@@ -18,7 +18,8 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.storage.backend import Backend
 from quorate.storage.schema import AUTH_ROLES, AUTH_USERS, BUCKETS
-from tests.unit.server.harness import FakeLoop, new_disk
+from tests.support.fakes.loop import member_loop
+from tests.unit.server.harness import new_disk
 
 HASH = b"$2a$04$......................w74bL5gU7LSJClZClCa.Pkz14aTv/XO"
 
@@ -27,7 +28,7 @@ class AuthHarness:
     """An auth store with a backend on a simulated disk."""
 
     def __init__(self, backend: Backend | None = None) -> None:
-        self.loop = FakeLoop()
+        self.loop = member_loop()
         self.backend = backend or Backend(self.loop, new_disk(), "d/member/snap/db", NullLog())
         for bucket in BUCKETS:
             self.backend.create_bucket(bucket)

@@ -20,7 +20,7 @@ from quorate.interfaces import NullLog
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.runtime.disk import OsDisk
 from quorate.server.shared.entry import PUT, RequestIds, entry_data, parse_entry
-from tests.unit.api.fakes import WorkLoop
+from tests.support.fakes.loop import WorkLoop
 
 SECOND = 1_000_000_000
 
@@ -30,7 +30,7 @@ class Loop(WorkLoop):
 
     def __init__(self) -> None:
         super().__init__()
-        self.now_ns = 1_700_000_000 * SECOND
+        self.epoch_ns, self.now_ns = 0, 1_700_000_000 * SECOND
         self.drawn = 40
 
     def random_bits(self, bits: int) -> int:

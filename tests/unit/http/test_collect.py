@@ -12,7 +12,8 @@ from quorate.http.health import HealthStats
 from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import NullLog
 from quorate.wire.rpc import Router
-from tests.unit.server.harness import MS, Node
+from tests.support.fakes.loop import MS
+from tests.unit.server.harness import Node
 
 
 class MetricsEndpoint:

@@ -13,8 +13,8 @@ from quorate.ops.doctor.checks import run_checks, saturation
 from quorate.ops.doctor.thresholds import CPU_SHARE, TURN_CPU_S
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.state import ClusterState, MemberState
+from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import ROOT
-from tests.unit.mvcc.fakes import FakeLoop
 
 LOOP, LIMIT = "close to saturation", "of its CPU limit"
 

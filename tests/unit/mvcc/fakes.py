@@ -1,4 +1,4 @@
-"""Fakes for the MVCC tests: the storage backend, the event loop, the leases, and a receiver of watch responses."""
+"""Fakes for the MVCC tests: the storage backend, the leases, and a receiver of watch responses."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from bisect import bisect_left, insort
 from collections.abc import Callable
 
 from quorate.base.protowire import FieldScanner
-from quorate.interfaces import Loop, NullLog, Timer
+from quorate.interfaces import NullLog
 from quorate.mvcc.loading import Loading
 from quorate.mvcc.record import decode_event, key_value_fields
 from quorate.mvcc.store import KeyLeases, Store, StoreOptions
@@ -20,6 +20,7 @@ from quorate.storage.bolt.residency import Residency
 from quorate.storage.view import ReadView
 from quorate.wire.pieces import Piece
 from tests.support.fakes.disk import SimDisk
+from tests.support.fakes.loop import FakeLoop
 
 Rows = list[tuple[bytes, bytes]]
 EMPTY_FILE = Db.open(SimDisk(), "empty", NullLog()).begin_read()  # has no pages to read ahead
@@ -144,70 +145,6 @@ class FakeBackend(Buckets, Backend):
             done(FakeView(self.committed.copy()))
 
         self.loop.soon(pin)
-
-
-class FakeTimer(Timer):
-    def __init__(self, at_ns: int, call: Callable[[], None]) -> None:
-        self.at_ns = at_ns
-        self.call: Callable[[], None] | None = call
-
-    def cancel(self) -> None:
-        self.call = None
-
-
-class FakeLoop(Loop):
-    """An event loop that runs only when the test calls `turn` or `run`. When idle, it jumps to the next timer."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.now_ns = 1_000
-        self.tick_ns = 0  # each read of the clock advances it by this many nanoseconds
-        self.calls: list[Callable[[], None]] = []
-        self.timers: list[FakeTimer] = []
-
-    def one_step_per_turn(self) -> None:
-        """Make the clock so fast that each event-loop iteration has time for only one step of a background job."""
-        self.tick_ns = 2_000_000
-
-    def monotonic_ns(self) -> int:
-        self.now_ns += self.tick_ns
-        return self.now_ns
-
-    def time_ns(self) -> int:
-        return self.now_ns
-
-    def soon(self, call: Callable[[], None]) -> None:
-        self.calls.append(call)
-
-    def later(self, delay_ns: int, call: Callable[[], None]) -> Timer:
-        timer = FakeTimer(self.now_ns + delay_ns, call)
-        self.timers.append(timer)
-        return timer
-
-    def fatal(self, error: BaseException) -> None:
-        raise error
-
-    def turn(self) -> bool:
-        """Run one iteration: the pending callbacks, or else the next timer. Return False if there is nothing to run."""
-        calls, self.calls = self.calls, []
-        if not calls:
-            self.timers = [timer for timer in self.timers if timer.call is not None]
-            if not self.timers:
-                return False
-            timer = min(self.timers, key=lambda t: t.at_ns)
-            self.timers.remove(timer)
-            self.now_ns = max(self.now_ns, timer.at_ns)
-            if timer.call is not None:
-                calls = [timer.call]
-        for call in calls:
-            call()
-        return True
-
-    def run(self, turns: int = 10_000) -> None:
-        for _ in range(turns):
-            if not self.turn():
-                return
-        raise AssertionError("the event loop never becomes idle")
 
 
 class FakeLeases(KeyLeases):

@@ -212,7 +212,7 @@ def test_continuous_hash_requests_do_not_starve_compaction() -> None:
         member.loop.turn()
         # Fire the timers by hand. The fake loop fires them only when it is idle, and the hash requests keep it busy.
         due, member.loop.timers = member.loop.timers, []
-        member.loop.calls += [timer.call for timer in due if timer.call is not None]
+        member.loop.ready += [timer.call for timer in due if timer.call is not None]
     assert finished
     assert set(results) == {before, (reference_hash(model, 21), 21, 15)}
 

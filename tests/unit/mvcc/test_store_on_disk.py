@@ -18,9 +18,9 @@ from quorate.sched.budget import Budgets
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, META
 from tests.support.fakes.disk import PowerCut, SimDisk
+from tests.support.fakes.loop import FakeLoop
 from tests.unit.mvcc.fakes import FakeLeases
 from tests.unit.mvcc.model import Model
-from tests.unit.storage.loop import FakeLoop
 
 KEYS = [b"a", b"b", b"c", b"d", b"e"]
 
@@ -110,7 +110,7 @@ def _model_delete(model: Model, key: bytes) -> None:
 def hash_now(machine: Machine) -> int:
     results: list[int] = []
     machine.store.hash_by_rev(0, lambda value, *_: results.append(value))
-    machine.loop.run()
+    machine.loop.settle()
     assert machine.loop.fatal_error is None
     return results[0]
 
@@ -128,19 +128,19 @@ def test_store_recovers_from_power_failures_during_writes_and_compactions(seed: 
             for _ in range(150):
                 machine.append()
                 for _ in range(machine.rng.randrange(3)):
-                    machine.loop.step()
+                    machine.loop.random_step()
         except PowerCut:
             pass
         machine.disk.stop_at(None)
         machine.disk.crash(machine.rng)
     machine.start()
     machine.compare()
-    machine.loop.run()
+    machine.loop.settle()
     machine.loop.advance(10_000_000_000)
     machine.compare()
     before = hash_now(machine)
     machine.backend.commit()
-    machine.loop.run()
+    machine.loop.settle()
     machine.backend.close()
     machine.start()
     assert hash_now(machine) == before
@@ -158,7 +158,7 @@ def filled_store(value_bytes: int, percent: int) -> tuple[FakeLoop, Backend, Sto
     for number in range((2 << 20) // value_bytes):
         store.put(b"k%d" % (number if number % 5 else 0), bytes(value_bytes), 0, False)
     backend.commit()
-    loop.run()
+    loop.settle()
     store.compactor.quota_bytes = backend.size() * 100 // percent
     return loop, backend, store
 
@@ -200,13 +200,13 @@ def write_and_commit(loop: FakeLoop, store: Store, size: int) -> None:
 def test_compactions_near_the_quota_free_what_is_written_while_a_view_is_open() -> None:
     loop, backend, store = filled_store(2500, -1)
     store.compact(store.current_rev, None)
-    loop.run()
+    loop.settle()
     backend.defragment(lambda _error: None)
-    loop.run()
+    loop.settle()
     quota = store.compactor.quota_bytes = backend.size() * 100 // 88
     write_and_commit(loop, store, quota // 50)
     backend.read_view(lambda _view: None)
-    loop.run()
+    loop.settle()
     for _ in range(10):
         write_and_commit(loop, store, quota // 50)
         store.compact(store.current_rev, None)
@@ -219,7 +219,7 @@ def test_compaction_that_frees_little_waits_for_an_open_view_despite_writes(writ
     loop, backend, store = filled_store(2500, 90)
     before = store.current_rev
     backend.read_view(lambda _view: None)
-    loop.run()
+    loop.settle()
     write_and_commit(loop, store, written)
     store.compact(store.current_rev if covered else before, None)
     loop.advance(10**9)
@@ -250,18 +250,18 @@ def test_startup_hash_and_compaction_use_little_memory_with_large_values(tmp_pat
         store.put(b"k%d" % (number % 10), bytes(size), 0, False)
         if number % 10 == 9:
             store.backend.commit()
-            loop.run()
+            loop.settle()
     found: list[tuple[int, int, int]] = []
     store.hash_by_rev(0, lambda *result: found.append(result))
-    loop.run()
+    loop.settle()
     store.backend.close()
     tracemalloc.start()
     try:
         loop, store = start()
         store.hash_by_rev(0, lambda *result: found.append(result))
-        loop.run()
+        loop.settle()
         store.compact(count // 2, None)
-        loop.run()
+        loop.settle()
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

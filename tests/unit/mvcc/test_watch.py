@@ -475,7 +475,7 @@ def test_watches_created_in_quick_succession_share_history_scans() -> None:
     for _ in range(100):
         watch(stream, b"a", rev=2)
         member.loop.now_ns += 200_000
-        while member.loop.calls:
+        while member.loop.ready:
             member.loop.turn()
     member.loop.run()
     assert [len(sink.seen(number)) for number in range(100)] == [500] * 100
@@ -542,7 +542,7 @@ def test_canceled_unsynced_watches_do_not_leak_callbacks_or_timers() -> None:
     _, stream = start(member)
     for _ in range(100):
         stream.cancel(watch(stream, b"a", rev=2))
-    assert len(member.loop.calls) + len(member.loop.timers) <= 2
+    assert len(member.loop.ready) + len(member.loop.timers) <= 2
 
 
 def test_closing_a_stream_releases_history_retained_for_its_lagging_watcher() -> None:
@@ -992,7 +992,7 @@ def test_catch_up_pauses_when_the_stream_is_full() -> None:
         watch(stream, b"a", rev=2)
     sink.capacity = 2
     member.loop.turn()
-    assert not member.loop.calls, "no work may be scheduled while the stream is full"
+    assert not member.loop.ready, "no work may be scheduled while the stream is full"
     assert len(sink.calls) == 2
     assert member.hub.slow_watchers() == 3
     sink.capacity = -1

@@ -148,7 +148,7 @@ class History:
         until_ns = loop.now_ns + self.rng.choice((1, 3, 61)) * SECOND
         coarse_from_ns = loop.now_ns + 3 * SECOND
         while loop.now_ns < until_ns and loop.turn():
-            if loop.now_ns > coarse_from_ns and not loop.calls:
+            if loop.now_ns > coarse_from_ns and not loop.ready:
                 # Advance the clock in large steps, so that a long sleep does not run every poll of the blocked streams.
                 loop.now_ns += SECOND // 2
         loop.now_ns = max(loop.now_ns, until_ns)

@@ -48,7 +48,8 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 from tests.support.fakes.disk import OpenFile, SimDisk
-from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop
+from tests.support.fakes.loop import MS, SECOND, member_loop
+from tests.unit.server.harness import Answer
 from tests.unit.server.test_cluster import ClusterBootstrap
 
 NAMES = ("m1", "m2", "m3")
@@ -124,7 +125,7 @@ class PeerCluster:
         self.max_pending_bytes = max_pending_bytes
         self.memory_bytes = memory_bytes
         self.log = log or NullLog()
-        self.loop = FakeLoop(3)
+        self.loop = member_loop(3)
         self.partitioned: set[str] = set()
         self.stalled: set[str] = set()
         self.speed = 1 << 30
@@ -850,7 +851,7 @@ def test_snapshot_message_without_database_is_not_passed_to_raft(cluster: PeerCl
     assert cluster.ask("m1", b"POST", "/raft", other.headers, encode_message(snap)) == expected
     cluster.networks["m1"].received(other.member_id, [snap])
     cluster.loop.advance(SECOND)
-    assert cluster.loop.dead is None
+    assert cluster.loop.fatal_error is None
 
 
 @pytest.mark.parametrize("part", [0, 100, 3 * 4096, 4 * 4096 - 1])
@@ -861,7 +862,7 @@ def test_snapshot_with_truncated_database_is_not_passed_to_raft(cluster: PeerClu
     assert status == 500
     assert text.startswith(b"failed to save KV snapshot (")
     cluster.loop.advance(SECOND)
-    assert cluster.loop.dead is None
+    assert cluster.loop.fatal_error is None
     assert cluster.disks["m1"].list_dir("d/member/snap") == ["db", "history"]
 
 
@@ -891,7 +892,7 @@ def test_malformed_snapshot_is_rejected_and_leaves_no_temporary_file(cluster: Pe
     expected = b"failed to process raft message (cannot process message to mismatch member)\n"
     assert cluster.ask("m1", b"POST", "/raft/snapshot", other.headers, body) == (500, expected)
     cluster.loop.advance(SECOND)
-    assert cluster.loop.dead is None
+    assert cluster.loop.fatal_error is None
     assert not [name for name in cluster.disks["m1"].list_dir("d/member/snap") if name.startswith("tmp")]
 
 

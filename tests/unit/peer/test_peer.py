@@ -15,8 +15,8 @@ from quorate.peer.versions import Identity
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_PROP, MSG_VOTE, Entry, Message
 from quorate.wire.web import HttpReply
-from tests.unit.server.harness import MS, SECOND, FakeLoop
-from tests.unit.storage.loop import Lines
+from tests.support.fakes.loop import MS, SECOND, member_loop
+from tests.unit.storage.log_lines import Lines
 
 STREAM_HEAD = b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.4\r\nTransfer-Encoding: chunked\r\n\r\n"
 LOCAL_ID, REMOTE_ID = 1, 2
@@ -38,7 +38,7 @@ class Network(PeerOwner):
     """A fake network that records the callbacks that it receives from a Peer."""
 
     def __init__(self) -> None:
-        self.fake_loop = FakeLoop(1)
+        self.fake_loop = member_loop(1)
         self.sockets = FakeDialer()
         self.lines = Lines()
         super().__init__(self.fake_loop, self.lines, self.sockets, Identity(LOCAL_ID, 7, []))

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.peer.pool import CONNECTIONS_MAX, DIALLING_MAX, IDLE_NS, ConnectionPool
-from tests.unit.server.harness import MS, SECOND, FakeLoop
+from tests.support.fakes.loop import MS, SECOND, FakeLoop, member_loop
 
 URL = "http://m:1"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -59,7 +59,7 @@ class FakeServer(Dialer):
 
 class Harness:
     def __init__(self) -> None:
-        self.loop = FakeLoop(1)
+        self.loop = member_loop(1)
         self.server = FakeServer(self.loop)
         self.pool = ConnectionPool(self.loop, self.server)
         self.responses: list[tuple[int, bytes, str]] = []

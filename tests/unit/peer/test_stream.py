@@ -14,7 +14,7 @@ from quorate.sched.limits import Limits
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import Field, FunctionHandler, HttpReply, HttpRequest
-from tests.unit.server.harness import MS, SECOND, FakeLoop
+from tests.support.fakes.loop import MS, SECOND, member_loop
 
 
 class Socket(HttpReply):
@@ -53,7 +53,7 @@ class RecordingOwner(Owner):
 
 
 def test_heartbeat_interval_and_write_timeout_follow_configured_timeouts() -> None:
-    loop, owner, reply = FakeLoop(1), RecordingOwner(), Socket()
+    loop, owner, reply = member_loop(1), RecordingOwner(), Socket()
     identity = Identity(1, 2, [], 12 * SECOND, 9 * SECOND)
     writer = StreamWriter(loop, identity, MESSAGE, owner, EntryRun())
     writer.attach(reply)
@@ -94,7 +94,7 @@ class Receiver(Reply):
 def test_stream_on_slow_link_does_not_time_out_while_it_makes_progress(
     count: int, size: int, bytes_per_second: int
 ) -> None:
-    loop, owner, receiver = FakeLoop(1), RecordingOwner(), Receiver()
+    loop, owner, receiver = member_loop(1), RecordingOwner(), Receiver()
     started_ns = loop.now_ns
     writer = StreamWriter(loop, Identity(1, 2, []), MESSAGE, owner, EntryRun())
 

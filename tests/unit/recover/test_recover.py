@@ -41,7 +41,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.storage.wal_reader import list_segments
-from tests.unit.storage.loop import FakeLoop
+from tests.support.fakes.loop import FakeLoop
 
 URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
 IDS = {each.name: each.id for each in Cluster.from_initial(NullLog(), URLS, "etcd-cluster").member_list()}

@@ -5,7 +5,7 @@ import pytest
 from quorate.sched import limits
 from quorate.sched.budget import Allocation, Budget, Budgets
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, CLIENT, CONSENSUS, MORE, Job
-from tests.unit.mvcc.fakes import FakeLoop
+from tests.support.fakes.loop import FakeLoop
 
 MS = 1_000_000
 

@@ -7,10 +7,10 @@ from contextlib import contextmanager
 
 from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import SimDisk
+from tests.support.fakes.loop import FakeLoop
 from tests.unit.mvcc.fakes import Member
 from tests.unit.storage.bolt.memory import assert_clean, commit, new_db, plain_db
 from tests.unit.storage.bolt.test_db import copy_of
-from tests.unit.storage.loop import FakeLoop
 from tests.unit.storage.test_backend import rev, start
 
 
@@ -43,10 +43,10 @@ def test_database_hash_is_the_same_in_steps_of_one_page() -> None:
     for main in range(2, 500):
         backend.append_revision(rev(main), b"%d" % main)
     backend.hash(hashes.append)
-    loop.run()
+    loop.settle()
     with smallest("db_hash_pages"):
         backend.hash(hashes.append)
-        loop.run()
+        loop.settle()
     assert hashes[0] == hashes[1]
 
 

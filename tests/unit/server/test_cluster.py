@@ -27,7 +27,8 @@ from quorate.server.shared.transport import Transport
 from quorate.sim.disk import PowerCut
 from quorate.storage import schema
 from tests.support.fakes.disk import SimDisk
-from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop
+from tests.support.fakes.loop import MS, SECOND, member_loop
+from tests.unit.server.harness import Answer
 
 NAMES = ("m1", "m2", "m3")
 LATENCY_NS = MS
@@ -107,7 +108,7 @@ class ClusterBootstrap(Bootstrap):
 
 class SimulatedCluster:
     def __init__(self, advance: bool = True) -> None:
-        self.loop = FakeLoop(3)
+        self.loop = member_loop(3)
         self.advance = advance
         self.servers: dict[int, Server] = {}
         self.components: dict[int, ServerComponents] = {}
@@ -412,9 +413,9 @@ def test_lease_renewals_wait_for_a_leader_without_polling(cluster: SimulatedClus
     renewals: list[tuple[int, RpcError | None]] = []
 
     def wake_ups() -> int:
-        before = cluster.loop.number
+        before = cluster.loop.timers_created
         cluster.loop.advance(SECOND)
-        return cluster.loop.number - before
+        return cluster.loop.timers_created - before
 
     alone = wake_ups()
     for _ in range(1_000):
@@ -588,8 +589,8 @@ def test_a_member_that_has_lost_its_log_stops(cluster: SimulatedCluster) -> None
     follower = cluster.followers()[0]
     leader_id = cluster.leader().member_id
     follower.raft.step(Message(MSG_HEARTBEAT, follower.member_id, leader_id, follower.raft.term, commit=1_000_000))
-    assert isinstance(cluster.loop.dead, CorruptError)
-    assert "Was the raft log corrupted, truncated, or lost?" in str(cluster.loop.dead)
+    assert isinstance(cluster.loop.fatal_error, CorruptError)
+    assert "Was the raft log corrupted, truncated, or lost?" in str(cluster.loop.fatal_error)
 
 
 def test_removed_member_fails_pending_requests_and_stops_immediately(cluster: SimulatedCluster) -> None:
@@ -751,13 +752,13 @@ def test_power_loss_during_first_start_never_leaves_partial_bootstrap_entries(se
     config = ServerConfig(name="m1", data_dir="d")
     options = BootstrapOptions(initial_cluster=urls, peer_urls=urls["m1"])
     disk = SimDisk(seed)
-    ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
+    ClusterBootstrap(member_loop(seed), disk, NullLog(), config, options).run()
     total = disk.operations
     for operation in range(total - 2, total + 1):
         disk = SimDisk(seed)
         disk.stop_at(operation)
         with pytest.raises(PowerCut):
-            ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
+            ClusterBootstrap(member_loop(seed), disk, NullLog(), config, options).run()
         disk.crash(random.Random(seed))
-        components = ClusterBootstrap(FakeLoop(seed), disk, NullLog(), config, options).run()
+        components = ClusterBootstrap(member_loop(seed), disk, NullLog(), config, options).run()
         assert (components.raft_storage.last_index(), components.raft_storage.hard_state().commit) == (5, 5)

@@ -47,8 +47,9 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
+from tests.support.fakes.loop import SECOND
 from tests.unit.server import harness
-from tests.unit.server.harness import SECOND, Answer, Node, new_disk
+from tests.unit.server.harness import Answer, Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -210,8 +211,8 @@ def test_member_stops_if_its_raft_log_lost_its_end() -> None:
     node.server.applier.consistent_index = 100
     node.server.start()
     node.loop.advance(5 * SECOND)
-    assert isinstance(node.loop.dead, CorruptError)
-    assert "Raft log ends at index 1, but the database has applied entries up to 100" in str(node.loop.dead)
+    assert isinstance(node.loop.fatal_error, CorruptError)
+    assert "Raft log ends at index 1, but the database has applied entries up to 100" in str(node.loop.fatal_error)
 
 
 @pytest.mark.parametrize(("index", "term", "commit"), [(4, 2, 4), (5, 3, 5), (5, 2, 3), (6, 3, 3), (2, 1, 3)])
@@ -352,7 +353,7 @@ def test_conf_change_queued_after_a_long_write_does_not_outlive_a_newer_snapshot
     assert server.applier.membership.conf_state.voters == sorted([own_id, added])
     node.loop.run_until(lambda: server.applier.applied_index >= last.index)
     node.loop.advance(SECOND)
-    assert node.loop.dead is None
+    assert node.loop.fatal_error is None
     assert node.components.node.raft.tracker.config.voters == sorted(now.voters)
 
 

@@ -29,7 +29,8 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, LEASE_GRANT, LEASE_REVOKE, PUT, TXN
 from quorate.storage.bolt import Db
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.unit.server.harness import MS, SECOND, Answer, FakeLoop, Node, new_disk
+from tests.support.fakes.loop import MS, SECOND, member_loop
+from tests.unit.server.harness import Answer, Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
@@ -194,12 +195,12 @@ def test_data_directory_of_a_joining_member_survives_power_loss(seed: int, monke
     monkeypatch.setattr(Bootstrap, "_initial_cluster", lambda self: self._cluster_of(members))
     disk = SimDisk(seed)
     config = ServerConfig(name="m1", data_dir="d")
-    joined = Bootstrap(FakeLoop(), disk, NullLog(), config, BootstrapOptions(members, new_cluster=False)).run()
+    joined = Bootstrap(member_loop(), disk, NullLog(), config, BootstrapOptions(members, new_cluster=False)).run()
     disk.crash()
     assert disk.exists("d/member/wal")
     assert disk.exists("d/member/snap/db")
     monkeypatch.undo()  # The restart must work without fetching the member list from peers.
-    again = Bootstrap(FakeLoop(), disk, NullLog(), config, BootstrapOptions(members, new_cluster=False)).run()
+    again = Bootstrap(member_loop(), disk, NullLog(), config, BootstrapOptions(members, new_cluster=False)).run()
     assert (again.member_id, again.cluster.cluster_id) == (joined.member_id, joined.cluster.cluster_id)
 
 
@@ -269,7 +270,7 @@ def test_writes_survive_power_loss_after_a_killed_first_start(
 
 
 def check(reference: dict[int, set[tuple[bytes, tuple[bytes, ...]]]], run: Run, disk: SimDisk, cut: int) -> None:
-    node = Node(disk=disk, config=run.config(), loop=FakeLoop(cut))
+    node = Node(disk=disk, config=run.config(), loop=member_loop(cut))
     node.server.start()
     node.loop.run_until(lambda: node.server.members.published)
     rev, kvs, keys = state(node)

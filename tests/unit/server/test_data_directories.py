@@ -23,7 +23,8 @@ from quorate.server.shared.config import ServerConfig
 from quorate.storage.snapfile import SaveTimes, snap_db_name, snap_name
 from quorate.storage.wal import Wal, has_segments
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.unit.server.harness import SECOND, Node, new_disk
+from tests.support.fakes.loop import SECOND
+from tests.unit.server.harness import Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 

@@ -17,7 +17,7 @@ from quorate.server.boot.initial_cluster import warn_of_stale_peer_urls
 from quorate.server.boot.join import Answer, PeerProbe, RunningCluster, join, join_if_added
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import SimDisk
-from tests.unit.storage.loop import FakeLoop
+from tests.support.fakes.loop import FakeLoop
 
 URLS = {name: f"http://{name}:2380" for name in ("a", "b", "c")}
 STARTED = {"a": 1, "b": 2}

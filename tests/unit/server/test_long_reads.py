@@ -24,8 +24,9 @@ from quorate.server.kv.range_scan import RangeScan
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.schema import LEASE, lease_key
 from quorate.wire.rpc import ServerCall
+from tests.support.fakes.loop import MS, SECOND
 from tests.unit.mvcc.fakes import Member
-from tests.unit.server.harness import MS, SECOND, Node, interpreted_only
+from tests.unit.server.harness import Node, interpreted_only
 
 
 class Reader(ServerCall):

@@ -6,7 +6,8 @@ import pytest
 
 from quorate.server.maintenance.lost_files import CHECK_NS, EXIT_NS
 from quorate.server.shared.config import ServerConfig
-from tests.unit.server.harness import SECOND, Node
+from tests.support.fakes.loop import SECOND
+from tests.unit.server.harness import Node
 from tests.unit.server.test_cluster import SimulatedCluster
 
 DETECTED_NS = 3 * CHECK_NS
@@ -75,7 +76,7 @@ def test_a_member_exits_once_the_others_have_continued_without_it(leads):
     assert answer.error is None
     assert lost.node.raft.log.last_index() == index
     cluster.loop.advance(EXIT_NS)
-    assert "deleted or moved" in str(cluster.loop.dead)
+    assert "deleted or moved" in str(cluster.loop.fatal_error)
 
 
 @pytest.mark.parametrize("members", [2, 3])
@@ -86,5 +87,5 @@ def test_members_stay_alive_if_a_quorum_has_lost_its_files(members):
         delete(cluster.disks[server.config.name], "directory")
         cluster.loop.advance(2 * SECOND)
     cluster.loop.advance(3 * EXIT_NS)
-    assert cluster.loop.dead is None
+    assert cluster.loop.fatal_error is None
     assert all(server.raft.detached_ns for server in lost)

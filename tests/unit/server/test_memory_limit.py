@@ -11,7 +11,8 @@ from quorate.sched.thresholds import thresholds
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import TXN
 from quorate.storage.wal import WalOptions
-from tests.unit.server.harness import SECOND, Node
+from tests.support.fakes.loop import SECOND
+from tests.unit.server.harness import Node
 from tests.unit.server.test_long_reads import Reader
 
 MEMORY = 16 << 20

@@ -50,7 +50,8 @@ from quorate.storage.view import ReadView
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
-from tests.unit.server.harness import MS, SECOND, Answer, Node
+from tests.support.fakes.loop import MS, SECOND
+from tests.unit.server.harness import Answer, Node
 from tests.unit.server.test_consistent_index import log_of
 
 
@@ -693,7 +694,7 @@ def test_failed_wal_fsync_is_fatal() -> None:
         request = PutRequest(key=b"k", value=b"v")
         node.server.proposer.submit(PUT, request, request.SerializeToString(), answer)
         node.loop.advance(SECOND)
-        assert isinstance(node.loop.dead, OSError)
+        assert isinstance(node.loop.fatal_error, OSError)
         assert not answer.done
         assert node.server.raft.dead
 

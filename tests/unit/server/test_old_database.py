@@ -19,7 +19,8 @@ from quorate.server.shared.entry import COMPACTION
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.storage.schema import META, STORAGE_VERSION
 from quorate.storage.snapfile import SaveTimes, snap_db_name
-from tests.unit.server.harness import SECOND, Node, new_disk
+from tests.support.fakes.loop import SECOND
+from tests.unit.server.harness import Node, new_disk
 from tests.unit.server.test_data_directories import DB, database, restored
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")

@@ -22,7 +22,8 @@ from quorate.proto.rpc_pb2 import (
 from quorate.sched.limits import SHORT_RESPONSE_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
-from tests.unit.server.harness import MS, SECOND, Node, interpreted_only
+from tests.support.fakes.loop import MS, SECOND
+from tests.unit.server.harness import Node, interpreted_only
 from tests.unit.server.test_long_reads import Reader, filled
 
 ALL = RangeRequest(key=b"k", range_end=b"l")

@@ -10,7 +10,8 @@ from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.proto.rpc_pb2 import RangeRequest, RequestOp, TxnRequest
 from quorate.server.apply.state_machine import StateMachine
 from quorate.server.shared.config import ServerConfig
-from tests.unit.server.harness import MS, SECOND, Node
+from tests.support.fakes.loop import MS, SECOND
+from tests.unit.server.harness import Node
 from tests.unit.server.test_long_reads import Reader
 
 

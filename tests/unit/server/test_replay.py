@@ -23,7 +23,8 @@ from quorate.raft.types import Entry
 from quorate.server.apply.applier import Applier
 from quorate.server.shared.entry import CLUSTER_VERSION_SET, PUT, TXN, RequestIds, entry_data
 from quorate.storage import schema
-from tests.unit.server.harness import SECOND, Answer, FakeLoop, Node
+from tests.support.fakes.loop import SECOND, member_loop
+from tests.unit.server.harness import Answer, Node
 from tests.unit.server.test_crash import REQUESTS
 from tests.unit.server.test_entry import deep_txn
 from tests.unit.server.test_slow import Lines
@@ -65,7 +66,7 @@ def test_members_that_apply_the_same_entries_have_identical_databases() -> None:
     hashes = set()
     contents = []
     for seed in (1, 2):
-        node = Node(loop=FakeLoop(seed))
+        node = Node(loop=member_loop(seed))
         node.server.applier.apply(ENTRIES)
         node.loop.advance(2 * SECOND)
         hashes.add(hash_of(node))

@@ -95,7 +95,7 @@ def test_storage_and_corruption_errors_stop_the_member(exception: Exception) -> 
     put(node, RaisingCompletion(exception))
     while node.loop.step():
         pass
-    assert node.loop.dead is exception
+    assert node.loop.fatal_error is exception
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from quorate.server.logs.prototext import loggable
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.stats import ServerStats
-from tests.unit.server.harness import MS, SECOND, FakeLoop
+from tests.support.fakes.loop import MS, SECOND, FakeLoop, member_loop
 
 
 class Lines(NullLog):
@@ -27,7 +27,7 @@ class Lines(NullLog):
 
 
 def make() -> tuple[SlowLog, Lines, ServerStats, FakeLoop]:
-    loop, log, stats = FakeLoop(), Lines(), ServerStats()
+    loop, log, stats = member_loop(), Lines(), ServerStats()
     return SlowLog(loop, log, 100 * MS, stats), log, stats, loop
 
 

@@ -12,8 +12,8 @@ from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_record import WalSnapshot
+from tests.support.fakes.loop import FakeLoop
 from tests.unit.server.harness import Node
-from tests.unit.storage.loop import FakeLoop
 
 SNAPS = "d/member/snap"
 RECORDS = [WalSnapshot(10, 2), WalSnapshot(20, 2), WalSnapshot(30, 3)]

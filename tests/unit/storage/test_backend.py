@@ -15,7 +15,7 @@ from quorate.storage.bolt.db import Db
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from quorate.storage.view import ReadView
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.unit.storage.loop import FakeLoop
+from tests.support.fakes.loop import FakeLoop
 
 LOG = NullLog()
 
@@ -35,7 +35,7 @@ def start(disk: SimDisk, loop: FakeLoop, options: BackendOptions | None = None, 
 def committed(backend: Backend, loop: FakeLoop) -> None:
     done: list[int] = []
     backend.commit(lambda: done.append(1))
-    loop.run()
+    loop.settle()
     assert done
 
 
@@ -59,7 +59,7 @@ def test_reads_see_pending_writes_as_well_as_committed_data() -> None:
     backend.put(KEY, rev(4), b"flight")
     backend.append_revision(rev(8), b"flight")
     backend.commit()
-    loop.turn()  # the commit has started, but the batch is not written yet
+    loop.run_ready()  # the commit has started, but the batch is not written yet
     backend.delete(KEY, rev(4))
     backend.put(KEY, rev(5), b"open")
     backend.append_revision(rev(9), b"open")
@@ -70,7 +70,7 @@ def test_reads_see_pending_writes_as_well_as_committed_data() -> None:
         assert backend.range(KEY, rev(3), rev(8), 2) == [(rev(5), b"open"), (rev(6), b"file")]
         for main in range(2, 11):
             assert backend.get(KEY, rev(main)) == expected.get(rev(main))
-        loop.run()
+        loop.settle()
     committed(backend, loop)
     assert dict(backend.range(KEY, b"", b"")) == expected
     assert backend.get(b"nothing", b"x") is None
@@ -94,7 +94,7 @@ def test_paginated_range_matches_single_range_read(seed: int) -> None:
                 backend.put(KEY, rev(main), b"%d" % main * rng.choice((1, 1, 1, 3000, 300_000)))
         if loop.now_ns == 0 or rng.random() < 0.5:
             backend.commit()
-            loop.turn()
+            loop.run_ready()
     begin, end, limit = rev(rng.randrange(100)), rev(rng.randrange(50, 120)), rng.choice((1, 3, 10, 1000))
     found, rest = backend.part(KEY, begin, end, limit)
     while rest:
@@ -117,7 +117,7 @@ def test_get_many_matches_individual_gets(seed: int) -> None:
         backend.append_revision(rev(3000 + change), b"new")
         if change == 100:
             backend.commit()
-            loop.turn()
+            loop.run_ready()
     for share in (0.01, 0.2, 1.0):
         keys = [rev(main) for main in range(2, 3300) if rng.random() < share]
         assert backend.get_many(KEY, keys) == [backend.get(KEY, key) for key in keys]
@@ -150,7 +150,7 @@ def test_batch_is_committed_after_batch_interval_or_at_batch_limit() -> None:
     for main in range(3, 53):
         backend.append_revision(rev(main), b"x")
         assert backend.commits == before + 1, "no commit may start while an entry may be half applied"
-    loop.run()
+    loop.settle()
     assert backend.commits == before + 2
     loop.advance(BATCH_INTERVAL_NS * 2)
     assert backend.commits == before + 2
@@ -166,18 +166,18 @@ def test_commit_requests_are_merged_and_call_back_when_durable() -> None:
     backend.append_revision(rev(2), b"x")
     backend.commit(lambda: notified.append("a"))
     backend.commit(lambda: notified.append("b"))
-    loop.turn()
+    loop.run_ready()
     backend.append_revision(rev(3), b"x")
     backend.commit(lambda: notified.append("c"))
-    loop.turn()
+    loop.run_ready()
     assert notified == []
     loop.job()
     assert notified == ["a", "b"]
-    loop.run()
+    loop.settle()
     assert notified == ["a", "b", "c"]
     assert backend.commits == before + 2
     backend.commit(lambda: notified.append("nothing to do"))
-    loop.run()
+    loop.settle()
     assert notified[-1] == "nothing to do"
     assert backend.commits == before + 2
 
@@ -196,7 +196,7 @@ def test_large_commit_is_built_incrementally_while_reads_and_writes_continue() -
     backend.commit()
     turns = 0
     while not loop.next_job():
-        loop.turn()
+        loop.run_ready()
         turns += 1
         assert backend.get(KEY, rev(turns * 3)) is None
         assert backend.get(KEY, rev(20_000 + turns)) == b"%d" % (20_000 + turns)
@@ -225,10 +225,10 @@ def test_snapshot_install_waits_for_commit_in_progress() -> None:
     for main in range(1000):
         backend.append_revision(rev(main), b"x" * 100)
     backend.commit(lambda: notified.append(1))
-    loop.turn()
+    loop.run_ready()
     assert not loop.next_job()
     backend.adopt("d/other", lambda: notified.append(2))
-    loop.run()
+    loop.settle()
     assert notified == [1, 2]
     assert backend.range(KEY, b"", b"") == [(rev(7), b"received")]
     backend.append_revision(rev(8), b"later")
@@ -247,9 +247,9 @@ def test_consistent_index_is_committed_atomically_with_applied_entries() -> None
         for sub in range(3):
             backend.append_revision(rev(index, sub), b"x")
         if index % 5 == 0:
-            loop.step()
+            loop.random_step()
         if index == 20:
-            loop.run()
+            loop.settle()
             backend.commit_blocking()
         disk_now = SimDisk()
         disk_now.make_dirs("d")
@@ -276,14 +276,14 @@ def test_bounded_range_omits_deleted_keys_before_the_deletion_is_committed() -> 
 
 @pytest.mark.parametrize("kind", ["write", "sync"])
 def test_a_failed_commit_is_fatal_and_never_tried_again(kind: str) -> None:
-    disk, loop = SimDisk(), FakeLoop()
+    disk, loop = SimDisk(), FakeLoop(on_fatal="continue")
     backend = start(disk, loop)
     committed(backend, loop)
     disk.fail(kind, path="db")
     backend.append_revision(rev(2), b"x")
     notified: list[int] = []
     backend.commit(lambda: notified.append(1))
-    loop.run()
+    loop.settle()
     assert isinstance(loop.fatal_error, OSError)
     operations = disk.operations
     backend.append_revision(rev(3), b"x")
@@ -296,11 +296,11 @@ def test_a_failed_commit_is_fatal_and_never_tried_again(kind: str) -> None:
 
 
 def test_a_put_into_a_bucket_that_does_not_exist_is_fatal() -> None:
-    disk, loop = SimDisk(), FakeLoop()
+    disk, loop = SimDisk(), FakeLoop(on_fatal="continue")
     backend = start(disk, loop)
     backend.put(b"nowhere", b"a", b"b")
     backend.commit()
-    loop.run()
+    loop.settle()
     assert "does not exist" in str(loop.fatal_error)
 
 
@@ -310,7 +310,7 @@ def test_opening_the_database_makes_an_unsynced_commit_durable(seed: int) -> Non
 
     Otherwise the next commit could overwrite pages that are still needed to recover from a power failure.
     """
-    disk, loop = SimDisk(seed), FakeLoop()
+    disk, loop = SimDisk(seed), FakeLoop(on_fatal="continue")
     backend = start(disk, loop)
     disk.sync_dir("")
     for value in (b"1", b"2", b"3", b"4"):
@@ -319,7 +319,7 @@ def test_opening_the_database_makes_an_unsynced_commit_durable(seed: int) -> Non
         for main in range(2, 60):
             backend.put(KEY, rev(main), value * 100)
         backend.commit()
-        loop.run()
+        loop.settle()
     assert loop.fatal_error is not None
     disk.kill()
     backend = start(disk, FakeLoop())
@@ -363,13 +363,13 @@ def test_close_drops_uncommitted_writes_and_waits_for_commit_in_flight() -> None
     committed(backend, loop)
     backend.append_revision(rev(2), b"in flight")
     backend.commit()
-    loop.turn()
+    loop.run_ready()
     backend.append_revision(rev(3), b"open")
     backend.close()
     backend.close()
     with pytest.raises(BlockingIOError):
         Db.open(disk, "d/db", LOG, wait=False)
-    loop.run()
+    loop.settle()
     backend = start(disk, loop)
     assert backend.range(KEY, b"", b"") == [(rev(2), b"in flight")]
 
@@ -387,7 +387,7 @@ def test_unsafe_no_fsync_disables_fsync() -> None:
 def view_of(backend: Backend, loop: FakeLoop) -> ReadView:
     views: list[ReadView] = []
     backend.read_view(views.append)
-    loop.run()
+    loop.settle()
     return views[0]
 
 
@@ -441,17 +441,17 @@ def test_hash_uses_etcds_algorithm_and_excludes_consistent_index() -> None:
                 expected = google_crc32c.extend(expected, key + content[name][key])
     hashes: list[int] = []
     backend.hash(hashes.append)
-    loop.run()
+    loop.settle()
     assert hashes == [expected] == [view.hash()]
     assert view.hash(skip_volatile=False) == everything
     backend.put(META, CONSISTENT_INDEX, b"\0" * 7 + b"\x0a")
     backend.hash(hashes.append)
-    loop.run()
+    loop.settle()
     assert hashes == [expected, expected]
 
 
 def test_corruption_found_while_hashing_is_fatal() -> None:
-    disk, loop = SimDisk(), FakeLoop()
+    disk, loop = SimDisk(), FakeLoop(on_fatal="continue")
     backend = start(disk, loop)
     for main in range(2, 2000):
         backend.append_revision(rev(main), b"x" * 50)
@@ -462,7 +462,7 @@ def test_corruption_found_while_hashing_is_fatal() -> None:
         disk.flip("d/db", page * 4096 + 9, 5)
     assert size
     backend.hash(lambda _: None)
-    loop.run()
+    loop.settle()
     assert isinstance(loop.fatal_error, CorruptError)
     assert loop.fatal_error.path == "d/db"
 
@@ -532,7 +532,7 @@ class Model:
 
     def step(self, count: int) -> None:
         for _ in range(count):
-            self.loop.step()
+            self.loop.random_step()
 
     def view(self) -> None:
         expected = {name: dict(changes) for name, changes in self.content.items()}
@@ -554,14 +554,14 @@ class Model:
             view.close()
         self.views = []
         self.backend.close()
-        self.loop.run()
+        self.loop.settle()
         check(self.disk)
         assert self.disk.list_dir("d") == ["db"]
         self.backend = Backend(self.loop, self.disk, "d/db", LOG)
 
     def settle(self) -> None:
         self.loop.run_until(lambda: not self.backend.defragmenting)
-        self.loop.run()
+        self.loop.settle()
 
     def compare(self) -> None:
         for name, changes in self.content.items():
@@ -624,7 +624,7 @@ def test_after_a_power_cut_the_file_is_one_of_the_committed_states(seed: int) ->
                 if rng.random() < 0.1:
                     backend.defragment(lambda error: None)
                 for _ in range(rng.randrange(4)):
-                    loop.step()
+                    loop.random_step()
                 assert loop.fatal_error is None
         except PowerCut:
             pass

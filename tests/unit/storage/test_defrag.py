@@ -18,7 +18,8 @@ from quorate.storage.bolt.reach import Reach
 from quorate.storage.defrag import RESERVED_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.unit.storage.loop import FakeLoop, Lines
+from tests.support.fakes.loop import FakeLoop
+from tests.unit.storage.log_lines import Lines
 from tests.unit.storage.test_backend import LOG, check, committed, dump, rev, start, view_of
 
 
@@ -156,7 +157,7 @@ def test_defrag_requested_during_snapshot_install_keeps_later_writes() -> None:
         durable: list[bool] = []
         backend.commit(lambda durable=durable: durable.append(True))
         while not durable:
-            loop.step()
+            loop.random_step()
     assert outcome == ["adopted", None]
     assert index > 1
     assert backend.get(META, CONSISTENT_INDEX) == index.to_bytes(8, "big")
@@ -249,7 +250,7 @@ def test_keys_changed_during_defrag_are_sorted_incrementally() -> None:
     max_comparisons = 0
     while not outcome:
         before = CountingKey.compared
-        assert loop.turn() or loop.job() or loop.wait()
+        assert loop.run_ready() or loop.job() or loop.wait()
         max_comparisons = max(max_comparisons, CountingKey.compared - before)
     assert outcome == [None]
     assert max_comparisons < 50_000
@@ -309,7 +310,7 @@ def test_writes_during_defrag_are_preserved(seed: int) -> None:
                 model.setdefault(b"new%d" % (main % 3), {})
         if rng.random() < 0.1:
             backend.commit()
-        loop.step()
+        loop.random_step()
         assert loop.fatal_error is None
     assert outcome == [None]
     for name, rows in model.items():
@@ -382,7 +383,7 @@ def test_io_error_on_temporary_file_fails_defrag_but_is_not_fatal(kind: str) -> 
 
 @pytest.mark.parametrize("kind", ["rename", "sync_dir"])
 def test_io_error_while_replacing_the_database_file_is_fatal(kind: str) -> None:
-    disk, loop = SimDisk(), FakeLoop()
+    disk, loop = SimDisk(), FakeLoop(on_fatal="continue")
     backend = fragmented(disk, loop)
     backend.defragment(lambda error: None)
     loop.run_until(lambda: any(".tmp." in name for name in disk.list_dir("d")))
@@ -403,11 +404,11 @@ def test_closing_during_defrag_keeps_the_old_file(steps: int) -> None:
     outcome: list[Exception | None] = []
     backend.defragment(outcome.append)
     for _ in range(steps):
-        loop.step()
+        loop.random_step()
     assert not outcome
     backend.close()
     for _ in range(1000):
-        loop.step()
+        loop.random_step()
     assert loop.fatal_error is None
     assert disk.list_dir("d") == ["db"]
     assert content(Backend(loop, disk, "d/db", LOG)) == before
@@ -439,7 +440,7 @@ def test_crash_at_any_point_of_defrag_leaves_an_intact_file(seed: int) -> None:
                 backend.put(LEASE, b"%05d" % (index % 30), b"%d" % index)
                 if rng.random() < 0.2:
                     backend.commit(lambda upto=index: acknowledge(upto))
-            loop.step()
+            loop.random_step()
             assert loop.fatal_error is None
     except PowerCut:
         disk.crash(rng)

@@ -4,7 +4,7 @@ from quorate.interfaces import LOCK_OFD, NullLog
 from quorate.sched.thresholds import thresholds
 from quorate.storage.purge import Eraser, Purge, unlink_and_keep_open
 from tests.support.fakes.disk import SimDisk
-from tests.unit.storage.loop import FakeLoop
+from tests.support.fakes.loop import FakeLoop
 
 LOG = NullLog()
 

@@ -26,9 +26,10 @@ from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.support.fakes.disk import PowerCut, SimDisk
+from tests.support.fakes.loop import FakeLoop
 from tests.support.fakes.memory import MemoryDisk
 from tests.unit.raft.group import encode_entry
-from tests.unit.storage.loop import FakeLoop, Lines
+from tests.unit.storage.log_lines import Lines
 
 LOG = NullLog()
 META = bytes.fromhex("08b3ffbff3b0879df3970110fdc38facb2c6cfc78501")
