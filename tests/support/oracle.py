@@ -220,14 +220,15 @@ class Member:
         """The URL at which other members reach this member."""
         return f"http://127.0.0.1:{self.peer_port}"
 
-    def start(self, wait: bool = True) -> Member:
-        """Start the process and wait until it is healthy."""
+    def command_line(self) -> list[str]:
+        """Return the server's command and flags."""
         if self.kind == "quorate":
             command = quorate_command()
         else:
             command = [upstream_binary("etcd") if self.kind == "upstream" else upstream_release(self.kind, "etcd")]
         peer = self.peer_url
-        command += [
+        return [
+            *command,
             f"--name={self.name}",
             f"--data-dir={self.data_dir}",
             f"--listen-client-urls={self.url}",
@@ -239,9 +240,12 @@ class Member:
             *([f"--initial-cluster-state={self.initial_cluster_state}"] if self.initial_cluster_state else []),
             *self.flags,
         ]
+
+    def start(self, wait: bool = True) -> Member:
+        """Start the process and wait until it is healthy."""
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         with open(self.log_path, "ab") as log:
-            self.process = start_process([*self.launcher, *command], env, self.owned, log, log)
+            self.process = start_process([*self.launcher, *self.command_line()], env, self.owned, log, log)
         if wait:
             self.wait_healthy()
         return self

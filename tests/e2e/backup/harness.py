@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from unittest.mock import patch
 
-import pytest
-
-from quorate.cli.framework.process import STOP_SIGNALS
-from quorate.cli.quorate.commands import ROOT as COMMANDS
-from quorate.cli.quorate.main import Quorate
 from quorate.interfaces import NullLog
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import History, history_names, load_histories, load_history
@@ -31,6 +23,7 @@ from quorate.proto.auth_pb2 import Role, User
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
+from tests.support import in_process
 from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
@@ -44,30 +37,13 @@ def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(Path(__file__).parent / "short_intervals"), python_path]))}
 
 
-def _run_in_process(words: list[str]) -> subprocess.CompletedProcess[str]:
-    stdin, stdout, stderr = (io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True) for _ in range(3))
-    handlers = {number: signal.getsignal(number) for number in STOP_SIGNALS}
-    try:
-        with (
-            patch.multiple(sys, stdin=stdin, stdout=stdout, stderr=stderr),
-            pytest.MonkeyPatch.context() as monkeypatch,
-        ):
-            for name in os.environ.keys() - environment().keys():
-                monkeypatch.delenv(name)
-            status = Quorate(COMMANDS).run(words)
-    finally:
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
-    return subprocess.CompletedProcess(words, status, *[each.buffer.getvalue().decode() for each in (stdout, stderr)])
-
-
 def quorate(*words: object) -> subprocess.CompletedProcess[str]:
     """Run a backup, restore or undo command in the test process, to avoid the startup time of a new interpreter.
 
     The exception is `backup run`. It runs until it fails, so it is started as a subprocess with a timeout.
     """
     texts = list(map(str, words))
-    done = run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else _run_in_process(texts)
+    done = run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else in_process.quorate(*texts)
     assert "Traceback" not in done.stderr, done.stderr
     return done
 

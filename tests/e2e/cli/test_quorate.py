@@ -6,7 +6,6 @@ Some tests run the subcommand as a separate process, and others run it inside th
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import signal
 import subprocess
@@ -15,15 +14,14 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from unittest import mock
 
 import psutil
 import pytest
 from cryptography import x509
 
-from quorate.cli.quorate import main
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
+from tests.support import in_process
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment, free_port
 from tests.support.waiting import until
 
@@ -35,16 +33,13 @@ RunInProcess = Callable[..., tuple[int, str, str]]
 
 
 @pytest.fixture
-def run_in_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> RunInProcess:
+def run_in_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunInProcess:
     """A function that runs `quorate` in `tmp_path` without a new process, and returns status, stdout and stderr."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(main, "run_process", lambda program: sys.exit(program(sys.argv[1:])))
 
     def run_quorate(*words: str, env: dict[str, str] | None = None) -> tuple[int, str, str]:
-        monkeypatch.setattr(sys, "argv", ["quorate", *words])
-        with mock.patch.dict(os.environ, environment(env), clear=True), pytest.raises(SystemExit) as exited:
-            main.main()
-        return int(exited.value.code or 0), *capsys.readouterr()
+        done = in_process.quorate(*words, env=env)
+        return done.returncode, done.stdout, done.stderr
 
     return run_quorate
 

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from quorate.client import Client
 from tests.e2e.client.programs import READS, TTL_S, WORK_S
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import ROOT, Member
+from tests.support.tcp_proxy import Proxy
 
 CLIENTS = Path(os.environ.get("CLIENTS", "clients"))
 EVENTS = 1000

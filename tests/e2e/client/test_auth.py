@@ -9,8 +9,8 @@ import pytest
 
 from quorate.client import BlockingClient, Client, DeadlineError, Lease, PermissionDeniedError, recipes
 from quorate.client.policy import clock_s
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member, running
+from tests.support.tcp_proxy import Proxy
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -11,8 +11,8 @@ import pytest
 
 from quorate import errors
 from quorate.client import BlockingClient, Client, CompactedError, EtcdError, ops
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member, free_port
+from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 Body = Callable[[Client, Proxy], Awaitable[None]]

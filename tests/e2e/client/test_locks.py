@@ -14,8 +14,8 @@ from quorate.client import BlockingClient, Client, Election, EtcdError, LeaseLos
 from quorate.client.blocking import BlockingElection, BlockingLock
 from quorate.client.policy import clock_s
 from quorate.client.recipes import Mutex
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member
+from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 LIMIT_S = 30

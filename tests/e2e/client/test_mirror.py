@@ -18,8 +18,8 @@ from typing import TypeVar
 import pytest
 
 from quorate.client import BlockingClient, Client, ClosedError, EtcdError, ops
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member
+from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_MIRROR", "2"))

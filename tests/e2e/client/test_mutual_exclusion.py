@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from quorate.client import Client, LeaseLostError
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import ROOT, Member
+from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 SECONDS = float(os.environ.get("QUORATE_EXCLUSION_S", "10"))

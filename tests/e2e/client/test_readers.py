@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient, Client
-from tests.e2e.client.proxy import Proxy
 from tests.support.oracle import Member, running
+from tests.support.tcp_proxy import Proxy
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

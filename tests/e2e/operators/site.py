@@ -11,12 +11,8 @@ import os
 import pty
 import re
 import select
-import signal
 import stat
 import subprocess
-import time
-import urllib.error
-import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -25,11 +21,10 @@ from tests.compat.etcdctl.output import as_printed_by_3_5
 from tests.support.oracle import (
     QUORATE_ETCDCTL,
     QUORATE_ETCDUTL,
+    Member,
     environment,
     free_port,
     quorate_command,
-    quorate_path,
-    start_process,
     upstream_release,
 )
 
@@ -45,60 +40,24 @@ class ScriptResult:
     stderr: str
 
 
-class MemberProcess:
-    """One member that was started with a command line and an environment."""
+class SiteMember(Member):
+    """A member that runs a guide's command line and environment. Its HTTP requests go to the metrics listener."""
 
-    def __init__(self, command: list[str], env: dict[str, str], folder: Path, health: str) -> None:
+    def __init__(self, kind: str, command: list[str], env: dict[str, str], metrics_url: str) -> None:
+        super().__init__(kind)
         self.command = command
         self.env = env
-        self.folder = folder
-        self.health = health
-        self.process = None
+        self.metrics_url = metrics_url
 
-    def start(self, extra: list[str] | None = None) -> MemberProcess:
-        """Start the process."""
-        env = environment({"PYTHONPATH": quorate_path(), **self.env})
-        self.folder.mkdir(exist_ok=True)
-        with open(self.folder / "log", "ab") as log:
-            self.process = start_process([*self.command, *(extra or [])], env, self.folder, log, log)
-        return self
+    @property
+    def http_url(self) -> str:
+        return self.metrics_url
 
-    def wait_ready(self) -> MemberProcess:
-        """Wait until the member reports healthy."""
-        deadline = time.monotonic() + READY_S
-        while '"health":"true"' not in self.get("/health"):
-            assert self.process is not None
-            assert self.process.poll() is None, self.log()
-            assert time.monotonic() < deadline, self.log()
-            time.sleep(0.05)
-        return self
+    def command_line(self) -> list[str]:
+        return self.command
 
-    def get(self, path: str) -> str:
-        """GET a path from the metrics listener. Return "" if the connection fails."""
-        try:
-            with urllib.request.urlopen(self.health + path, timeout=15) as answer:
-                text: str = answer.read().decode()
-                return text
-        except urllib.error.HTTPError as error:
-            return error.read().decode()
-        except OSError:
-            return ""
-
-    def log(self) -> str:
-        """Return the end of the log."""
-        return (self.folder / "log").read_text(errors="replace")[-6000:]
-
-    def stop(self, sig: int = signal.SIGTERM) -> int:
-        """Send a signal and return the exit status."""
-        if self.process is None:
-            return 0
-        process, self.process = self.process, None
-        process.send_signal(sig)
-        try:
-            return process.wait(30)
-        finally:
-            process.kill()
-            process.wait()
+    def wait_healthy(self, timeout: float = READY_S) -> None:
+        super().wait_healthy(timeout)
 
 
 class Site:
@@ -108,7 +67,7 @@ class Site:
         self.kind = kind
         self.folder = folder
         self.pki = folder / "pki"
-        self.members: list[MemberProcess] = []
+        self.members: list[SiteMember] = []
         self._ports: dict[str, int] = {}
         for tool in ("quorate", "upstream"):
             self._install_tools(tool)
@@ -144,9 +103,10 @@ class Site:
         text = text.replace("/etc/kubernetes/pki/etcd", str(self.pki)).replace("/etc/etcd/ssl", str(self.pki))
         return re.sub(r"\b[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+:[0-9]+", replace, text)
 
-    def member(self, name: str, words: list[str], env: dict[str, str] | None = None) -> MemberProcess:
+    def member(self, name: str, words: list[str], env: dict[str, str] | None = None) -> SiteMember:
         """Create a member from a guide's flags and environment variables, without starting it."""
         folder = self.folder / name
+        folder.mkdir(exist_ok=True)
         command = [self.localize(word).replace("/var/lib/etcd", str(folder / "data")) for word in words]
         settings = {
             key: self.localize(value).replace("/var/lib/etcd", str(folder / "data"))
@@ -158,7 +118,7 @@ class Site:
             health = given[0].partition("=")[2]
         else:
             command.append(f"--listen-metrics-urls={health}")
-        found = MemberProcess([*self.etcd(), *command], settings, folder, health)
+        found = SiteMember(self.kind, [*self.etcd(), *command], settings, health)
         self.members.append(found)
         return found
 
@@ -217,9 +177,7 @@ class Site:
     def close(self) -> None:
         """Stop everything."""
         for member in self.members:
-            if member.process is not None:
-                member.process.kill()
-                member.process.wait()
+            member.close()
 
 
 def _read_to(descriptor: int, mark: bytes) -> bytes:

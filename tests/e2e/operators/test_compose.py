@@ -40,9 +40,9 @@ def nodes(site: Site) -> Site:
                     )
                 ),
             ],
-        ).start()  # fmt: skip
+        ).start(wait=False)  # fmt: skip
     for member in site.members:
-        member.wait_ready()
+        member.wait_healthy()
     return site
 
 

@@ -52,7 +52,7 @@ STATUS_TABLE = r"""\+-+\+-+\+-+\+-+\+(-+\+)?
 def pod(site: Site) -> Site:
     """A member started with the static pod's flags, and filled with a few Kubernetes keys."""
     site.certificates("kubeadm")
-    site.member("pod", MANIFEST).start().wait_ready()
+    site.member("pod", MANIFEST).start()
     for key in (
         "namespaces/kube-system",
         "namespaces/monitoring",
@@ -64,7 +64,7 @@ def pod(site: Site) -> Site:
 
 
 def test_http_liveness_probe_reports_healthy(pod: Site) -> None:
-    answer = json.loads(pod.members[0].get("/health"))
+    answer = json.loads(pod.members[0].get("/health").decode())
     assert answer["health"] == "true"
 
 
@@ -137,7 +137,7 @@ def test_a_snapshot_is_restored(pod: Site, tool: str, where: str, output_dir: Pa
         f"--data-dir={data}",
         "--listen-client-urls=http://10.2.0.9:2379", "--advertise-client-urls=http://10.2.0.9:2379",
         "--listen-peer-urls=http://10.2.0.9:2380",
-    ]).start().wait_ready()  # fmt: skip
+    ]).start()  # fmt: skip
     try:
         read = pod.output_of(tool, "etcdctl --endpoints=http://10.2.0.9:2379 get /registry/namespaces/kube-system")
         assert read == "/registry/namespaces/kube-system\nvalue of namespaces/kube-system\n"
@@ -162,7 +162,7 @@ def test_connection_requires_certificates_from_the_trusted_ca(pod: Site, tool: s
         assert done.code == 1, flags
         assert done.stdout == ""
         assert "context deadline exceeded" in done.stderr
-    assert "bad certificate" in pod.members[0].log() or "certificate" in pod.members[0].log()
+    assert "bad certificate" in pod.members[0].log_tail(6000) or "certificate" in pod.members[0].log_tail(6000)
     listed = pod.output_of(
         tool,
         "ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:2379 --cert=/etc/kubernetes/pki/etcd/server.crt "

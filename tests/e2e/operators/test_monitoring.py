@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.process, pytest.mark.oracle]
 def member(site: Site) -> Site:
     """A single member that has served five puts."""
     words = ["--listen-peer-urls=http://10.0.0.9:2380", "--advertise-client-urls=http://10.0.0.9:2379"]
-    site.member("watched", ["--listen-client-urls=http://10.0.0.9:2379", *words]).start().wait_ready()
+    site.member("watched", ["--listen-client-urls=http://10.0.0.9:2379", *words]).start()
     for number in range(5):
         site.output_of("upstream", f"etcdctl --endpoints=10.0.0.9:2379 put key{number} value")
     return site
@@ -24,13 +24,13 @@ def member(site: Site) -> Site:
 
 def value(member: Site, name: str) -> float:
     """Return one metric of the member."""
-    found = re.search(rf"^{name}(?:\{{[^}}]*\}})? (\S+)$", member.members[0].get("/metrics"), re.MULTILINE)
+    found = re.search(rf"^{name}(?:\{{[^}}]*\}})? (\S+)$", member.members[0].get("/metrics").decode(), re.MULTILINE)
     assert found, name
     return float(found[1])
 
 
 def test_health_endpoint_and_etcdctl_report_healthy(member: Site, tool: str) -> None:
-    assert json.loads(member.members[0].get("/health"))["health"] == "true"
+    assert json.loads(member.members[0].get("/health").decode())["health"] == "true"
     done = member.shell(tool, "etcdctl --endpoints=10.0.0.9:2379 endpoint health")
     assert done.code == 0
     assert "is healthy: successfully committed proposal" in done.stdout + done.stderr
@@ -55,7 +55,7 @@ def test_metrics_report_wal_fsync_and_backend_commit_latency(member: Site) -> No
 
 
 def test_metrics_count_grpc_calls_and_client_traffic(member: Site) -> None:
-    text = member.members[0].get("/metrics")
+    text = member.members[0].get("/metrics").decode()
     calls = re.search(
         r'^grpc_server_started_total\{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"\} (\d+)$',
         text,

@@ -8,14 +8,14 @@ import time
 
 import pytest
 
-from tests.e2e.operators.site import MemberProcess, Site
+from tests.e2e.operators.site import Site, SiteMember
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 CLUSTER = "member1=http://10.0.0.1:2380,member2=http://10.0.0.2:2380,member3=http://10.0.0.3:2380"
 
 
-def member(site: Site, number: int, cluster: str) -> MemberProcess:
+def member(site: Site, number: int, cluster: str) -> SiteMember:
     own = f"http://10.0.0.{number}"
     return site.member(
         f"member{number}",
@@ -44,9 +44,9 @@ def retried(site: Site, tool: str, script: str) -> str:
 def test_a_failed_member_is_replaced(site: Site, tool: str) -> None:
     members = [member(site, number, CLUSTER) for number in (1, 2, 3)]
     for each in members:
-        each.start()
+        each.start(wait=False)
     for each in members:
-        each.wait_ready()
+        each.wait_healthy()
     site.output_of(tool, "etcdctl --endpoints=http://10.0.0.2:2379 put kept value")
     members[0].stop(signal.SIGKILL)
     rest = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379"
@@ -66,14 +66,13 @@ def test_a_failed_member_is_replaced(site: Site, tool: str) -> None:
     cluster = "member2=http://10.0.0.2:2380,member3=http://10.0.0.3:2380,member4=http://10.0.0.4:2380"
     new = member(site, 4, cluster)
     new.env["ETCD_INITIAL_CLUSTER_STATE"] = "existing"
-    new.start().wait_ready()
+    new.start()
     assert site.output_of(tool, "etcdctl --endpoints=http://10.0.0.4:2379 get kept") == "kept\nvalue\n"
     everyone = "--endpoints=http://10.0.0.2:2379,http://10.0.0.3:2379,http://10.0.0.4:2379"
     table = site.output_of(tool, f"export ETCDCTL_API=3\netcdctl {everyone} endpoint status --write-out=table")
     assert table.count("127.0.0.1") == 3
     for name, each in (("member2", members[1]), ("member3", members[2]), ("member4", new)):
         assert each.stop() in (0, -signal.SIGTERM), name
-    site.members.clear()
     site.folder.joinpath("done").touch()
     for number in (1, 2, 3, 4):
         site.output_of("upstream", f"rm -rf {site.folder}/member{number}")

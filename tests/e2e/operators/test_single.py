@@ -19,7 +19,7 @@ def member(site: Site) -> Site:
             "--advertise-client-urls=http://10.0.0.1:2379,http://10.0.0.2:2379",
             "--listen-peer-urls=http://10.0.0.1:2380",
         ],
-    ).start().wait_ready()
+    ).start()
     return site
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import signal
 import socket
+from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -88,7 +89,7 @@ def start(site: Site, folder: str, number: int, more: dict[str, str]) -> None:
     flag = member.command.pop()
     member.env["ETCD_LISTEN_METRICS_URLS"] = flag.partition("=")[2]
     member.command = ["bash", "-c", f"PATH={site.folder}/bin-quorate:$PATH; exec {EXEC_START}"]
-    member.start()
+    member.start(wait=False)
 
 
 @pytest.fixture(scope="module")
@@ -107,7 +108,7 @@ def masters(site: Site) -> Site:
         for _ in range(3):
             assert notify_socket.recv(100) == b"READY=1"
     for member in site.members:
-        member.wait_ready()
+        member.wait_healthy()
     return site
 
 
@@ -124,7 +125,7 @@ def test_generated_certificates_match_cfssl_profiles(masters: Site) -> None:
 
 
 def test_member_logs_its_environment_variables_and_that_it_ignores_auto_tls(masters: Site) -> None:
-    log = (masters.members[1].folder / "log").read_text()
+    log = Path(masters.members[1].log_path).read_text()
     for name in ("ETCD_NAME", "ETCD_INITIAL_CLUSTER", "ETCD_PROXY_FAILURE_WAIT", "ETCD_STRICT_RECONFIG_CHECK"):
         assert f'"variable-name":"{name}"' in log
     assert "ETCD_DEBUG=false" in log
@@ -175,7 +176,7 @@ def test_rolling_restart_keeps_data(masters: Site) -> None:
     for member in masters.members:
         status = member.stop()
         assert status in (0, -signal.SIGTERM, 143)
-        member.start().wait_ready()
+        member.start()
         assert (
             masters.output_of("quorate", f"etcdctl {V3} --endpoints {ENDPOINTS} get kept --print-value-only") == "b\n"
         )

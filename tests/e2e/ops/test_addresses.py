@@ -28,12 +28,12 @@ from quorate.ops.probe.scrape import Scrape
 from quorate.ops.probe.state import MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.ops.load_balancer import load_balancer
 from tests.e2e.ops.test_recorder import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import tls_cluster, tls_member
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, free_port, run, running
+from tests.support.tcp_proxy import load_balancer
 
 PAGE = Scrape(200, "OK", "<html>\nWelcome to nginx\n</html>\n", 0.0, ())
 

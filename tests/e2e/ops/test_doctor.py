@@ -43,9 +43,9 @@ from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import Cluster, cluster
-from tests.e2e.ops.commands import etcdctl
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, tls_cluster
+from tests.support.in_process import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
 from tests.support.waiting import until
 

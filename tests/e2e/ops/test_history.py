@@ -13,7 +13,7 @@ from quorate.client import Client
 from quorate.ops.keys.history import DELETE, PUT, Revision, history
 from quorate.ops.keys.rendering import HEX, JSON, TEXT, YAML, difference, render
 from quorate.testing import EmbeddedMember
-from tests.e2e.ops.commands import etcdctl
+from tests.support.in_process import etcdctl
 from tests.support.oracle import Member, running
 
 

@@ -20,7 +20,7 @@ from quorate.base.protowire import bytes_field, message_field, varint, varint_fi
 from quorate.console.display import render_value
 from quorate.ops.keys.kubernetes import PROTOBUF, UnreadableError, decompressed_size, read_value
 from quorate.ops.keys.rendering import as_yaml, difference, document
-from tests.e2e.ops.commands import etcdctl
+from tests.support.in_process import etcdctl
 from tests.support.oracle import running
 
 # Kinds that occur in the Kubernetes API, but are never stored in etcd.

@@ -26,9 +26,9 @@ from quorate.ops.probe.sampler import Reading, Sampler
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.cluster.harness import cluster
-from tests.e2e.ops.load_balancer import load_balancer
 from tests.e2e.tls.certs import Authority
 from tests.support.oracle import free_port
+from tests.support.tcp_proxy import load_balancer
 
 
 async def settled(recording: Recorder, members: int) -> Moment:

@@ -22,7 +22,7 @@ from quorate.ops.keys import paging, space
 from quorate.ops.keys.space import Usage, measure
 from quorate.proto import rpc_pb2
 from quorate.testing import EmbeddedMember
-from tests.e2e.ops.commands import etcdctl
+from tests.support.in_process import etcdctl
 from tests.support.oracle import Member, running
 from tests.support.waiting import until
 

@@ -20,7 +20,7 @@ from quorate.errors import INVALID_ARGUMENT
 from quorate.ops.keys.times import TimedRevision, UnknownTimeError, revision_at, times_of
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.insight_pb2 import TimesOfResponse
-from tests.e2e.ops.commands import etcdctl
+from tests.support.in_process import etcdctl
 from tests.support.oracle import running
 
 NOW = datetime(2026, 6, 2, 12, 30, 5).astimezone()
