@@ -9,6 +9,7 @@ If the arguments name paths, all tests there run, whether they are quick or long
 
 from __future__ import annotations
 
+import argparse
 import os
 import subprocess
 import sys
@@ -22,12 +23,13 @@ COMPILED = (
 CORES = os.cpu_count() or 1
 NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
+# pytest's options whose value can look like a path under tests/
+OPTIONS_WITH_VALUE = ("-k", "-m", "--ignore", "--ignore-glob", "--deselect", "--confcutdir", "--rootdir", "--junitxml")
 
 
 def main() -> int:
     arguments = sys.argv[1:]
-    existing = [os.path.relpath(each, ROOT) for each in arguments if Path(each.partition("::")[0]).exists()]
-    paths = [each for each in existing if each.startswith("tests")]
+    paths = named_paths(arguments)
     if arguments[:1] != ["--long"]:
         os.environ.pop("QUORATE_ETCD", None)
         os.environ["PYTHONPATH"] = str(ROOT / "src")  # also for the installed commands
@@ -42,6 +44,15 @@ def main() -> int:
     print("Running the core packages' tests with the compiled modules:", flush=True)
     second = pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
     return max({first, second} - {NO_TESTS}, key=abs, default=NO_TESTS)
+
+
+def named_paths(arguments: list[str]) -> list[str]:
+    """Return the arguments that select tests by path, relative to the repository. An option's value is not one."""
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument(*OPTIONS_WITH_VALUE, action="append")
+    others = parser.parse_known_args(arguments)[1]
+    paths = [os.path.relpath(ROOT / each, ROOT) for each in others if (ROOT / each.partition("::")[0]).exists()]
+    return [each for each in paths if each.partition("/")[0] == "tests"]
 
 
 def pytest(workers: int, *arguments: str) -> int:

@@ -44,7 +44,7 @@ OPTIONS = [
 class HealthMonitor:
     """Samples the member's memory and runs a well-behaved client during a with block."""
 
-    def __init__(self, member: Member, bound_mb: int) -> None:
+    def __init__(self, member: Member, bound_mb: int, token: str = "") -> None:
         assert member.process is not None
         self.member = member
         self.bound_mb = bound_mb
@@ -52,6 +52,7 @@ class HealthMonitor:
         self.peak = 0
         self.error: BaseException | None = None
         self._process = psutil.Process(member.process.pid)
+        self._metadata = [("token", token)] if token else []
         self._stop = threading.Event()
         self._threads = [threading.Thread(target=self._work), threading.Thread(target=self._sample)]
         self._channel = grpc.insecure_channel(member.endpoint, options=OPTIONS)
@@ -68,8 +69,8 @@ class HealthMonitor:
         put = unary(self._channel, "KV/Put")
         get = unary(self._channel, "KV/Range")
         value = os.urandom(8)
-        put(PutRequest(key=b"healthy", value=value), timeout=LIMIT_S)
-        answer = get(RangeRequest(key=b"healthy"), timeout=LIMIT_S)
+        put(PutRequest(key=b"healthy", value=value), timeout=LIMIT_S, metadata=self._metadata)
+        answer = get(RangeRequest(key=b"healthy"), timeout=LIMIT_S, metadata=self._metadata)
         assert answer.kvs[0].value == value
 
     def _work(self) -> None:

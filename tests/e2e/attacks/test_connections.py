@@ -8,18 +8,21 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 import struct
 import threading
 
+import grpc
 import psutil
 import pytest
 
 from quorate.proto.rpc_pb2 import AuthenticateRequest, RangeRequest
 from quorate.wire import frames
-from tests.e2e.attacks.rig import KV, HealthMonitor, RawConnection, call, headers, raw_connections
+from tests.e2e.attacks.rig import KV, LIMIT_S, OPTIONS, HealthMonitor, RawConnection, call, headers, raw_connections
 from tests.e2e.attacks.test_floods import whole_frames
-from tests.support.oracle import Member
+from tests.support.oracle import Member, running
+from tests.support.rpc import unary
 from tests.support.waiting import until
 from tests.unit.wire.rig import goaway_of
 
@@ -151,15 +154,21 @@ def test_idle_connections_are_evicted_when_descriptors_run_out():
         member.close()
 
 
-def test_login_flood_does_not_block_other_clients(member):
+def test_login_flood_does_not_block_other_clients():
     """Ten connections each send 100 Authenticate requests with wrong passwords."""
-    for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["user", "add", "u:right"]):
-        assert member.etcdctl(*words).returncode == 0
-    with HealthMonitor(member, 80) as monitor, raw_connections(member.client_port, 10) as clients:
-        assert member.etcdctl("role", "add", "all").returncode == 0
-        for client in clients:
-            client.discard_responses()
-            for stream in range(1, 200, 2):
-                guess = AuthenticateRequest(name="u", password=os.urandom(4).hex()).SerializeToString()
-                client.send(call(stream, b"/etcdserverpb.Auth/Authenticate", guess))
-        monitor.wait_served(20)
+    with running("quorate") as member:
+        for line in ("user add root:secret", "user grant-role root root", "user add u:right", "auth enable"):
+            assert member.etcdctl(*line.split()).returncode == 0
+        with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:
+            login = unary(channel, "Auth/Authenticate")
+            token = login(AuthenticateRequest(name="root", password="secret"), timeout=LIMIT_S).token
+        with HealthMonitor(member, 80, token) as monitor, raw_connections(member.client_port, 10) as clients:
+            assert member.etcdctl("--user=root:secret", "role", "add", "all").returncode == 0
+            for client in clients:
+                client.discard_responses()
+                for stream in range(1, 200, 2):
+                    guess = AuthenticateRequest(name="u", password=os.urandom(4).hex()).SerializeToString()
+                    client.send(call(stream, b"/etcdserverpb.Auth/Authenticate", guess))
+            wrong_password = rb'grpc_code="InvalidArgument",grpc_method="Authenticate".*\} [1-9]'
+            until(lambda: re.search(wrong_password, member.get("/metrics")), LIMIT_S, "no password was checked")
+            monitor.wait_served(20)

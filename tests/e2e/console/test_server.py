@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import shutil
 import socket
@@ -441,10 +440,12 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
 
     The test also checks that the console serves requests while the browser command is still running.
     """
-    seen, leave = tmp_path / "seen", tmp_path / "leave"
-    os.mkfifo(leave)
+    seen, stay = tmp_path / "seen", tmp_path / "stay"
+    stay.touch()  # the browser exits when this file is gone, even if it starts after the test has failed
     browser = tmp_path / "www-browser"
-    browser.write_text(f'#!/bin/sh\necho "$1" > {seen}.new\nmv {seen}.new {seen}\nread _ < {leave}\n')
+    browser.write_text(
+        f'#!/bin/sh\necho "$1" > {seen}.new\nmv {seen}.new {seen}\nwhile [ -e {stay} ]; do sleep 0.05; done\n'
+    )
     browser.chmod(0o755)
     command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "console"]
     env = environment() | {"BROWSER": f"{browser} %s", "HOME": str(tmp_path)}
@@ -460,8 +461,7 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
             served.enter()
             assert not page.exists()
         finally:
-            if seen.exists():
-                leave.write_text("\n")
+            stay.unlink()
             process.terminate()
 
 

@@ -1230,15 +1230,14 @@ def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
     return [each["check"] for each in json.loads(done.stdout)["findings"]]
 
 
-# Advertises client URLs that doctor cannot reach, as happens when the URLs are valid only inside a container.
-UNREACHABLE_CLIENT_URLS = "--advertise-client-urls=http://127.0.0.1:1,http://10.1.2.3:2379"
-
-
 @pytest.mark.process
 @pytest.mark.oracle
 @pytest.mark.parametrize("kind", ["quorate", "3.5", "3.6", "3.7"])
 def test_doctor_works_with_unreachable_client_urls_a_learner_and_authentication(kind: str) -> None:
-    with cluster([kind], [UNREACHABLE_CLIENT_URLS, "--bcrypt-cost=4"]) as made:
+    # Doctor cannot reach these URLs, as happens when they are valid only inside a container. The second one counts as
+    # exposed because it is not a loopback address, but a connection to it stays on this machine.
+    unreachable = f"--advertise-client-urls=http://127.0.0.1:{free_port()},http://0.0.0.0:{free_port()}"
+    with cluster([kind], [unreachable, "--bcrypt-cost=4"]) as made:
         first, baseline = made.members[0], BASELINE_FINDINGS.get(kind, [])
         assert checks_of(doctor(first, "-w", "json")) == [*baseline, "open-to-all"]
         learner = made.join(kind, "--learner")

@@ -29,6 +29,16 @@ def run_etcd(kind: str, *args: str, timeout: float = 30) -> subprocess.Completed
     return run(*command_of(kind), *args, timeout=timeout)
 
 
+def on_free_ports(line: str) -> list[str]:
+    """Split a command line. For `start`, use free ports instead of the defaults, which other programs may be using."""
+    port = free_port()
+    words = line.replace(":23790", f":{port}").split()
+    if words[1:2] == ["start"]:
+        ports = {"--listen-addr": port, "--endpoints": free_port()}
+        words[2:2] = [f"{flag}=127.0.0.1:{number}" for flag, number in ports.items() if flag not in line]
+    return words
+
+
 def etcdctl(endpoint: str, *args: str, timeout: float = 30) -> subprocess.CompletedProcess[str]:
     """Run upstream etcdctl against an endpoint."""
     return run(upstream_binary("etcdctl"), f"--endpoints={endpoint}", *args, timeout=timeout)

@@ -19,7 +19,7 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.proxy.tcp import Remote, TcpProxy, listen_tcp, lookup_host
-from tests.e2e.proxy.commands import Proxy, etcdctl, run_etcd, without_log
+from tests.e2e.proxy.commands import Proxy, etcdctl, on_free_ports, run_etcd, without_log
 from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import free_port, running
 from tests.support.waiting import until
@@ -52,7 +52,8 @@ COMMAND_LINES = [
 
 @pytest.mark.parametrize("args", COMMAND_LINES)
 def test_output_and_exit_code_match_upstream(args: str) -> None:
-    upstream, quorate = (run_etcd(kind, *args.split()) for kind in ("upstream", "quorate"))
+    words = on_free_ports(args)
+    upstream, quorate = (run_etcd(kind, *words) for kind in ("upstream", "quorate"))
     assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
     # Strip address lookup errors, because their text depends on the DNS resolver.
     assert re.sub("lookup.*|address 99999.*", "", without_log(quorate.stderr)) == re.sub(

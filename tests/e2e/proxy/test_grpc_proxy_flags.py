@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.e2e.proxy.commands import run_etcd, without_log
+from tests.e2e.proxy.commands import on_free_ports, run_etcd, without_log
 from tests.support.oracle import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
@@ -26,7 +26,8 @@ COMMAND_LINES = [
 
 @pytest.mark.parametrize("args", COMMAND_LINES)
 def test_output_and_exit_code_match_upstream(args: str) -> None:
-    upstream, quorate = (run_etcd(kind, *args.split()) for kind in ("upstream", "quorate"))
+    words = on_free_ports(args)
+    upstream, quorate = (run_etcd(kind, *words) for kind in ("upstream", "quorate"))
     assert (quorate.returncode, quorate.stdout) == (upstream.returncode, upstream.stdout)
     assert without_log(quorate.stderr) == without_log(upstream.stderr)
 
