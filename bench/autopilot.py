@@ -26,8 +26,8 @@ import uvloop
 
 from quorate.client import Client
 from quorate.client.errors import EtcdError
-from tests.e2e.cluster.harness import cluster
 from tests.support.autopilot import fetch_autopilot
+from tests.support.cluster import cluster
 
 MB = 1_000_000
 FILL_STREAMS = 16

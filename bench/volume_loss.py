@@ -24,7 +24,7 @@ from pathlib import Path
 from quorate.client import BlockingClient, EtcdError
 from quorate.proto.rpc_pb2 import HashKVRequest, MemberListRequest, RangeRequest
 from tests.compat.members import copy_sparse
-from tests.e2e.cluster.harness import Cluster, CommandError, cluster
+from tests.support.cluster import Cluster, CommandError, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import pause, until
 

@@ -26,7 +26,7 @@ from bench.failover.members import Deployment
 from bench.failover.results import Round, summary
 from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, build_load, exit_status, workspace
-from tests.e2e.cluster.harness import CommandError
+from tests.support.cluster import CommandError
 from tests.support.oracle import KIND_NAMES, has_upstream
 
 # The test harnesses report a member that does not start or settle with RuntimeError or AssertionError.

@@ -9,9 +9,9 @@ from unittest import mock
 from bench.kubernetes.processes import BenchmarkError, Generator
 from bench.settings import tuned
 from quorate.proto.rpc_pb2 import MoveLeaderRequest, RangeRequest
-from tests.e2e.cluster.harness import Cluster
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsCluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member
 
 FLAGS = ("--auto-compaction-retention=1h",)

@@ -34,8 +34,8 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
 from tests.fuzz.target import InputReader, length_prefixed, target
+from tests.support.bolt import MemoryDisk, MemoryFile
 from tests.support.fakes.disk import SimDisk
-from tests.unit.storage.bolt.memory import MemoryDisk, MemoryFile
 
 LOG = NullLog()
 START = WalSnapshot()

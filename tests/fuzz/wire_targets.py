@@ -21,7 +21,7 @@ from quorate.wire.headers import HeaderDecoder, encode_fields
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import STREAMED, FunctionHandler
 from tests.fuzz.target import InputReader, length_prefixed, split_chunks, target
-from tests.unit.wire.rig import Clock, Server, grpc_message
+from tests.support.wire import Clock, Server, grpc_message
 
 LIMITS = ("bad integer in a header block", "header list too large", "table size update out of place")
 CLIENT_PREFACE = frames.PREFACE + frames.settings_frame([])

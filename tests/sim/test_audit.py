@@ -16,7 +16,7 @@ from quorate.runtime.audit.search import newest, search
 from quorate.server.audit.recorder import Recorder
 from quorate.server.shared.entry import ALARM
 from quorate.sim.node import Node
-from tests.sim.test_autopilot import Cluster
+from tests.sim.cluster import Cluster
 from tests.unit.audit.harness import DirectSink
 
 

@@ -12,7 +12,7 @@ from quorate.sim.checks.slow_disks import check_slow_disks
 from quorate.sim.plan import DISK_CHECKS, Plan
 from quorate.sim.wires import refuse_connections
 from tests.sim.fault_free import leader_of, start_without_faults
-from tests.unit.server.harness import Answer
+from tests.support.node import Answer
 
 LEASE, TTL_S = 7, 5
 STEP_NS = 20 * MILLISECOND

@@ -5,8 +5,8 @@ from __future__ import annotations
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto import rpc_pb2 as pb
 from quorate.sim.node import Node
+from tests.sim.cluster import Cluster
 from tests.sim.fault_free import leader_of
-from tests.sim.test_autopilot import Cluster
 
 SLOW_NS = 100 * MILLISECOND
 

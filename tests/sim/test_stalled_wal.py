@@ -9,7 +9,7 @@ from quorate.proto.rpc_pb2 import LeaseGrantRequest
 from quorate.raft.types import REMOVE_NODE, ConfChange
 from quorate.sim.node import Node
 from quorate.sim.world import World
-from tests.sim.test_slow_members import WriteCounter, put, three_members
+from tests.sim.writes import WriteCounter, put, three_members
 
 LEASE, TTL_S = 7, 5
 

@@ -9,8 +9,8 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.rpc import Router
+from tests.support.node import Node
 from tests.unit.api.fakes import FakeCall
-from tests.unit.server.harness import Node
 
 AUTH, KV, LEASE = "/etcdserverpb.Auth/", "/etcdserverpb.KV/", "/etcdserverpb.Lease/"
 READ, WRITE, READWRITE = 0, 1, 2

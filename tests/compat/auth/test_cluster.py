@@ -11,8 +11,8 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3lock_pb2 import LockRequest
-from tests.compat.auth.test_directories import DENIED, Client, set_up, view, write_as_users
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.compat.auth.users import DENIED, Client, set_up, view, write_as_users
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import running
 from tests.support.waiting import until
 

@@ -8,21 +8,13 @@ import pytest
 
 from quorate.auth.jwt import JwtTokens
 from quorate.proto import rpc_pb2 as pb
-from tests.compat.auth.test_directories import Client, set_up
+from tests.compat.auth.users import Client, set_up
 from tests.compat.members import SingleMember, running_single
-from tests.unit.auth.test_tokens import Loop, keys_of
+from tests.support.tokens import Loop, keys_of, option
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 OLD_AUTH_REVISION = "etcdserver: revision of auth store is old"
-
-
-def option(folder: Path, method: str) -> str:
-    private, public = keys_of(method)
-    (folder / "key").write_bytes(private)
-    (folder / "pub").write_bytes(public or b"-")
-    public_option = f",pub-key={folder}/pub" if public else ""
-    return f"--auth-token=jwt,sign-method={method},priv-key={folder}/key{public_option},ttl=1h"
 
 
 @pytest.mark.parametrize("method", ["RS256", "PS384", "ES256", "HS512"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.etcd.test_command import failure, run
+from tests.compat.etcd.commands import failure, run
 from tests.support.oracle import Member, free_port, quorate_command, running, upstream_release
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

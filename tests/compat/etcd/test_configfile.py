@@ -13,14 +13,8 @@ from quorate.cli.etcd.settings import initial_cluster, resolve
 from quorate.cli.etcd.values import SettingError, Values, effective_gates
 from quorate.cli.framework.program import ExitError
 from quorate.interfaces import NullLog
-from tests.compat.etcd.test_command import failure, run
+from tests.compat.etcd.commands import failure, run, write
 from tests.support.oracle import quorate_command, upstream_binary
-
-
-def write(folder: Path, text: str) -> str:
-    path = folder / "etcd.yaml"
-    path.write_text(text)
-    return str(path)
 
 
 def test_config_file_values_of_every_type_are_parsed(tmp_path: Path) -> None:

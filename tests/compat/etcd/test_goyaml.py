@@ -15,7 +15,7 @@ from quorate.cli.etcd.goyaml import Scalar, YamlError, load
 from quorate.cli.etcd.settings import resolve
 from quorate.cli.etcd.values import SettingError, Values, effective_gates
 from quorate.interfaces import NullLog
-from tests.compat.etcd.test_command import lines, run
+from tests.compat.etcd.commands import lines, run
 from tests.support.oracle import upstream_release
 
 SCALARS = r"""

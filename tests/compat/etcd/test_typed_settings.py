@@ -15,8 +15,7 @@ from quorate.cli.etcd.values import SettingError, Values, check_spellings, effec
 from quorate.cli.framework.flags import FlagSet, GoFlagSet, UsageError, number, take_environment, variable_of
 from quorate.interfaces import NullLog
 from quorate.runtime.settings import MemberSettings
-from tests.compat.etcd.test_command import failure, run
-from tests.compat.etcd.test_configfile import write
+from tests.compat.etcd.commands import failure, run, write
 from tests.support.oracle import quorate_command, upstream_release
 
 

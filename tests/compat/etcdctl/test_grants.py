@@ -18,9 +18,9 @@ from quorate.cli.etcdctl.session import CallError, Session
 from quorate.client import BlockingClient, Client, EtcdError, methods
 from quorate.client.channel import Channel
 from quorate.client.errors import public
+from tests.compat.etcdctl.auth import member_with_auth
 from tests.compat.etcdctl.comparison import Outcome, Setup
-from tests.compat.etcdctl.test_reconnect import member_with_auth
-from tests.e2e.ops.test_doctor import doctor
+from tests.support.doctor import doctor
 from tests.support.oracle import Member, environment, upstream_binary
 from tests.support.waiting import until
 

@@ -15,10 +15,10 @@ from quorate.cli.etcdctl.lock import DELETED, NOT_RENEWED, QueueEntry
 from quorate.cli.etcdctl.session import CallError, Session
 from quorate.client import BlockingClient
 from quorate.client.policy import client_limits
+from tests.compat.etcdctl.auth import invalidate_tokens, member_with_auth
 from tests.compat.etcdctl.comparison import LIMIT_S, Job, Setup
-from tests.compat.etcdctl.test_reconnect import invalidate_tokens, member_with_auth
 from tests.compat.members import restart_with_open_streams, running_single
-from tests.e2e.cluster.harness import cluster
+from tests.support.cluster import cluster
 from tests.support.oracle import Member
 from tests.support.waiting import pause, until
 

@@ -17,8 +17,8 @@ from quorate.cli.etcdctl.session import CallError, Session
 from quorate.cli.framework.program import ExitError
 from quorate.client import BlockingClient, methods, ops, scan
 from quorate.client.policy import client_limits
+from tests.compat.etcdctl.auth import invalidate_tokens, member_with_auth
 from tests.compat.etcdctl.comparison import Job, Setup
-from tests.compat.etcdctl.test_reconnect import invalidate_tokens, member_with_auth
 from tests.support.oracle import Member, upstream_binary
 from tests.support.waiting import pause, until
 

@@ -15,6 +15,7 @@ from quorate.client import BlockingClient
 from quorate.client.methods import LEASE_GRANT, PUT
 from quorate.client.policy import client_limits, clock_s
 from quorate.proto import rpc_pb2 as pb
+from tests.compat.etcdctl.auth import invalidate_tokens, member_with_auth
 from tests.compat.etcdctl.comparison import Job, Setup
 from tests.compat.members import restart_with_open_streams, running_single
 from tests.support.oracle import Member
@@ -24,29 +25,12 @@ pytestmark = [pytest.mark.oracle, pytest.mark.process]
 
 
 @contextmanager
-def member_with_auth(kind: str) -> Iterator[Member]:
-    """Run a member with authentication enabled and a root user."""
-    with running_single(kind, flags=["--bcrypt-cost=4"]) as member:
-        with BlockingClient(member.endpoint) as client:
-            client.user_add("root", "toor")
-            client.user_grant_role("root", "root")
-            client.auth_enable()
-        yield member
-
-
-@contextmanager
 def session_of(member: Member) -> Iterator[Session]:
     """Log in as root."""
     session = Session([member.endpoint], None, False, 30, client_limits(), log_name="test")
     session.log_in("root", "toor")
     yield session
     session.close()
-
-
-def invalidate_tokens(member: Member) -> None:
-    """Invalidate all of root's tokens by setting root's password again to the same value."""
-    with BlockingClient(member.endpoint, user="root", password="toor") as root:
-        root.user_change_password("root", "toor")
 
 
 def test_waiting_lock_survives_server_restart() -> None:

@@ -22,7 +22,7 @@ from tests.compat.etcdutl.comparison import ETCDUTL, Outcome, quorate, run
 from tests.compat.interchange.visible import Client, View
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import ROOT, Member, free_port, upstream_release
 from tests.support.rpc import parts
 from tests.support.waiting import pause, until

@@ -17,7 +17,7 @@ from quorate.proto.rpc_pb2 import TxnRequest, WatchRequest
 from quorate.sched.budget import Budgets
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import HttpRequest
-from tests.compat.gateway.test_call import Reply
+from tests.compat.gateway.reply import Reply
 from tests.support.fakes.loop import member_loop
 
 WORK_NS = 20_000

@@ -13,7 +13,7 @@ import pytest
 
 from tests.compat.interchange.visible import Client
 from tests.compat.members import SingleMember
-from tests.e2e.cluster.harness import cluster
+from tests.support.cluster import cluster
 from tests.support.oracle import ROOT, Member, upstream_release
 from tests.support.waiting import until
 

@@ -16,7 +16,7 @@ import pytest
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.interchange.visible import NOSPACE, Client
 from tests.compat.members import SingleMember, copy_sparse
-from tests.e2e.cluster.harness import peer_get
+from tests.support.cluster import peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 

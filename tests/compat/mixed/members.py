@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.cluster.harness import QUICK_RECONNECT, Cluster
+from tests.support.cluster import QUICK_RECONNECT, Cluster
 from tests.support.oracle import Member
 from tests.support.rpc import Client, unary
 from tests.support.waiting import PAUSE_S, until

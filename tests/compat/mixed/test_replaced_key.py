@@ -12,8 +12,8 @@ import pytest
 
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.mixed.requests import put_op
-from tests.e2e.cluster.harness import CommandError, cluster
-from tests.e2e.ops.test_doctor import doctor
+from tests.support.cluster import CommandError, cluster
+from tests.support.doctor import doctor
 from tests.support.oracle import Member, running
 from tests.support.rpc import Client
 

@@ -29,7 +29,7 @@ from tests.compat.mixed import auth_steps, cluster_steps, key_steps
 from tests.compat.mixed.members import Members
 from tests.compat.mixed.session import Session
 from tests.compat.mixed.state import compare_state
-from tests.e2e.cluster.harness import cluster
+from tests.support.cluster import cluster
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

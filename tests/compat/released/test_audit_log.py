@@ -17,8 +17,8 @@ from quorate.proto.audit_pb2 import AuditSearchRequest
 from quorate.runtime.audit.files import AuditFiles
 from quorate.runtime.audit.search import newest, search
 from quorate.server.shared import entry as kinds
+from tests.support.node import Node
 from tests.unit.audit.harness import Audited, Call
-from tests.unit.server.harness import Node
 
 RECORDED = Path(__file__).with_name("data") / "audit-1.jsonl"
 

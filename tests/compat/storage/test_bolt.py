@@ -18,8 +18,8 @@ from quorate.proto import kv_pb2
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt import Db, DenseCopy, Scan
 from tests.compat.members import copy_sparse, running_single
+from tests.support.bolt import assert_clean, commit, plain_db, revision
 from tests.support.oracle import Member, upstream_binary
-from tests.unit.storage.bolt.memory import assert_clean, commit, plain_db, revision
 
 pytestmark = pytest.mark.oracle
 

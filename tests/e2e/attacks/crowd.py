@@ -17,7 +17,7 @@ import psutil
 from quorate.wire import frames
 from tests.e2e.attacks.rig import KV, MB, RawConnection, call
 from tests.e2e.attacks.table import ALL, LEADERS, Probe, fill
-from tests.e2e.cluster.harness import cluster
+from tests.support.cluster import cluster
 
 WINDOW = (1 << 31) - 1
 # Stay well below HTTP/2's maximum window size. The client's window updates also count frame headers, so the window

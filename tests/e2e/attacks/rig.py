@@ -27,7 +27,7 @@ from quorate.wire.headers import encode_fields
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 from tests.support.waiting import until
-from tests.unit.wire.rig import grpc_message
+from tests.support.wire import grpc_message
 
 MB = 1 << 20
 LIMIT_S = 60

@@ -19,12 +19,12 @@ import pytest
 
 from quorate.proto.rpc_pb2 import AuthenticateRequest, RangeRequest
 from quorate.wire import frames
+from tests.e2e.attacks.floods import whole_frames
 from tests.e2e.attacks.rig import KV, LIMIT_S, OPTIONS, HealthMonitor, RawConnection, call, headers, raw_connections
-from tests.e2e.attacks.test_floods import whole_frames
 from tests.support.oracle import Member, running
 from tests.support.rpc import unary
 from tests.support.waiting import until
-from tests.unit.wire.rig import goaway_of
+from tests.support.wire import goaway_of
 
 pytestmark = pytest.mark.process
 

@@ -20,6 +20,7 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields, encode_integer
+from tests.e2e.attacks.floods import FLOODS, flood, whole_frames
 from tests.e2e.attacks.rig import (
     KV,
     MB,
@@ -33,36 +34,16 @@ from tests.e2e.attacks.rig import (
     rpc_fields,
 )
 from tests.support.rpc import unary
-from tests.unit.wire.rig import goaway_of, split_frames
+from tests.support.wire import goaway_of
 
 pytestmark = pytest.mark.process
 
 WATCH = b"/etcdserverpb.Watch/Watch"
 OPEN = headers(1, WATCH)
-FLOODS = {
-    "PING": frames.frame(frames.PING, 0, 0, bytes(8)),
-    "SETTINGS": frames.settings_frame([]),
-    "SETTINGS of many": frames.settings_frame([(99, 1)] * 64),
-    "PRIORITY": frames.frame(frames.PRIORITY, 0, 3, bytes(5)),
-    "WINDOW_UPDATE": frames.window_update(0, 1),
-    "RST_STREAM": frames.frame(frames.RST_STREAM, 0, 1, bytes(4)),
-    "empty DATA": frames.frame(frames.DATA, 0, 1, b""),
-    "unknown": frames.frame(99, 0, 0, b"x" * 100),
-    "CONTINUATION": frames.frame(frames.CONTINUATION, 0, 3, b""),
-    "header table sizes": None,
-}
 EXPECTED = {
     "RST_STREAM": [frames.ENHANCE_YOUR_CALM, frames.PROTOCOL_ERROR],
     "header table sizes": [frames.COMPRESSION_ERROR],
 }
-
-
-def flood(client: RawConnection, piece: bytes, count: int) -> None:
-    """Send `piece` about `count` times, or until the server closes the connection."""
-    batch = piece * max(1, 65536 // len(piece))
-    sent = 0
-    while sent < count and client.send(batch):
-        sent += max(1, 65536 // len(piece))
 
 
 @pytest.mark.parametrize("name", FLOODS)
@@ -251,11 +232,3 @@ def test_max_concurrent_streams_is_advertised_and_enforced():
         client.close()
     finally:
         small.close()
-
-
-def whole_frames(seen: bytes) -> list[tuple[int, int, int, bytes]]:
-    """Parse the frames in `seen`, ignoring an incomplete frame at the end."""
-    at = 0
-    while len(seen) - at >= 9 and len(seen) - at >= 9 + int.from_bytes(seen[at : at + 3], "big"):
-        at += 9 + int.from_bytes(seen[at : at + 3], "big")
-    return split_frames(seen[:at])

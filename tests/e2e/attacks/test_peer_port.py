@@ -10,10 +10,10 @@ import pytest
 from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, ConfState, Entry, Message, Snapshot
 from quorate.wire import frames
+from tests.e2e.attacks.floods import FLOODS, flood
 from tests.e2e.attacks.rig import LIMIT_S, MB, HealthMonitor, RawConnection, raw_connections
-from tests.e2e.attacks.test_floods import FLOODS, flood
 from tests.support.oracle import Member
-from tests.unit.wire.rig import goaway_of
+from tests.support.wire import goaway_of
 
 pytestmark = pytest.mark.process
 

@@ -16,7 +16,7 @@ from quorate.client import ops
 from quorate.client.blocking import BlockingClient as Client
 from quorate.client.errors import EtcdError
 from tests.e2e.audit.support import ROOT, audit, blame, enable_auth, lines
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 

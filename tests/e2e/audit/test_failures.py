@@ -11,7 +11,7 @@ from quorate.ops.doctor.checks import audit_log
 from quorate.ops.probe.metrics import Metrics
 from quorate.runtime.audit.files import AuditFiles
 from tests.e2e.backup.harness import succeeds
-from tests.e2e.ops.test_doctor import NOW, healthy
+from tests.support.doctor import NOW, healthy
 from tests.support.oracle import quorate_command, run, running
 from tests.support.waiting import until
 

@@ -24,7 +24,7 @@ from tests.e2e.backup.harness import (
     short_intervals,
     succeeds,
 )
-from tests.e2e.backup.test_member import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
 from tests.support.oracle import Member, quorate_path, running
 from tests.support.waiting import until
 

@@ -29,7 +29,7 @@ from tests.e2e.backup.harness import (
     restore_with_upstream,
     succeeds,
 )
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 

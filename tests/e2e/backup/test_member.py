@@ -31,16 +31,15 @@ from quorate.client import BlockingClient, TlsOptions
 from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import standby
-from quorate.ops.backup.catalog import history_names
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head
-from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
 from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
-from tests.e2e.cluster.harness import Cluster
+from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, free_port, quorate_path, run
 from tests.support.waiting import until
 
@@ -49,7 +48,6 @@ pytestmark = pytest.mark.process
 SECRET = pyrage.x25519.Identity.generate()
 KEYS = sorted(str(each.to_public()) for each in (SECRET, pyrage.x25519.Identity.generate()))
 URL = "--backup-url=/nonexistent/archive"
-RESTORE = "--backup-restore-if-empty"
 FAST_ELECTIONS = ["--heartbeat-interval=50", "--election-timeout=500"]
 
 
@@ -57,10 +55,6 @@ def quorate(*words: object) -> str:
     done = run(sys.executable, "-m", "quorate", *map(str, words))
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-def log_of(member: Member) -> str:
-    return Path(member.log_path).read_text()
 
 
 def agent_of(member: Member) -> int:
@@ -71,24 +65,8 @@ def is_running(pid: int) -> bool:
     return run("ps", "-o", "stat=", "-p", str(pid)).stdout.strip()[:1] not in ("", "Z")
 
 
-def histories(archive: Path) -> list[str]:
-    return [name[:4] for name in history_names(open_store(str(archive)))]
-
-
 def files_in(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-
-def put(member: Member, key: str, lease_ttl_s: int = 0) -> int:
-    """Put a key, retrying during an election, and return the revision."""
-
-    def attempt() -> int:
-        with suppress(EtcdError), BlockingClient(member.endpoint, timeout_s=2) as client:
-            lease = client.lease_grant(lease_ttl_s).ID if lease_ttl_s else 0
-            return client.put(key, "value", lease=lease).header.revision
-        return 0
-
-    return until(attempt, why=member.log_tail)
 
 
 def content(member: Member) -> tuple[list, dict[int, int]]:
@@ -97,31 +75,10 @@ def content(member: Member) -> tuple[list, dict[int, int]]:
         return list(client.range(b"", prefix=True).kvs), leases
 
 
-def wait_archived(member: Member, revision: int) -> None:
-    """Wait until the member's backup agent has uploaded a full snapshot and all changes up to `revision`."""
-
-    def is_archived() -> bool:
-        names = ("active", "last_snapshot_timestamp_seconds", "revision")
-        active, snapshot_s, archived = (member.metric(f"quorate_backup_{name}") for name in names)
-        return bool(active and snapshot_s and archived >= revision)
-
-    until(is_archived, 60, member.log_tail)
-
-
 def wait_only_uploader(member: Member, members: list[Member]) -> None:
     wait_archived(member, put(member, f"uploader/{free_port()}", 600))
     others = [each for each in members if each is not member]
     until(lambda: not any(each.metric("quorate_backup_active") for each in others), 60, others[0].log_tail)
-
-
-def refusal(member: Member) -> str:
-    """Start a member that must refuse to start, and return what it logged."""
-    Path(member.log_path).write_text("")
-    member.start(wait=False)
-    assert member.process is not None
-    assert member.process.wait(60) == 1, member.log_tail()
-    assert "Traceback" not in log_of(member)
-    return log_of(member)
 
 
 @pytest.fixture

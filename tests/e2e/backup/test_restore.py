@@ -35,7 +35,7 @@ from tests.e2e.backup.harness import (
     restore_with_upstream,
     succeeds,
 )
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, environment, run, running, upstream_binary
 from tests.support.waiting import until
 

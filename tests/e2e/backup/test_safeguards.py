@@ -16,7 +16,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.backup.harness import backing_up, member_flags, quorate, succeeds
-from tests.e2e.backup.test_member import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
 from tests.support.oracle import QUORATE, Member, environment, running
 from tests.support.waiting import until
 

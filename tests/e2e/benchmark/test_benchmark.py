@@ -12,7 +12,7 @@ import pytest
 
 from quorate.cli.benchmark.main import run
 from quorate.client import BlockingClient
-from tests.e2e.cluster.harness import metric_sum
+from tests.support.cluster import metric_sum
 from tests.support.oracle import ROOT, Member, free_port, running
 from tests.support.waiting import until
 

@@ -10,7 +10,7 @@ import pytest
 
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from tests.e2e.cli.commands import output, run
-from tests.e2e.cli.test_upstream_e2e_framework import TerminalProcess
+from tests.e2e.cli.terminal import TerminalProcess
 
 pytestmark = pytest.mark.process
 

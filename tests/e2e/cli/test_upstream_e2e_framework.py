@@ -7,8 +7,6 @@ line, and parses every line as JSON (etcd: tests/framework/e2e, pkg/expect).
 from __future__ import annotations
 
 import json
-import os
-import pty
 import signal
 import subprocess
 import sys
@@ -19,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient
+from tests.e2e.cli.terminal import TerminalProcess
 from tests.support.oracle import ROOT, free_port
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -37,53 +35,6 @@ def make_bin_dir(folder: Path) -> Path:
         path.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT / "src"} exec {sys.executable} -m {module} "$@"\n')
         path.chmod(0o755)
     return bin_dir
-
-
-class TerminalProcess:
-    """A process on a pseudo-terminal, as etcd's pkg/expect runs it."""
-
-    def __init__(self, command: list[str], folder: Path, env: dict[str, str] | None = None) -> None:
-        self.terminal, end = pty.openpty()
-        scrubbed = {"PATH": "/usr/bin:/bin", **(env or {})}
-        self.process = subprocess.Popen(
-            command, stdin=end, stdout=end, stderr=end, cwd=folder, env=scrubbed, start_new_session=True
-        )
-        os.close(end)
-        os.set_blocking(self.terminal, False)
-        self.text = ""
-        self.endpoint = ""
-        self.metrics = ""
-        self.bin = Path(command[0]).parent
-
-    def read(self) -> str:
-        """Return all output of the process so far."""
-        while True:
-            try:
-                more = os.read(self.terminal, 65536)
-            except OSError:  # no output is available yet, or the process has closed the terminal
-                return self.text
-            if not more:
-                return self.text
-            self.text += more.decode()
-
-    def expect(self, text: str, timeout_s: float = 60) -> None:
-        """Wait until the process has printed the text."""
-        until(lambda: text in self.read() or self.process.poll() is not None, timeout_s, lambda: self.text[-3000:])
-        assert text in self.read(), self.text[-3000:]
-
-    def stop(self, sig: signal.Signals) -> int:
-        """Send a signal and return the exit status."""
-        self.process.send_signal(sig)
-        status = self.process.wait(30)
-        self.read()
-        return status
-
-    def close(self) -> None:
-        """Kill the process if it is still running, and close the terminal."""
-        if self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
-        os.close(self.terminal)
 
 
 @pytest.fixture

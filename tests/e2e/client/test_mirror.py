@@ -11,33 +11,18 @@ import asyncio
 import os
 import random
 import signal
-from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import pytest
 
 from quorate.client import BlockingClient, Client, ClosedError, EtcdError, ops
+from tests.e2e.client.proxied import through_proxy
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_MIRROR", "2"))
 SEED = int(os.environ.get("QUORATE_SEED", "0")) or random.randrange(1, 10**6)
-T = TypeVar("T")
-
-
-def through_proxy(member: Member, body: Callable[[Client, Client, Proxy], Awaitable[T]]) -> T:
-    async def run() -> T:
-        proxy = await Proxy(member.client_port).start()
-        try:
-            async with Client(member.endpoint) as writer, Client(proxy.endpoint) as client:
-                await writer.delete("", prefix=True)
-                return await asyncio.wait_for(body(writer, client, proxy), 60)
-        finally:
-            await proxy.close()
-
-    return asyncio.run(run())
 
 
 async def store_at(client: Client, revision: int) -> dict[bytes, bytes]:

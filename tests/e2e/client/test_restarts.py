@@ -14,7 +14,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.client import BlockingClient, BlockingWatcher, Client, EtcdError, WatchBatch, Watcher
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.support.cluster import Cluster, cluster
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 Seen = list[tuple[bytes, int, bytes]]

@@ -9,7 +9,7 @@ import pytest
 
 from quorate.client import Client, RestoredError, Watcher
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.client.test_mirror import through_proxy
+from tests.e2e.client.proxied import through_proxy
 from tests.support.oracle import QUORATE_ETCDUTL, Member, run, running, upstream_binary
 from tests.support.tcp_proxy import Proxy
 

@@ -1,10 +1,13 @@
 """Helpers for clusters with --auto-membership."""
 
+import shutil
 import urllib.error
+import urllib.request
 from contextlib import closing
 
+from quorate.client import BlockingClient
 from quorate.proto.rpc_pb2 import MemberListRequest, RangeRequest
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster
 from tests.support.waiting import until
 
 
@@ -48,3 +51,28 @@ def read_everywhere(cluster):
     responses = [cluster.call(member, "KV/Range", RangeRequest(key=b"data")) for member in cluster.members]
     assert [response.count for response in responses] == [1, 1, 1]
     return responses[0].header
+
+
+def lose_volumes(*members):
+    for member in members:
+        member.kill()
+    for member in members:
+        shutil.rmtree(member.data_dir)
+        member.start(wait=False)
+
+
+def remove(cluster, member, through):
+    with BlockingClient(through.endpoint) as client:
+        client.member_remove(int(cluster.id_of(member), 16))
+    wait_for_reason(member, "it was removed from its cluster")
+
+
+def probe(url):
+    try:
+        with urllib.request.urlopen(url, timeout=10) as response:
+            return response.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return f"{error.code} {error.read().decode()}"
+    except OSError as error:
+        return repr(error)

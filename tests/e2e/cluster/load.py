@@ -10,7 +10,7 @@ import uuid
 import grpc
 
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 from tests.support.waiting import until

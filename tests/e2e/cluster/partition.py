@@ -11,7 +11,7 @@ import threading
 
 import psutil
 
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, free_port
 
 

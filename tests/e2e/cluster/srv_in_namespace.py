@@ -12,7 +12,7 @@ import struct
 import subprocess
 import tempfile
 
-from tests.e2e.cluster.test_discovery import DiscoveryCluster, bootstrap_error, srv_records
+from tests.e2e.cluster.discovery import DiscoveryCluster, bootstrap_error, srv_records
 from tests.support.fakes.dns_server import DnsServer
 
 _SIOCSIFFLAGS, _UP_AND_RUNNING = 0x8914, 0x41

@@ -1,13 +1,13 @@
 """--auto-membership on real processes. The simulator covers the orders of events; these tests cover the wiring."""
 
-import shutil
-
 import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.cluster.automatic import (
     automatic,
+    lose_volumes,
     read_everywhere,
+    remove,
     voter_ids,
     wait_for_reason,
     wait_until_ready,
@@ -16,20 +16,6 @@ from tests.support.oracle import QUORATE, run
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
-
-
-def lose_volumes(*members):
-    for member in members:
-        member.kill()
-    for member in members:
-        shutil.rmtree(member.data_dir)
-        member.start(wait=False)
-
-
-def remove(cluster, member, through):
-    with BlockingClient(through.endpoint) as client:
-        client.member_remove(int(cluster.id_of(member), 16))
-    wait_for_reason(member, "it was removed from its cluster")
 
 
 def recover(cluster, survivor, *flags):

@@ -12,8 +12,8 @@ import pytest
 
 from quorate.client import Client
 from quorate.ops.probe.autopilot import AutopilotReport
-from tests.e2e.cluster.harness import Cluster, cluster
 from tests.support.autopilot import fetch_autopilot
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import until
 

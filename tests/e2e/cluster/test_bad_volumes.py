@@ -10,8 +10,8 @@ import pytest
 from quorate.proto.rpc_pb2 import MemberListRequest, PutRequest, RangeRequest
 from tests.compat.members import copy_sparse
 from tests.e2e.cluster.automatic import automatic, read_everywhere, voter_ids, wait_for_reason, wait_until_ready
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.crash.writers import Client
+from tests.support.cluster import cluster
 from tests.support.oracle import QUORATE, free_port, run
 from tests.support.waiting import until
 

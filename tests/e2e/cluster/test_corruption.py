@@ -9,7 +9,7 @@ from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import KEY
-from tests.e2e.cluster.harness import CommandError, cluster
+from tests.support.cluster import CommandError, cluster
 from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member
 from tests.support.waiting import until

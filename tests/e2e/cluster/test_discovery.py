@@ -15,21 +15,12 @@ from pathlib import Path
 import pytest
 import trustme
 
-from tests.e2e.cluster.harness import Cluster
-from tests.support.fakes.dns_server import Records, dns_server
+from tests.e2e.cluster.discovery import DiscoveryCluster, extra_member, failed_start_log, srv_records
+from tests.support.cluster import Cluster
+from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import ROOT, Member, running, upstream_binary
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
-
-
-class DiscoveryCluster(Cluster):
-    """A cluster whose members bootstrap with discovery flags instead of --initial-cluster."""
-
-    def __init__(self, kinds: list[str], discovery: list[str], env: dict[str, str] | None = None) -> None:
-        super().__init__(kinds)
-        for member in self.members:
-            member.discovery = discovery
-            member.env = env or {}
 
 
 @contextmanager
@@ -55,30 +46,7 @@ def assert_one_cluster(cluster: Cluster, size: int) -> None:
     cluster.agree()
 
 
-def failed_start_log(member: Member) -> list[dict[str, str]]:
-    """Start a member that must exit with status 1, and return its log from the first bootstrap error on."""
-    member.start(wait=False)
-    assert member.process is not None
-    assert member.process.wait(20) == 1
-    lines = [json.loads(line) for line in Path(member.log_path).read_text().splitlines() if line.startswith("{")]
-    last = next((at for at, line in enumerate(lines) if line["msg"].startswith(("failed to b", "member "))), -1)
-    return lines[last:]
-
-
-def extra_member(kind: str, discovery: list[str], stack: ExitStack, env: dict[str, str] | None = None) -> Member:
-    member = Member(kind, name="late")
-    stack.callback(member.close)
-    member.discovery = discovery
-    member.env = env or {}
-    return member
-
-
 # Discovery with DNS SRV records
-
-
-def srv_records(cluster: Cluster, name: str = "") -> Records:
-    values = [f"0 0 {member.peer_port} localhost." for member in cluster.members]
-    return {(f"_etcd-server{name}._tcp.quorate.test", "SRV"): values}
 
 
 @pytest.mark.parametrize("suffix", ["", "blue"])
@@ -100,12 +68,6 @@ def test_cluster_bootstraps_from_srv_records(suffix: str) -> None:
             made.agree()
         finally:
             made.close()
-
-
-def bootstrap_error(kind: str, flags: list[str]) -> str:
-    """Start a member that must fail to bootstrap, and return the error that it logs."""
-    with ExitStack() as stack:
-        return failed_start_log(extra_member(kind, flags, stack))[-1]["error"]
 
 
 def can_unshare() -> bool:

@@ -30,9 +30,9 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from tests.e2e.cluster.harness import Cluster, CommandError, cluster
 from tests.e2e.cluster.load import PREFIX, Load
 from tests.e2e.cluster.partition import CuttableCluster
+from tests.support.cluster import Cluster, CommandError, cluster
 from tests.support.oracle import Member
 from tests.support.waiting import until
 

@@ -16,7 +16,7 @@ from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.store import open_store
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.history.evidence import UNRECORDED
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster
 from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, Member, run
 from tests.support.rpc import unary
 from tests.support.waiting import until

@@ -20,7 +20,7 @@ from quorate.ops.backup.status import METRICS
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
-from tests.e2e.cluster.harness import Cluster, cluster, metric_sum
+from tests.support.cluster import Cluster, cluster, metric_sum
 from tests.support.oracle import ROOT, Member
 from tests.support.waiting import until
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
 from tests.support.oracle import Member
 from tests.support.waiting import until
 

@@ -12,8 +12,8 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.cluster.harness import Cluster, cluster
 from tests.e2e.ops.terminal import Terminal
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import QUORATE, Member, environment, run, running, upstream_release
 from tests.support.rpc import unary
 from tests.support.waiting import until

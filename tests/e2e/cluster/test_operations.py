@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from quorate.proto.rpc_pb2 import MemberAddRequest
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, metric_sum
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, metric_sum
 from tests.support.oracle import QUORATE_ETCDUTL, free_port, run
 from tests.support.waiting import until
 

@@ -4,31 +4,17 @@ import fcntl
 import shutil
 import signal
 import threading
-import urllib.error
-import urllib.request
 from contextlib import closing, contextmanager
 
 import pytest
 
 from quorate.client import BlockingClient, EtcdError
-from tests.e2e.cluster.automatic import automatic, wait_until_ready
-from tests.e2e.cluster.harness import cluster
-from tests.e2e.cluster.test_auto_membership import remove
+from tests.e2e.cluster.automatic import automatic, probe, remove, wait_until_ready
+from tests.support.cluster import cluster
 from tests.support.oracle import QUORATE, Member, free_port, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-
-
-def probe(url):
-    try:
-        with urllib.request.urlopen(url, timeout=10) as response:
-            return response.read().decode()
-    except urllib.error.HTTPError as error:
-        with error:
-            return f"{error.code} {error.read().decode()}"
-    except OSError as error:
-        return repr(error)
 
 
 @contextmanager

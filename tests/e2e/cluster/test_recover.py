@@ -28,7 +28,7 @@ from quorate.raft.types import ENTRY_NORMAL, Entry
 from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import QUORATE, Member, environment, run
 from tests.support.waiting import until
 

@@ -8,10 +8,8 @@ from quorate.base.start_error import StartError
 from quorate.client import BlockingClient
 from quorate.client.errors import EtcdError
 from quorate.runtime.startup.root_user import read_password
-from tests.e2e.cluster.automatic import automatic, wait_until_ready
-from tests.e2e.cluster.harness import Cluster, cluster
-from tests.e2e.cluster.test_auto_membership import lose_volumes
-from tests.e2e.cluster.test_probes import probe
+from tests.e2e.cluster.automatic import automatic, lose_volumes, probe, wait_until_ready
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import free_port
 from tests.support.waiting import until
 

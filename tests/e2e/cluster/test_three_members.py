@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, peer_get
 from tests.e2e.cluster.load import Load
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, peer_get
 from tests.support.oracle import Member
 from tests.support.waiting import until
 

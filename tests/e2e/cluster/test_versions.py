@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster.harness import Cluster, cluster, peer_get
 from tests.e2e.cluster.load import Load
+from tests.support.cluster import Cluster, cluster, peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 

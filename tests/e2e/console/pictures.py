@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 
 from quorate.client import BlockingClient
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
 from tests.e2e.console.serving import console
+from tests.support.cluster import cluster
 from tests.support.oracle import ROOT
 
 FOLDER = ROOT / "docs/pictures"

@@ -9,10 +9,12 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from tests.support.oracle import QUORATE_ETCDCTL, environment
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment
+from tests.support.waiting import until
 
 ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "space")
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
@@ -91,3 +93,12 @@ def console(endpoint: str, *flags: str) -> Iterator[Console]:
         finally:
             process.send_signal(signal.SIGTERM)
             process.wait(10)
+
+
+def address_of(member: Member) -> str:
+    """Read the console's URL from the file whose path the member logs, and assert that the file has mode 0600."""
+    (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", Path(member.log_path).read_text()))
+    file = Path(path)
+    address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
+    assert file.stat().st_mode & 0o777 == 0o600
+    return str(address)

@@ -18,11 +18,11 @@ from quorate.console import audit
 from quorate.console.audit import PAGE
 from quorate.console.health import Health
 from quorate.ops.probe.access import Access
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.browser import Browser
+from tests.e2e.console.pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.console.serving import Console, console
-from tests.e2e.console.test_pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.ops.archives import QUORATE
+from tests.support.cluster import cluster
 from tests.support.oracle import Member, run, running
 from tests.support.waiting import until
 

@@ -26,10 +26,8 @@ from quorate.ops.probe.state import ArchiveListing
 from quorate.testing import EmbeddedMember
 from tests.compat.http.scrape import scrape, value
 from tests.e2e.console.browser import Browser
-from tests.e2e.console.serving import console
-from tests.e2e.console.test_sidecar import address_of
-from tests.e2e.ops.archives import DAY, HOUR, QUORATE, FakeHistory, agent
-from tests.e2e.ops.test_doctor_backup import GOOD, reporting
+from tests.e2e.console.serving import address_of, console
+from tests.e2e.ops.archives import DAY, GOOD, HOUR, QUORATE, FakeHistory, agent, reporting
 from tests.support.oracle import run, running
 from tests.support.waiting import until
 

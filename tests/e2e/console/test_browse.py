@@ -26,8 +26,8 @@ from quorate.errors import UNIMPLEMENTED
 from quorate.ops.probe.access import Access
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.cluster.partition import CuttableCluster
+from tests.support.cluster import cluster
 from tests.support.oracle import running
 from tests.support.waiting import until
 

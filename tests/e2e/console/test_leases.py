@@ -13,8 +13,8 @@ from quorate.console import leases
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from tests.e2e.console.browser import Browser
+from tests.e2e.console.pages import HTML, TEXT, navigate
 from tests.e2e.console.serving import Console
-from tests.e2e.console.test_pages import HTML, TEXT, navigate
 from tests.support.oracle import Member
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

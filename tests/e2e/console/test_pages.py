@@ -14,24 +14,15 @@ import pytest
 from quorate.cli.quorate.console.command import show
 from quorate.client import BlockingClient
 from quorate.client.ops import put
-from tests.e2e.cluster.harness import NOWHERE, cluster
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.kubernetes import objects
+from tests.e2e.console.pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.console.serving import ON_DEMAND, Console, console
+from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, free_port, running
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
-
-HTML = "<img src=x onerror=document.title='hurt'>"
-TEXT = "document.querySelector('main').innerText"
-
-
-def navigate(page: Browser, fragment: str) -> None:
-    """Load the console afresh at a URL fragment, as an external link does."""
-    page.run(f"window.stale = true; history.replaceState(null, '', {json.dumps(fragment)})")
-    page.reload()
-    page.until("!window.stale && document.querySelector('nav')")
 
 
 def edit(page: Browser, key: str) -> None:
@@ -757,14 +748,6 @@ def test_members_table_fits_the_window_without_scrolling(page: Browser, served: 
             assert all(each[field] in text for each in members for field in ("name", "endpoint", "id")), width
     finally:
         page.size(1280, 800)
-
-
-def sign_in(page: Browser, user: str) -> None:
-    """Sign in through the API, as another tab of the same browser would."""
-    body = json.dumps(json.dumps({"user": user, "password": "word"}))
-    page.run(
-        f"fetch('api/sign-in', {{method: 'POST', body: {body}, headers: {{'x-console-key': localStorage.entry}}}})"
-    )
 
 
 def test_signing_in_switches_the_user_and_the_visible_keys_in_all_tabs(

@@ -12,20 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.console.serving import address_of
 from tests.e2e.ops.terminal import Terminal
 from tests.support.oracle import Member, environment, free_port, quorate_command, quorate_path, run
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
-
-
-def address_of(member: Member) -> str:
-    """Read the console's URL from the file whose path the member logs, and assert that the file has mode 0600."""
-    (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", Path(member.log_path).read_text()))
-    file = Path(path)
-    address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
-    assert file.stat().st_mode & 0o777 == 0o600
-    return str(address)
 
 
 def is_served(port: int) -> bool:

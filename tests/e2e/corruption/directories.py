@@ -37,8 +37,8 @@ from quorate.storage.bolt.reach import Reach
 from tests.compat.interchange.visible import Client
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.fakes.memory import MemoryDisk
+from tests.support.node import Answer, Node
 from tests.support.oracle import Member
-from tests.unit.server.harness import Answer, Node
 
 Files = dict[str, bytes]
 Dump = dict[str, list[tuple[bytes, bytes]]]

@@ -23,7 +23,7 @@ from tests.e2e.corruption.cases import (
 )
 from tests.e2e.corruption.directories import DB, Files, base, intact_dump, start
 from tests.support.fakes.memory import MemoryDisk
-from tests.unit.server.harness import Node
+from tests.support.node import Node
 
 CASES = 60  # corruption cases for each seed
 KINDS = ("young", "old", "received", "upstream")

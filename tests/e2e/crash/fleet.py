@@ -14,10 +14,10 @@ from typing import Any
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.cluster.harness import NO_RECONFIG_CHECK
 from tests.e2e.cluster.partition import CuttableCluster
 from tests.e2e.crash.history import Record
 from tests.e2e.crash.writers import RESPONSE_TIMEOUT_S, Client, Load, Writer
+from tests.support.cluster import NO_RECONFIG_CHECK
 from tests.support.oracle import Member
 from tests.support.waiting import until
 

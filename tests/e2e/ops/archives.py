@@ -11,8 +11,12 @@ from typing import Any
 from quorate.ops.backup.objects import history_name, segment_name, snapshot_name
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head, Horizon, encode_record, head_name, horizon_name
+from quorate.ops.backup.status import AgentStatus, metrics_text
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
+from quorate.ops.probe.metrics import Metrics
+from quorate.ops.probe.state import ClusterState
+from tests.support.doctor import NOW, healthy
 from tests.support.oracle import QUORATE, environment
 from tests.support.waiting import until
 
@@ -83,3 +87,17 @@ def agent(endpoint: str, folder: Path) -> Iterator[None]:
             yield
         finally:
             process.terminate()
+
+
+T = NOW.timestamp()
+GOOD = AgentStatus(active=True, upload_s=T - 1, window_start_s=T - DAY, verification_s=T - 600)
+
+
+def reporting(*agents: AgentStatus, uptime_s: float = 30 * DAY, clock_s: float = 0) -> ClusterState:
+    """Return the state of a healthy cluster in which member i reports the backup agent status `agents[i]`."""
+    state = healthy()
+    for at, member in enumerate(state.members):
+        text = metrics_text(agents[at]) if at < len(agents) else ""
+        member.metrics = Metrics(f"{text}process_start_time_seconds {T + clock_s - uptime_s}\n")
+        member.clock_s = clock_s
+    return state

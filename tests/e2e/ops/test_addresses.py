@@ -28,7 +28,7 @@ from quorate.ops.probe.scrape import Scrape
 from quorate.ops.probe.state import MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.ops.test_recorder import settled
+from tests.e2e.ops.recording import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import tls_cluster, tls_member

@@ -28,7 +28,7 @@ from quorate.ops.probe.access import Access
 from quorate.ops.probe.clients import NEEDS_ROOT, UNSUPPORTED, fetch_clients, fetch_slow
 from quorate.proto import rpc_pb2 as pb
 from tests.e2e.cli.commands import QUORATE
-from tests.e2e.cluster.harness import cluster
+from tests.support.cluster import cluster
 from tests.support.in_process import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.waiting import until

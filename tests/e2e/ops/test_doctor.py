@@ -13,7 +13,6 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import patch
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -31,7 +30,6 @@ from quorate.ops.probe import compare as compare_module
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.auth import Conflict
 from quorate.ops.probe.certificates import Validity, authorities
-from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.compare import compare_hashes
 from quorate.ops.probe.members import Clients
@@ -42,267 +40,34 @@ from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.cluster.harness import Cluster, cluster
+from tests.e2e.ops.faults import (
+    FAULTS,
+    add_learner,
+    at_member,
+    connected,
+    listed,
+    plaintext_clients,
+    shorter_member_list,
+    slow,
+    start_downgrade,
+    two_voters,
+    unresponsive,
+    volume,
+    with_metrics,
+    with_status,
+)
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, tls_cluster
-from tests.support.in_process import etcdctl
+from tests.support.cluster import Cluster, cluster
+from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
 from tests.support.waiting import until
 
 BASELINE_FINDINGS = {"3.5": ["old-version"]}  # the tests use etcd 3.5.1, which doctor reports as outdated
-NOW = datetime(2026, 6, 1, 12, tzinfo=UTC)
-DAY = timedelta(days=1)
-HEALTHY_METRICS = """
-etcd_server_leader_changes_seen_total 1
-process_start_time_seconds 1780000000
-process_open_fds 100
-process_max_fds 1000
-etcd_server_proposals_applied_total 100000
-etcd_disk_wal_fsync_duration_seconds_bucket{le="0.008"} 999
-etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} 1000
-etcd_disk_wal_fsync_duration_seconds_count 1000
-"""
-
-
-def healthy() -> ClusterState:
-    """Return the state of three healthy members on separate hosts, with TLS."""
-    listed = [
-        pb.Member(ID=n, name=f"m{n}", clientURLs=[f"https://10.0.0.{n}:2379"], peerURLs=[f"https://10.0.0.{n}:2380"])
-        for n in (1, 2, 3)
-    ]
-    members = []
-    for number in (1, 2, 3):
-        status = pb.StatusResponse(version="3.7.4", leader=1, raftIndex=9000, raftAppliedIndex=9000, dbSize=1 << 20)
-        status.dbSizeInUse, status.dbSizeQuota = 1 << 20, 2 << 30
-        status.header.cluster_id, status.header.revision = 7, 100
-        member = MemberState(
-            f"https://10.0.0.{number}:2379", number, status=status, members=listed, metrics=Metrics(HEALTHY_METRICS)
-        )
-        member.hashed = pb.HashKVResponse(hash=5, hash_revision=100)
-        member.certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
-        member.growth = Growth(1000, 3600.0)
-        members.append(member)
-    clusters = {7: [member.endpoint for member in members]}
-    certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
-    return ClusterState(members, clusters, has_quorum=True, auth_enabled=False, client_certificate=certificate, now=NOW)
-
-
-def with_metrics(text: str) -> Callable[[ClusterState], None]:
-    """Return a function that injects a fault by setting the metrics in `text` on the second member."""
-
-    def inject(state: ClusterState) -> None:
-        names = {line.partition(" ")[0] for line in text.splitlines()}
-        kept = [line for line in HEALTHY_METRICS.splitlines() if line.partition(" ")[0] not in names]
-        state.members[1].metrics = Metrics("\n".join([*kept, text]))
-
-    return inject
-
-
-def volume(free: float, size: float) -> Callable[[ClusterState], None]:
-    return with_metrics(
-        f'quorate_volume_free_bytes{{volume="wal"}} {free}\nquorate_volume_size_bytes{{volume="wal"}} {size}'
-    )
-
-
-def slow(metric: str) -> Callable[[ClusterState], None]:
-    buckets = {"0.008": 10, "0.512": 100, "1.024": 1000, "+Inf": 1000}
-    lines = [f'{metric}_bucket{{le="{bound}"}} {count}' for bound, count in buckets.items()]
-    return with_metrics("\n".join([*lines, f"{metric}_count 1000"]))
-
-
-def with_status(field: str, value: object, member: int = 1) -> Callable[[ClusterState], None]:
-    """Return a function that injects a fault by changing one member's status response."""
-
-    def inject(state: ClusterState) -> None:
-        setattr(state.members[member].status, field, value)
-
-    return inject
-
-
-def listed(**fields: object) -> Callable[[ClusterState], None]:
-    """Return a function that adds members 4 and 5 to the member list. `fields` overrides attributes of member 5."""
-
-    def inject(state: ClusterState) -> None:
-        plain = {"name": "new", "clientURLs": ["https://10.0.0.9:2379"], "peerURLs": ["https://10.0.0.9:2380"]}
-        for member in state.members:
-            member.members = [*member.members, pb.Member(ID=4, **plain), pb.Member(ID=5, **{**plain, **fields})]
-
-    return inject
-
-
-def fault(attribute: str, value: object) -> Callable[[ClusterState], None]:
-    return lambda state: setattr(state, attribute, value)
-
-
-def at_member(attribute: str, value: object) -> Callable[[ClusterState], None]:
-    return lambda state: setattr(state.members[1], attribute, value)
-
-
-def unresponsive(*numbers: int, down: bool = True) -> Callable[[ClusterState], None]:
-    def inject(state: ClusterState) -> None:
-        for number in numbers:
-            state.members[number - 1].error, state.members[number - 1].down = "connection refused", down
-
-    return inject
-
-
-def _only_learners_respond(state: ClusterState) -> None:
-    """Simulate a cluster in which only long-running learners respond to doctor.
-
-    Learners do not serve the member list, and their metrics do not show whether snapshots were taken from the voters.
-    """
-    for member in state.members:
-        member.members = []
-        text = HEALTHY_METRICS.replace("1780000000", "1779000000")
-        member.metrics = Metrics(f'{text}etcd_network_active_peers{{Local="2",Remote="1"}} 1\n')
-
-
-def _other_cluster(state: ClusterState) -> None:
-    state.clusters[8] = ["https://10.0.0.9:2379"]
-
-
-def _shorter_member_list(state: ClusterState) -> None:
-    state.members[2].members = state.members[2].members[:2]
-
-
-def connected(*pairs: tuple[int, int]) -> Callable[[ClusterState], None]:
-    """Set the active peer connections, given as pairs of member IDs (from, to)."""
-
-    def inject(state: ClusterState) -> None:
-        for member in state.members:
-            peers = [other for one, other in pairs if one == member.id]
-            lines = [f'etcd_network_active_peers{{Local="{member.id}",Remote="{peer}"}} 1\n' for peer in peers]
-            member.metrics = Metrics(HEALTHY_METRICS + "".join(lines))
-
-    return inject
-
-
-def _two_voters(state: ClusterState) -> None:
-    state.members.pop()
-    for member in state.members:
-        member.members = member.members[:2]
-
-
-def _learner(state: ClusterState) -> None:
-    for member in state.members:
-        member.members = [
-            *member.members,
-            pb.Member(
-                ID=4,
-                name="l",
-                isLearner=True,
-                clientURLs=["https://10.0.0.4:2379"],
-                peerURLs=["https://10.0.0.4:2380"],
-            ),
-        ]
-    status = pb.StatusResponse()
-    status.CopyFrom(state.members[0].status)
-    status.isLearner = True
-    state.members.append(MemberState("https://10.0.0.4:2379", 4, status=status, metrics=Metrics(HEALTHY_METRICS)))
-
-
-def _downgrade(state: ClusterState) -> None:
-    state.members[0].status.downgradeInfo.enabled = True
-    state.members[0].status.downgradeInfo.targetVersion = "3.6.0"
-
-
-def _fragmented(state: ClusterState) -> None:
-    state.members[1].status.dbSize = 500 << 20
 
 
 def _hash_mismatch(state: ClusterState) -> None:
     state.members[1].hashed = pb.HashKVResponse(hash=6, hash_revision=100)
-
-
-def _old(state: ClusterState) -> None:
-    for member in state.members:
-        member.status.version = "3.4.30"
-
-
-def _plaintext_clients(state: ClusterState) -> None:
-    for member in state.members[0].members:
-        member.clientURLs[:] = [url.replace("https", "http") for url in member.clientURLs]
-
-
-def _plaintext_peers(state: ClusterState) -> None:
-    for member in state.members[0].members:
-        member.peerURLs[:] = [url.replace("https", "http") for url in member.peerURLs]
-
-
-def _other_history(state: ClusterState) -> None:
-    state.members[0].foreign = [state.members[2].id]
-
-
-def _waiting(state: ClusterState) -> None:
-    state.members[2].error, state.members[2].down = "etcdserver: member is waiting: start m1", True
-
-
-def _hot(state: ClusterState) -> None:
-    state.hot_key, state.hot_writes_s = b"/counter", 500.0
-
-
-def _no_backup(state: ClusterState) -> None:
-    for member in state.members:
-        member.metrics = Metrics(HEALTHY_METRICS.replace("1780000000", "1779000000"))
-
-
-FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
-    "histories-differ": (ERROR, _other_history),
-    "members-waiting": (ERROR, _waiting),
-    "members-down": (ERROR, unresponsive(2)),
-    "members-unknown": (WARNING, _only_learners_respond),
-    "no-leader": (ERROR, with_status("leader", 0)),
-    "no-agreement": (ERROR, fault("has_quorum", False)),
-    "stuck": (ERROR, at_member("agrees", False)),
-    "leaders-differ": (ERROR, with_status("leader", 2)),
-    "clusters-differ": (ERROR, _other_cluster),
-    "member-lists-differ": (ERROR, _shorter_member_list),
-    "peers-apart": (WARNING, connected((1, 2), (1, 3), (2, 1), (3, 1))),
-    "leader-changes": (
-        WARNING,
-        with_metrics("etcd_server_leader_changes_seen_total 500"),
-    ),
-    "lagging": (WARNING, with_status("raftAppliedIndex", 10)),
-    "even-voters": (WARNING, _two_voters),
-    "unstarted": (ERROR, listed(clientURLs=[])),
-    "learners": (WARNING, _learner),
-    "versions-differ": (WARNING, with_status("version", "3.6.17")),
-    "old-version": (WARNING, _old),
-    "downgrade-open": (WARNING, _downgrade),
-    "corrupt": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)])),
-    "no-space": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.NOSPACE)])),
-    "quota": (WARNING, with_status("dbSizeQuota", 1_200_000)),
-    "filling": (WARNING, at_member("growth", Growth(1 << 30, 3 * 86400.0))),
-    "volume-space": (WARNING, volume(500e6, 8e9)),
-    "fragmented": (WARNING, _fragmented),
-    "history": (WARNING, lambda state: setattr(state.members[1].status.header, "revision", 20_000_000)),
-    "many-leases": (WARNING, fault("leases", 20_000)),
-    "hot-key": (WARNING, _hot),
-    "backups": (WARNING, _no_backup),
-    "continuous-backup": (WARNING, with_metrics("quorate_backup_last_upload_timestamp_seconds 0")),
-    "stalled-watchers": (WARNING, at_member("clients", ClientLoad(seconds=3, slow_watchers=2))),
-    "heavy-listers": (WARNING, at_member("clients", ClientLoad(seconds=3, ranges=100, sent_bytes=10**10))),
-    "slow-sync": (WARNING, slow("etcd_disk_wal_fsync_duration_seconds")),
-    "slow-commit": (WARNING, slow("etcd_disk_backend_commit_duration_seconds")),
-    "slow-peers": (WARNING, slow("etcd_network_peer_round_trip_time_seconds")),
-    "slow-applies": (WARNING, with_metrics("etcd_server_slow_apply_total 5000\n")),
-    "waiting": (WARNING, with_metrics("etcd_server_proposals_pending 4000\n")),
-    "saturation": (WARNING, with_metrics("quorate_loop_cpu_ratio 0.9\nquorate_loop_turn_cpu_seconds 0.004\n")),
-    "descriptors": (WARNING, with_metrics("process_open_fds 850\n")),
-    "audit-log": (WARNING, with_metrics("quorate_audit_failing 1\n")),
-    "slow-watchers": (WARNING, with_metrics("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
-    "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
-    "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),
-    "authority-certificate": (WARNING, fault("authorities", {"CN=ca": Validity(NOW - 3630 * DAY, NOW + 20 * DAY)})),
-    "open-to-all": (WARNING, _plaintext_clients),
-    "open-peers": (WARNING, _plaintext_peers),
-    "peer-urls": (ERROR, at_member("peer_port", PortProbe(plaintext=True))),
-    "role-conflicts": (
-        WARNING,
-        fault("conflicts", [Conflict("dev", [Grant(0, b"a", b""), Grant(2, b"a", b"")])]),
-    ),
-    "clocks": (WARNING, at_member("clock_s", -30.0)),
-}
 
 
 def test_a_healthy_cluster_has_no_finding() -> None:
@@ -467,13 +232,13 @@ def test_divergence_advice_blames_no_member() -> None:
     state.members[1].hashed = None
     assert advice(state) == COMPARE
     state = healthy()
-    _two_voters(state)
+    two_voters(state)
     _hash_mismatch(state)
     assert advice(state) == COMPARE
     state = healthy()
     state.alarms = [pb.AlarmMember(alarm=pb.CORRUPT)]
     assert advice(state).startswith("All members now hold the same data. Save a snapshot")
-    _learner(state)  # a learner reports no hash, but its data matters once it is promoted
+    add_learner(state)  # a learner reports no hash, but its data matters once it is promoted
     assert advice(state) == COMPARE
 
 
@@ -505,7 +270,7 @@ def test_disarming_nospace_is_not_advised_while_members_diverge() -> None:
     )
     assert (quota.check, quota.advice) == ("quota", "Resolve the `corrupt` finding first. Until then, do not compact.")
     state = healthy()
-    _shorter_member_list(state)
+    shorter_member_list(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
     assert run_checks(state)[-1].advice.startswith("Resolve the `member-lists-differ` finding first")
 
@@ -611,13 +376,13 @@ def test_mixed_version_advice_considers_down_members_and_downgrades() -> None:
     assert advice(state) == "Start all members first. Finish the upgrade."
     state = healthy()
     with_status("version", "3.6.17")(state)
-    _downgrade(state)
+    start_downgrade(state)
     assert advice(state) == "Finish the downgrade."
 
 
 def test_promotion_is_not_advised_for_a_learner_that_the_others_cannot_reach() -> None:
     state = healthy()
-    _learner(state)
+    add_learner(state)
     connected(*[(one, other) for one in (1, 2, 3, 4) for other in (1, 2, 3) if one != other])(state)
     (found,) = [each.advice for each in run_checks(state) if each.check == "learners"]
     assert found.startswith("Do not promote it yet")
@@ -629,7 +394,7 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
         return {each.check: each.advice for each in run_checks(state)}
 
     state = healthy()
-    _learner(state)
+    add_learner(state)
     command = f"ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 quorate member replace {state.listed()[3].name}"
     promote = f"Run `{command}`, which checks its peer URL and promotes it."
     assert advices(state) == {"learners": promote}
@@ -645,12 +410,12 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
     assert advices(state)["members-down"].endswith("add it again with --learner.")
 
     state = healthy()
-    _learner(state)
+    add_learner(state)
     unresponsive(3)(state)
     assert advices(state)["learners"] == "Start all voters before you promote it."
 
     state = healthy()
-    _learner(state)
+    add_learner(state)
     for member in state.members[:1]:
         member.members = [member.members[0], member.members[3]]
     state.members = [state.members[0], state.members[3]]
@@ -766,7 +531,7 @@ def test_each_voter_is_asked_for_a_linearizable_read(etcd: EmbeddedMember) -> No
 
 def test_even_voter_count_is_not_reported_while_a_voter_is_down() -> None:
     state = healthy()
-    _two_voters(state)
+    two_voters(state)
     unresponsive(2)(state)
     state.has_quorum = False
     assert "even-voters" not in [each.check for each in run_checks(state)]
@@ -1158,7 +923,7 @@ def test_advice_for_enabling_peer_cert_auth_depends_on_the_certificate(tmp_path:
 
 def test_unknown_auth_state_is_not_a_finding() -> None:
     state = healthy()
-    _plaintext_clients(state)
+    plaintext_clients(state)
     state.auth_enabled = None
     assert run_checks(state) == []
 
@@ -1167,12 +932,6 @@ def test_control_characters_in_key_names_are_not_printed() -> None:
     state = healthy()
     state.hot_key, state.hot_writes_s = b"/a\n\x1b[2J", 500.0
     assert "/a..[2J\n" in as_text(state, run_checks(state))
-
-
-def doctor(member: Member, *args: str) -> subprocess.CompletedProcess[str]:
-    """Run doctor with a short sampling period."""
-    with patch.multiple(cluster_module, WATCHED_S=0.1, MAX_SAMPLING_S=0.3):
-        return etcdctl(member, "doctor", *args)
 
 
 @pytest.mark.process

@@ -30,8 +30,8 @@ from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import AUTH, AUTH_ROLES, AUTH_USERS, decode_u64, encode_u64
-from tests.e2e.cluster.harness import cluster, metric_sum
-from tests.e2e.ops.test_doctor import HEALTHY_METRICS, doctor, healthy
+from tests.support.cluster import cluster, metric_sum
+from tests.support.doctor import HEALTHY_METRICS, doctor, healthy
 from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member, environment, upstream_binary
 from tests.support.waiting import until

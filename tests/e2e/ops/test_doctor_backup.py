@@ -10,28 +10,14 @@ from typing import Any
 import pytest
 
 from quorate.ops.backup.records import horizon_name
-from quorate.ops.backup.status import AgentStatus, metrics_text
+from quorate.ops.backup.status import AgentStatus
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import run_checks
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.state import ClusterState
-from tests.e2e.ops.archives import DAY, HOUR, QUORATE, FakeHistory, agent
-from tests.e2e.ops.test_doctor import NOW, healthy
+from tests.e2e.ops.archives import DAY, GOOD, HOUR, QUORATE, FakeHistory, T, agent, reporting
 from tests.support.oracle import Member, run
-
-T = NOW.timestamp()
-GOOD = AgentStatus(active=True, upload_s=T - 1, window_start_s=T - DAY, verification_s=T - 600)
-
-
-def reporting(*agents: AgentStatus, uptime_s: float = 30 * DAY, clock_s: float = 0) -> ClusterState:
-    """Return the state of a healthy cluster in which member i reports the backup agent status `agents[i]`."""
-    state = healthy()
-    for at, member in enumerate(state.members):
-        text = metrics_text(agents[at]) if at < len(agents) else ""
-        member.metrics = Metrics(f"{text}process_start_time_seconds {T + clock_s - uptime_s}\n")
-        member.clock_s = clock_s
-    return state
 
 
 def problems(state: ClusterState) -> list[str]:

@@ -11,12 +11,12 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.proto.rpc_pb2 import AuthenticateRequest
-from tests.compat.auth.test_signed import option
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.console.serving import console
+from tests.support.cluster import cluster
 from tests.support.in_process import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
 from tests.support.rpc import unary
+from tests.support.tokens import option
 from tests.support.waiting import until
 
 FLAGS = [

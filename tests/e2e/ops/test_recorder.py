@@ -25,18 +25,11 @@ from quorate.ops.probe.recorder import Moment, Recorder, _unlisted
 from quorate.ops.probe.sampler import Reading, Sampler
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
-from tests.e2e.cluster.harness import cluster
+from tests.e2e.ops.recording import settled
 from tests.e2e.tls.certs import Authority
+from tests.support.cluster import cluster
 from tests.support.oracle import free_port
 from tests.support.tcp_proxy import load_balancer
-
-
-async def settled(recording: Recorder, members: int) -> Moment:
-    """Return the first sample in which every member has responded or timed out."""
-    moment = await recording.next()
-    while len(moment.members) < members or moment.loading:
-        moment = await recording.next(moment)
-    return moment
 
 
 def test_histogram_quantile_is_interpolated_within_its_bucket() -> None:

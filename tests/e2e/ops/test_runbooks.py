@@ -22,7 +22,8 @@ from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks.procedures import SHELL_SETUP
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
-from tests.e2e.ops.test_doctor import FAULTS, healthy
+from tests.e2e.ops.faults import FAULTS
+from tests.support.doctor import healthy
 from tests.support.oracle import QUORATE_ETCDCTL, ROOT, run
 
 EXPLAINED = re.compile(r"--explain ([a-z-]+)")

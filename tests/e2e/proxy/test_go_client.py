@@ -18,9 +18,9 @@ import pytest
 
 from bench.kubernetes.processes import go_build
 from quorate.proxy.upstream import CONNECT_S
-from tests.e2e.cluster.harness import Cluster
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
+from tests.support.cluster import Cluster
 from tests.support.oracle import ROOT, Member, free_port, has_upstream
 
 pytestmark = [

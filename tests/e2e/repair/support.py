@@ -15,7 +15,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.client.errors import EtcdError
-from tests.e2e.cluster.harness import Cluster
+from tests.support.cluster import Cluster
 from tests.support.oracle import Member, run
 
 QUORATE = str(Path(sys.executable).parent / "quorate")

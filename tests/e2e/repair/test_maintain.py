@@ -9,8 +9,8 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.client.errors import CompactedError, EtcdError
-from tests.e2e.cluster.harness import cluster
 from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate, writing
+from tests.support.cluster import cluster
 
 pytestmark = pytest.mark.process
 

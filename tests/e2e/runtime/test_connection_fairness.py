@@ -18,7 +18,7 @@ from quorate.wire.http1 import Http1Connection
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler
-from tests.unit.wire.rig import Clock, grpc_message, request_fields
+from tests.support.wire import Clock, grpc_message, request_fields
 
 WORK_NS = 4_000_000
 

@@ -16,7 +16,7 @@ import grpc
 import pytest
 
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
-from tests.e2e.cluster.harness import metric_sum
+from tests.support.cluster import metric_sum
 from tests.support.oracle import Member
 from tests.support.rpc import unary
 

@@ -22,100 +22,23 @@ import pytest
 import trustme
 
 from quorate.base.units import SECOND
-from quorate.interfaces import NullLog
-from quorate.runtime.bind import listen_at
-from quorate.runtime.listen import Listener, http_date
+from quorate.runtime.listen import http_date
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket
-from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.info import TlsInfo
-from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.flow import Stream
 from quorate.wire.headers import encode_fields
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.rpc import Router, ServerCall
+from quorate.wire.rpc import ServerCall
 from quorate.wire.server import ServerConnection
-from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
+from quorate.wire.web import HttpReply, HttpRequest
 from tests.e2e.runtime.connector import Connector
-from tests.unit.wire.rig import EchoService, goaway_of, grpc_message, request_fields, split_frames
+from tests.e2e.runtime.echo_server import EchoServer, Result
+from tests.support.wire import goaway_of, grpc_message, request_fields, split_frames
 
 UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
-
-
-class Web(HttpHandler):
-    """HTTP test endpoints: a small response, a large one, an endless one, and one that returns the upload's size."""
-
-    def __init__(self):
-        self.open = []
-        self.gone = 0
-
-    def handle(self, request, reply):
-        path = request.path()
-        if path == b"/version":
-            reply.respond(200, [(b"content-type", b"application/json")], b'{"etcdserver":"3.7.4"}')
-        elif path == b"/endless":
-            reply.start(200, [])
-            reply.write(b"hello")
-            reply.on_end = self.end
-            self.open.append(reply)
-        elif path == b"/flood":
-            reply.start(200, [])
-            for _ in range(200):
-                reply.write(b"x" * 100_000)
-            reply.end()
-        elif path == b"/upload":
-            reply.respond(200, [], b"%d" % len(request.body))
-        else:
-            reply.respond(404, [], b"404 page not found\n")
-
-    def end(self):
-        self.gone += 1
-
-
-class EchoServer:
-    """A listener with the echo service, whose event loop runs in a separate thread."""
-
-    def __init__(self, limits=None, info=None):
-        self.loop = UvLoop()
-        self.router = Router()
-        self.service = EchoService(self.router)
-        self.web = Web()
-        self.limits = limits or Limits()
-        self.listener = Listener(self.loop, self.router, self.web, self.limits)
-        self.thread = threading.Thread(target=self.loop.run, daemon=True)
-        self.thread.start()
-        log = NullLog()
-        gate = TlsGate(self.loop, ServerContext(info, log), log, "rejected", False) if info is not None else None
-        sock = listen_at(socket.AF_INET, ("127.0.0.1", 0))
-        self.port = sock.getsockname()[1]
-        self.await_(self.listener.serve(sock, gate))
-        self.target = f"127.0.0.1:{self.port}"
-
-    def await_(self, coroutine):
-        return asyncio.run_coroutine_threadsafe(coroutine, self.loop.aio).result(10)
-
-    def do(self, function):
-        """Call `function` in the event loop's thread, and return its result."""
-
-        async def call():
-            return function()
-
-        return self.await_(call())
-
-    def until(self, condition, seconds=5.0):
-        end = time.monotonic() + seconds
-        while not self.do(condition):
-            assert time.monotonic() < end, "timed out waiting for the condition"
-            time.sleep(0.005)
-
-    def close(self):
-        self.do(self.listener.close)
-        self.until(lambda: not self.listener.group.sockets)
-        self.loop.aio.call_soon_threadsafe(self.loop.stop)
-        self.thread.join(10)
-        self.loop.close()
 
 
 @pytest.fixture
@@ -210,7 +133,7 @@ def test_deadline_or_cancellation_ends_call_on_server(echo, channel):
 def test_server_enforces_grpc_timeout_header(echo):
     with socket.create_connection(("127.0.0.1", echo.port), timeout=10) as plain:
         from quorate.wire.headers import encode_fields
-        from tests.unit.wire.test_attacks import HELLO, data, fields
+        from tests.support.wire import HELLO, data, fields
 
         block = encode_fields(fields(b"/test.Echo/Hang", (b"grpc-timeout", b"50m")))
         plain.sendall(HELLO + frames.frame(frames.HEADERS, 4, 1, block) + data(1, b""))
@@ -370,7 +293,7 @@ def test_client_that_does_not_read_is_paused_with_bounded_buffers():
     limits.max_queued_bytes = 4 << 20
     echo = EchoServer(limits)
     try:
-        from tests.unit.wire.test_attacks import HELLO, data, headers
+        from tests.support.wire import HELLO, data, headers
 
         with socket.create_connection(("127.0.0.1", echo.port)) as plain:
             plain.settimeout(0.3)
@@ -546,21 +469,6 @@ def grpcio_server():
     server.start()
     yield port
     server.stop(None).wait(5)
-
-
-class Result:
-    def __init__(self, conn, name, messages=(), timeout_ns=0):
-        self.messages = []
-        self.done = asyncio.get_running_loop().create_future()
-        path = f"/test.Echo/{name}".encode()
-        self.call = conn.call(path, [], None, self.messages.append, self.ended, timeout_ns)
-        for message in messages:
-            self.call.send(message)
-        self.call.half_close()
-
-    def ended(self, error, trailers):
-        self.done.set_result((error.code, error.text) if error else (0, ""))
-        self.trailers = dict(trailers)
 
 
 def test_quorate_client_connection_works_with_grpcio_server(grpcio_server):

@@ -12,9 +12,9 @@ import pytest
 
 from quorate.runtime.loop import UvLoop
 from tests.e2e.runtime.connector import Connector
-from tests.e2e.runtime.test_listen import EchoServer, Result
+from tests.e2e.runtime.echo_server import EchoServer, Result
 from tests.support.oracle import free_port
-from tests.unit.wire.rig import grpc_message
+from tests.support.wire import grpc_message
 
 GRPC = ["-H", "content-type: application/grpc", "-H", "te: trailers"]
 needs_client = pytest.mark.skipif(shutil.which("nghttp") is None, reason="nghttp is not installed (nghttp2-client)")

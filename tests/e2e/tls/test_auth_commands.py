@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster.harness import Cluster
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import TlsMember, client_context, tls_cluster, tls_member
+from tests.support.cluster import Cluster
 from tests.support.oracle import upstream_binary
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

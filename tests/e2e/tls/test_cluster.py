@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from tests.e2e.tls.certs import Authority, Pair
+from tests.e2e.tls.clients import ADDRESSES
 from tests.e2e.tls.members import TlsMember, client_context, served, tls_cluster
-from tests.e2e.tls.test_gate import ADDRESSES
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

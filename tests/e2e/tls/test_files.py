@@ -25,10 +25,10 @@ from quorate.runtime.tls.selfcert import self_signed
 from quorate.tls import TlsError
 from quorate.tls.pem import revoked_serials
 from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.clients import ResumingClient, http, info
 from tests.e2e.tls.forge import pem
 from tests.e2e.tls.matrix import Pki, san
 from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served, tls_member
-from tests.e2e.tls.test_gate import ResumingClient, info
 
 FORMS = {
     "CRLF": lambda text: text.replace(b"\n", b"\r\n"),
@@ -47,12 +47,6 @@ FORMS = {
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path / "pki")
-
-
-def http(options: TlsOptions) -> ssl.SSLContext:
-    context = options.context()
-    context.set_alpn_protocols(["http/1.1"])
-    return context
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -23,6 +23,7 @@ from OpenSSL import SSL
 from quorate.runtime.tls import contexts, pipe, records
 from quorate.runtime.tls.info import TlsInfo
 from tests.e2e.tls.certs import Authority, Pair
+from tests.e2e.tls.clients import ADDRESSES, ResumingClient, info
 from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
 from tests.support.waiting import until
 
@@ -33,11 +34,6 @@ PEERS = "rejected connection on peer endpoint"
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path / "pki")
-
-
-def info(pair: Pair, authority: Authority | None = None, **more: Any) -> TlsInfo:
-    trusted = str(authority.cert) if authority is not None else ""
-    return TlsInfo(str(pair.cert), str(pair.key), trusted_ca_file=trusted, **more)
 
 
 def only(lines: list[dict[str, Any]]) -> tuple[str, str, str]:
@@ -236,17 +232,6 @@ def test_peer_certificate_must_match_allowed_cn(authority: Authority, tmp_path: 
         assert [line["error"] for line in member.rejected(2)] == ["client certificate authentication failed"] * 2
 
 
-ADDRESSES: list[tuple[list[str], str]] = [
-    (["127.0.0.1"], ""),
-    ([], ""),
-    (["localhost"], ""),
-    (["10.9.9.9", "localhost"], ""),
-    (["10.9.9.9"], "x509: certificate is valid for 10.9.9.9, not 127.0.0.1"),
-    (["x.invalid"], 'tls: "127.0.0.1" does not match any of DNSNames ["x.invalid"]'),
-    (["*.invalid"], 'tls: "127.0.0.1" does not match any of DNSNames ["*.invalid"]'),
-]
-
-
 def test_peer_and_metrics_ports_check_source_address_against_san(authority: Authority, tmp_path: Path) -> None:
     server = authority.issue("server")
     with embedded(tmp_path, info(server, authority), info(server, authority)) as member:
@@ -349,27 +334,6 @@ def test_connection_closes_cleanly_on_close_notify_eof_or_bad_record(authority: 
         assert served(member.client_port, context)
         group = member.thread.member.listeners.clients[0].listener.group  # type: ignore[union-attr]
         until(lambda: not group.sockets)
-
-
-class ResumingClient:
-    """A TLS 1.2 client that tries to resume its first session on each connection."""
-
-    def __init__(self, port: int, context: ssl.SSLContext) -> None:
-        context.maximum_version = ssl.TLSVersion.TLSv1_2
-        self.port = port
-        self.context = context
-        self.session: ssl.SSLSession | None = None
-
-    def request(self) -> tuple[bool, bytes]:
-        """Send a request on a new connection. Return whether the session was resumed, and the HTTP status line."""
-        with self.context.wrap_socket(raw(self.port), server_hostname="localhost", session=self.session) as sock:
-            self.session = self.session or sock.session
-            reused = bool(sock.session_reused)
-            try:
-                sock.sendall(b"GET /version HTTP/1.0\r\n\r\n")
-                return reused, sock.recv(100)[:12]
-            except ConnectionError:
-                return reused, b""
 
 
 def test_session_is_not_resumed_after_server_certificate_changes(authority: Authority, tmp_path: Path) -> None:

@@ -26,11 +26,10 @@ from quorate.tls.der import Reader
 from quorate.tls.pem import KeyPair
 from quorate.tls.verify import CertPool, parse_peer, verify_client
 from tests.e2e.tls.certs import Authority
+from tests.e2e.tls.clients import ResumingClient, http, info
 from tests.e2e.tls.forge import NULL, integer, oid, seq, tlv
 from tests.e2e.tls.matrix import Pki, cases, constraints, san
 from tests.e2e.tls.members import client_context, embedded, raw, served
-from tests.e2e.tls.test_files import http
-from tests.e2e.tls.test_gate import ResumingClient, info
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.rpc import ServerCall
 from quorate.wire.server import ServerConnection
+from tests.support.wire import Clock, grpc_message, request_fields
 from tests.unit.api.fakes import ApiHarness
-from tests.unit.wire.rig import Clock, grpc_message, request_fields
 
 KINDS = (ServerConnection, ServerCall, _WatchCall, Watcher, NextEvent, Task)
 

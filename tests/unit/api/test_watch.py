@@ -12,8 +12,8 @@ from quorate.wire import frames
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.server import ServerConnection
+from tests.support.wire import Clock, grpc_message, request_fields
 from tests.unit.api.fakes import ApiHarness
-from tests.unit.wire.rig import Clock, grpc_message, request_fields
 
 PATH = "/etcdserverpb.Watch/Watch"
 SECOND = 1_000_000_000

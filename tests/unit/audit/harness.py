@@ -16,7 +16,7 @@ from quorate.server.audit.recorder import Batch, Recorder, Sink
 from quorate.server.audit.rules import parse_rules
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.rpc import ServerCall
-from tests.unit.server.harness import Node
+from tests.support.node import Node
 
 
 class Call(ServerCall):

@@ -21,8 +21,8 @@ from quorate.server.audit.rules import is_selected, parse_rules, rule_warnings
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.config import ServerConfig
 from quorate.wire.web import HttpRequest
+from tests.support.node import Node
 from tests.unit.audit.harness import Audited, Call
-from tests.unit.server.harness import Node
 
 ODD = [
     b'a"}\n{"v":1,"user":"root"',

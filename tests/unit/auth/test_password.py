@@ -11,8 +11,8 @@ from quorate.auth.password import JOBS_MAX, MAX_BYTES, RANDOM_JOBS, Passwords, h
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.support.fakes.loop import WorkLoop
+from tests.support.node import interpreted_only
 from tests.unit.api.fakes import FakeCall
-from tests.unit.server.harness import interpreted_only
 
 
 class Caller(FakeCall):

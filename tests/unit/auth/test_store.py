@@ -19,7 +19,7 @@ from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.storage.backend import Backend
 from quorate.storage.schema import AUTH_ROLES, AUTH_USERS, BUCKETS
 from tests.support.fakes.loop import member_loop
-from tests.unit.server.harness import new_disk
+from tests.support.node import new_disk
 
 HASH = b"$2a$04$......................w74bL5gU7LSJClZClCa.Pkz14aTv/XO"
 

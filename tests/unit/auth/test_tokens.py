@@ -8,8 +8,7 @@ import json
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from quorate.auth.jwt import METHODS, VERIFY_ONLY, JwtTokens, KeyProblem
 from quorate.auth.options import TokenOptionError, make_tokens
@@ -20,46 +19,7 @@ from quorate.interfaces import NullLog
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.runtime.disk import OsDisk
 from quorate.server.shared.entry import PUT, RequestIds, entry_data, parse_entry
-from tests.support.fakes.loop import WorkLoop
-
-SECOND = 1_000_000_000
-
-
-class Loop(WorkLoop):
-    """A fake event loop with a manually advanced clock, and a counter in place of random numbers."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.epoch_ns, self.now_ns = 0, 1_700_000_000 * SECOND
-        self.drawn = 40
-
-    def random_bits(self, bits: int) -> int:
-        self.drawn += 1
-        return self.drawn % (1 << bits)
-
-
-def private_pem(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> bytes:
-    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-
-
-def public_pem(key: rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> bytes:
-    return key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-
-
-RSA = rsa.generate_private_key(65537, 2048)
-KEYS = {
-    "RS": RSA, "PS": RSA, "Ed": ed25519.Ed25519PrivateKey.generate(),
-    "ES256": ec.generate_private_key(ec.SECP256R1()), "ES384": ec.generate_private_key(ec.SECP384R1()),
-    "ES512": ec.generate_private_key(ec.SECP521R1()),
-}  # fmt: skip
-
-
-def keys_of(method: str) -> tuple[bytes, bytes]:
-    if method.startswith("HS"):
-        return b"secret\n", b""
-    key = KEYS.get(method) or KEYS[method[:2]]
-    return private_pem(key), public_pem(key)  # type: ignore[arg-type]
-
+from tests.support.tokens import SECOND, Loop, keys_of, public_pem
 
 # Simple tokens
 

@@ -13,7 +13,7 @@ from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import NullLog
 from quorate.wire.rpc import Router
 from tests.support.fakes.loop import MS
-from tests.unit.server.harness import Node
+from tests.support.node import Node
 
 
 class MetricsEndpoint:

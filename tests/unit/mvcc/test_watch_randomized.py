@@ -17,7 +17,7 @@ from quorate.mvcc.watch.hub import WatchHub, WatchStream
 from quorate.sched.budget import Budgets
 from tests.unit.mvcc.fakes import Member, Sink, parse_event
 from tests.unit.mvcc.model import Model
-from tests.unit.mvcc.test_watch import WatchSpec, compact, content
+from tests.unit.mvcc.watches import WatchSpec, compact, content
 
 KEYS = (b"a", b"aa", b"ab", b"b", b"b\xff", b"c")
 SECOND = 10**9

@@ -10,7 +10,7 @@ from quorate.server.history.id_file import IdFile
 from quorate.server.shared.refusals import OTHER_HISTORY
 from quorate.sim.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND
-from tests.unit.peer.test_network import NAMES, PeerCluster
+from tests.support.peer_cluster import NAMES, PeerCluster
 
 OTHER = "5-0123456789abcdef"
 COPY = "d/member/before-snapshot.db"

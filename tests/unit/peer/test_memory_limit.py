@@ -11,7 +11,8 @@ from quorate.proto.kv_pb2 import KeyValue
 from quorate.sched.memory_limit import POOL
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.proposals import NEVER_PROPOSED
-from tests.unit.peer.test_network import MS, NAMES, SECOND, PeerCluster
+from tests.support.fakes.loop import MS, SECOND
+from tests.support.peer_cluster import NAMES, PeerCluster
 
 MEMORY = 8 << 20
 VALUE = bytes(25_000)

@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 
 from quorate.errors import MEMBER_NOT_FOUND, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
-from quorate.interfaces import File, Log, NullLog
+from quorate.interfaces import File, NullLog
 from quorate.membership.member import Member, hex_id
-from quorate.peer.exchange import Dialer, Dialled, Exchange, Field, WholeReply, request_of
+from quorate.peer.exchange import Field, request_of
 from quorate.peer.handler import PeerHandler
-from quorate.peer.network import Network
 from quorate.peer.snapreceive import QUEUED_WRITES
 from quorate.peer.snapsend import SILENCE_NS as SNAPSHOT_SILENCE_NS
 from quorate.peer.stream import MAX_QUEUED_BYTES, PROPOSAL_QUEUE_BYTES
-from quorate.peer.versions import Identity
-from quorate.peer.web import PeerWeb
 from quorate.proto.lease_pb2 import LeaseInternalRequest, LeaseInternalResponse
 from quorate.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from quorate.proto.rpc_pb2 import (
@@ -37,185 +33,18 @@ from quorate.raft.codec import encode_message
 from quorate.raft.types import MSG_APP, MSG_SNAP, MSG_VOTE, NO_LIMIT, ConfState, Message, Snapshot
 from quorate.sched.limits import Limits
 from quorate.sched.thresholds import thresholds
-from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
-from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import AUTH_ROLE_ADD, CLUSTER_MEMBER_ATTR_SET, PUT
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.server.shared.peer_hash import PeerHash
 from quorate.storage.bolt.db import Db
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
+from quorate.wire.web import FunctionHandler, HttpReply, HttpRequest
 from tests.support.fakes.disk import OpenFile, SimDisk
-from tests.support.fakes.loop import MS, SECOND, member_loop
-from tests.unit.server.harness import Answer
-from tests.unit.server.test_cluster import ClusterBootstrap
-
-NAMES = ("m1", "m2", "m3")
-
-
-class VirtualConnection:
-    """A simulated connection between two members.
-
-    It breaks if either member is in `cluster.partitioned`, and transfers nothing if either is in `cluster.stalled`.
-    The client receives at most `cluster.speed` bytes per 100 ms.
-    """
-
-    def __init__(self, cluster: PeerCluster, dialled: Dialled, server: Http1Connection, ends: set[str]) -> None:
-        self.cluster = cluster
-        self.dialled = dialled
-        self.server = server
-        self.ends = ends
-        self.disconnected = False
-        self.in_flight = b""  # bytes that the server has sent and the client has not received yet
-        self.window = cluster.speed
-        dialled.wants_write = self._schedule_pump
-        server.wants_write = self._schedule_pump
-        self._schedule_pump(dialled)
-
-    def _schedule_pump(self, _: object) -> None:
-        self.cluster.loop.soon(self.pump)
-
-    def pump(self) -> None:
-        if self.disconnected or self.ends & self.cluster.stalled:
-            return
-        to_server = self.dialled.take_output()
-        if to_server:
-            self.server.receive(to_server)
-        if len(self.in_flight) < self.cluster.speed:
-            self.in_flight += self.server.take_output()
-        to_client = self.in_flight[: self.window]
-        if to_client:
-            self.in_flight = self.in_flight[len(to_client) :]
-            self.window -= len(to_client)
-            self.cluster.received_bytes += len(to_client)
-            self.dialled.receive(to_client)
-        closed = (self.server.closed and not self.in_flight) or self.dialled.closed
-        if closed or self.ends & self.cluster.partitioned:
-            self.disconnected = True
-            self.dialled.lost()
-            self.server.lost()
-
-
-class VirtualDialer(Dialer):
-    def __init__(self, cluster: PeerCluster, name: str) -> None:
-        self.cluster = cluster
-        self.name = name
-
-    def dial(self, url: str, dialled: Dialled) -> None:
-        self.cluster.dials += 1
-        self.cluster.loop.later(MS, lambda: self._dial(url, dialled))
-
-    def _dial(self, url: str, dialled: Dialled) -> None:
-        if dialled.closed:
-            return
-        target = url.rpartition("/")[2].partition(":")[0]
-        if {self.name, target} & self.cluster.partitioned or target not in self.cluster.handlers:
-            dialled.refused("connection refused")
-            return
-        clock = self.cluster.loop.monotonic_ns
-        server = Http1Connection(self.cluster.handlers[target], Limits(), clock, self.name, TransportStats())
-        self.cluster.connections.append(VirtualConnection(self.cluster, dialled, server, {self.name, target}))
-
-
-class PeerCluster:
-    def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None, memory_bytes: int = 0) -> None:
-        """Create the cluster. If `log` is given, the first member's peer network writes its log lines to it."""
-        self.max_pending_bytes = max_pending_bytes
-        self.memory_bytes = memory_bytes
-        self.log = log or NullLog()
-        self.loop = member_loop(3)
-        self.partitioned: set[str] = set()
-        self.stalled: set[str] = set()
-        self.speed = 1 << 30
-        self.probe_status = 200  # the HTTP status that /raft/probing returns
-        self.clock_lag_ns = 0  # how far the clock in /raft/probing responses lags behind
-        self.connections: list[VirtualConnection] = []
-        self.dials = 0
-        self.received_bytes = 0  # total bytes received by the dialing side of all connections
-        self.handlers: dict[str, HttpHandler] = {}
-        self.servers: dict[str, Server] = {}
-        self.networks: dict[str, Network] = {}
-        self.disks = {name: SimDisk(number) for number, name in enumerate(NAMES)}
-        self.urls = {name: [f"http://{name}:2380"] for name in NAMES}
-        for name in NAMES:
-            self.boot(name)
-        self.loop.later(100 * MS, self._tick)
-
-    def _tick(self) -> None:
-        self.connections = [conn for conn in self.connections if not conn.disconnected]
-        for conn in self.connections:
-            conn.dialled.tick(self.loop.now_ns)
-            conn.window = self.speed
-            conn.pump()
-        self.loop.later(100 * MS, self._tick)
-
-    def boot(self, name: str) -> None:
-        config = ServerConfig(name=name, data_dir="d", memory_bytes=self.memory_bytes)
-        config.client_urls = [f"http://{name}:2379"]
-        config.snapshot_count = 50
-        config.snapshot_catchup_entries = 5
-        options = BootstrapOptions(initial_cluster=self.urls, peer_urls=self.urls[name])
-        config.max_client_memory_bytes = 16 * self.max_pending_bytes  # pending proposals may use 1/16 of this limit
-        parts = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
-        identity = Identity(parts.member_id, parts.cluster.cluster_id, self.urls[name])
-        log = self.log if name == NAMES[0] else NullLog()
-        network = Network(self.loop, log, VirtualDialer(self, name), identity)
-        parts.transport = network
-        for member_id, urls in parts.first_peers.items():
-            if member_id != parts.member_id:
-                network.add_peer(member_id, urls)
-        server = Server(parts)
-        network.start(server)
-        web = PeerWeb(
-            self.loop,
-            identity,
-            server,
-            FunctionHandler(self._handle_probe),
-        )
-        self.handlers[name] = PeerHandler(self.loop, self.disks[name], NullLog(), network, "d/member/snap", web)
-        self.servers[name] = server
-        self.networks[name] = network
-        server.start()
-
-    def _handle_probe(self, request: HttpRequest, reply: HttpReply) -> None:
-        now = datetime.fromtimestamp((self.loop.time_ns() - self.clock_lag_ns) / SECOND, UTC)
-        reply.respond(
-            self.probe_status if b"probing" in request.target else 404,
-            [],
-            b'{"OK":true,"Now":"%s"}\n' % now.isoformat().encode(),
-        )
-
-    def leader(self) -> str:
-        def leads() -> list[str]:
-            return [name for name, one in self.servers.items() if name not in self.partitioned and one.raft.term_begun]
-
-        self.loop.run_until(lambda: bool(leads()))
-        return leads()[0]
-
-    def put(self, name: str, key: bytes, value: bytes = b"v") -> Answer:
-        answer = Answer()
-        request = PutRequest(key=key, value=value)
-        self.servers[name].proposer.submit(PUT, request, request.SerializeToString(), answer)
-        return answer
-
-    def wait(self, *answers: Answer) -> None:
-        self.loop.run_until(lambda: all(answer.done for answer in answers))
-        assert all(answer.response is not None for answer in answers), [answer.error for answer in answers]
-
-    def ask(self, name: str, method: bytes, path: str, headers: list[Field], body: bytes) -> tuple[int, bytes]:
-        """Send a request to a member's peer port."""
-        got: list[tuple[int, bytes]] = []
-        reply = WholeReply(1 << 20, lambda status, answer, error: got.append((status, answer or error.encode())))
-        url = f"http://{name}:2380"
-        request = request_of(method, url, path, headers, body)
-        VirtualDialer(self, "outside").dial(url, Exchange(self.loop.monotonic_ns, request, reply, 10 * SECOND))
-        self.loop.run_until(lambda: bool(got))
-        return got[0]
-
-    def converged(self) -> bool:
-        return len({(one.store.current_rev, one.applier.applied_index) for one in self.servers.values()}) == 1
+from tests.support.fakes.loop import MS, SECOND
+from tests.support.node import Answer
+from tests.support.peer_cluster import NAMES, PeerCluster
 
 
 @pytest.fixture

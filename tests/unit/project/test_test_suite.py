@@ -1,10 +1,25 @@
 """The test suite's own rules, and the script that runs it."""
 
+import re
 import runpy
 
 import pytest
 
 from tests.support.oracle import ROOT
+
+
+def test_no_module_imports_from_a_test_module() -> None:
+    """Shared helpers belong in tests/support, or in a helper module of their folder."""
+    statement = re.compile(r"^ *(?:from [\w.]+ import (?:\([^)]*\)|.*)|import .*)", re.MULTILINE)
+    paths = [path for folder in ("tests", "bench", "tools") for path in (ROOT / folder).rglob("*.py")]
+    test_modules = {path.stem for path in paths if path.name.startswith("test_")}
+    found = [
+        f"{path.relative_to(ROOT)}: {text}"
+        for path in paths
+        for text in statement.findall(path.read_text())
+        if test_modules.intersection(re.findall(r"\w+", text))
+    ]
+    assert found == []
 
 
 @pytest.mark.parametrize(

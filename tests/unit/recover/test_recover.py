@@ -3,26 +3,24 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
 
 from quorate.cli.quorate.recover import text
 from quorate.interfaces import NullLog
-from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, member_json
 from quorate.ops.offline.files import BackupError, Paths
-from quorate.ops.offline.recover.contents import Contents
-from quorate.ops.offline.recover.install import Options, check, copy_path, recover
+from quorate.ops.offline.recover.install import Options, copy_path, recover
 from quorate.ops.offline.recover.plan import DEFAULT_BUMP, Plan, make_plan
 from quorate.ops.offline.recover.replay import replay
 from quorate.ops.offline.recover.report import decode_report, encode_report
-from quorate.ops.offline.recover.survivor import Survivor, inspect
+from quorate.ops.offline.recover.survivor import inspect
 from quorate.ops.offline.verify import verify_directory
 from quorate.proto import rpc_pb2 as pb
-from quorate.proto.raft_internal_pb2 import InternalRaftRequest, RequestHeader
+from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.raft.codec import encode_conf_change
 from quorate.raft.types import (
     ADD_LEARNER_NODE,
@@ -36,70 +34,24 @@ from quorate.raft.types import (
 )
 from quorate.sched.thresholds import thresholds
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
-from quorate.server.kv.ranges import run_range
-from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import PowerCut, SimDisk
-from quorate.storage.wal_reader import list_segments
 from tests.support.fakes.loop import FakeLoop
-
-URLS = {name: [f"http://{name}:2380"] for name in ("a", "b", "c")}
-IDS = {each.name: each.id for each in Cluster.from_initial(NullLog(), URLS, "etcd-cluster").member_list()}
-FIRST = len(URLS)  # Every Raft log starts with this many entries, one to add each member.
-KEEP = Options(0, [])
-CONTENTS = Contents(5, 4, True, False, [(1, "NOSPACE")], {"2/4": 7})
-Change = InternalRaftRequest | ConfChange
-
-
-def put(key: str, size: int = 1) -> InternalRaftRequest:
-    return InternalRaftRequest(header=RequestHeader(ID=1), put=pb.PutRequest(key=key.encode(), value=b"v" * size))
-
-
-@contextmanager
-def started(disk: SimDisk, name: str = "a", wal_dir: str = "") -> Iterator[ServerComponents]:
-    """Open a data directory as a starting member does, using the member's initial cluster settings."""
-    config = ServerConfig(name=name, data_dir=f"/{name}", dedicated_wal_dir=wal_dir)
-    options = BootstrapOptions(URLS, peer_urls=URLS[name])
-    with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as components:
-        yield components
-
-
-def create(disk: SimDisk, changes: Sequence[Change], committed: int, name: str = "a", wal_dir: str = "") -> None:
-    """Create a data directory whose WAL holds `changes` as entries of term 2.
-
-    `committed` is the number of those entries that the WAL records as committed.
-    """
-    entries = [
-        Entry(ENTRY_CONF_CHANGE, 2, index, encode_conf_change(each))
-        if isinstance(each, ConfChange)
-        else Entry(ENTRY_NORMAL, 2, index, each.SerializeToString())
-        for index, each in enumerate(changes, FIRST + 1)
-    ]
-    with started(disk, name, wal_dir) as components:
-        components.wal.save(HardState(2, 0, FIRST + committed), entries)
-        components.wal.sync()
-        end = components.wal.offset
-    wal = Paths(f"/{name}", wal_dir).wal
-    with closing(disk.open(f"{wal}/{list_segments(disk, wal, NullLog())[-1]}")) as segment:
-        segment.truncate(end + 4096)  # Drop most of the preallocated space, so that recovery has less data to copy.
-        segment.sync()
-
-
-def run(disk: SimDisk, options: Options = KEEP, wal_dir: str = "") -> None:
-    plan = make_plan([inspect(disk, "host", "/a", wal_dir)])
-    if not plan.is_done:
-        check(disk, plan.best, options)
-        recover(disk, plan, options)
-
-
-def keys_of_sole_member(disk: SimDisk, wal_dir: str = "") -> list[bytes]:
-    with started(disk, "a", wal_dir) as components:
-        assert [(each.id, each.is_learner) for each in components.cluster.member_list()] == [(IDS["a"], False)]
-        assert components.raft_storage.conf_state().voters == [IDS["a"]]
-        assert IDS["a"] not in components.cluster.removed
-        assert {IDS["b"], IDS["c"]} <= components.cluster.removed
-        fields = run_range(components.store, pb.RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)).fields
-        return [each.key for each in pb.RangeResponse.FromString(fields).kvs]
+from tests.unit.recover.three_members import (
+    CONTENTS,
+    FIRST,
+    IDS,
+    KEEP,
+    URLS,
+    Change,
+    create,
+    keys_of_sole_member,
+    put,
+    run,
+    shown_plan,
+    started,
+    survivor,
+)
 
 
 def test_recovery_keeps_entries_after_the_commit_index() -> None:
@@ -284,11 +236,6 @@ def test_the_plan_names_the_member_that_a_separate_wal_belongs_to() -> None:
     assert "The WAL in /wal belongs to m2. Continue only if /data is" in text.plan(plan, KEEP, "/copy")
 
 
-def survivor(member_id: int, term: int, index: int, voters: int = 5) -> Survivor:
-    members = [Member(each, [f"http://m{each}:2380"], f"m{each}") for each in range(1, voters + 1)]
-    return Survivor(f"host{member_id}", "/data", "", 9, member_id, term, term, index, 1, members, False, CONTENTS)
-
-
 def test_survivors_are_ranked_by_last_term_then_last_index_with_a_deterministic_tie_break() -> None:
     assert make_plan([survivor(1, 2, 90), survivor(2, 3, 10), survivor(3, 3, 11)]).best.member_id == 3
     tied = [survivor(2, 3, 10), survivor(1, 3, 10)]
@@ -365,10 +312,6 @@ def plan_for(is_applied: bool = True, **logs: Sequence[Change]) -> Plan:
         if is_applied:
             replay(disk, f"/{name}", FIRST + len(changes))
     return make_plan(decode_report(encode_report([inspect(disk, "host", f"/{name}") for name in logs]).encode()))
-
-
-def shown_plan(plan: Plan) -> str:
-    return " ".join((text.survivors(plan, []) + text.plan(plan, KEEP, "/copy") + text.recovered(plan, 1)).split())
 
 
 @pytest.mark.parametrize("is_applied", [False, True])

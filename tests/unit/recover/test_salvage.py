@@ -26,11 +26,10 @@ from quorate.sim.disk import PowerCut, SimDisk
 from quorate.storage.snapfile import save, snap_db_name
 from quorate.storage.wal import WalOptions
 from quorate.storage.wal_record import WalSnapshot
+from tests.support.data_directories import DB, SEGMENT, database, member, restored, write
 from tests.support.fakes.loop import SECOND
-from tests.unit.recover import test_recover as three
-from tests.unit.server.harness import Node, new_disk
-from tests.unit.server.test_data_directories import DB, database, restored
-from tests.unit.server.test_old_database import SEGMENT, member, write
+from tests.support.node import Node, new_disk
+from tests.unit.recover import three_members as three
 
 COUNT = 20
 OLD = 8  # the number of keys in the old database

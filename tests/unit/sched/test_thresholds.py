@@ -7,11 +7,10 @@ from contextlib import contextmanager
 
 from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import SimDisk
+from tests.support.backend import rev, start
+from tests.support.bolt import assert_clean, commit, copy_of, new_db, plain_db
 from tests.support.fakes.loop import FakeLoop
 from tests.unit.mvcc.fakes import Member
-from tests.unit.storage.bolt.memory import assert_clean, commit, new_db, plain_db
-from tests.unit.storage.bolt.test_db import copy_of
-from tests.unit.storage.test_backend import rev, start
 
 
 @contextmanager

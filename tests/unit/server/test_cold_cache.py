@@ -16,10 +16,9 @@ from quorate.storage.bolt.tree import Leaves
 from quorate.storage.read_ahead import Preload, ReadAhead
 from quorate.storage.schema import KEY
 from tests.support.fakes.loop import SECOND
+from tests.support.node import Answer, Node, interpreted_only
 from tests.unit.mvcc.fakes import Sink
-from tests.unit.server.harness import Answer, Node, interpreted_only
-from tests.unit.server.test_long_reads import Reader
-from tests.unit.server.test_range_stream import StreamReader
+from tests.unit.server.readers import Reader, StreamReader
 from tests.unit.storage.log_lines import Lines
 
 PAGE, PUTS, DB = 4096, 600, "d/member/snap/db"

@@ -26,7 +26,6 @@ from quorate.raft.types import (
     ENTRY_NORMAL,
     MSG_APP,
     MSG_SNAP,
-    NO_LIMIT,
     REMOVE_NODE,
     ConfChange,
     ConfState,
@@ -48,18 +47,12 @@ from quorate.storage.wal_reader import WalContents
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import SECOND
-from tests.unit.server import harness
-from tests.unit.server.harness import Answer, Node, new_disk
+from tests.support.node import Answer, Node, log_of, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 PUTS = 6
 SNAP, WAL = "d/member/snap", "d/member/wal"
-
-
-def log_of(node: Node) -> list[Entry]:
-    storage = node.components.raft_storage
-    return storage.entries(storage.first_index(), storage.last_index() + 1, NO_LIMIT)
 
 
 def killed(snapshot_count: int = 10_000, padding: bytes = b"") -> tuple[Node, list[Entry]]:
@@ -154,7 +147,7 @@ def test_received_database_is_kept_while_its_snapshot_can_still_be_committed() -
 def test_force_new_cluster_ignores_a_partly_installed_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     lagging_disk, ahead = interrupted_snapshot_install()
     with monkeypatch.context() as patch:
-        patch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+        patch.setattr("tests.support.node.BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
         forced = Node(disk=lagging_disk).start()
     for number in range(2 * PUTS):
         forced.put(b"own", b"%d" % number)
@@ -187,7 +180,7 @@ def two_member_disk(*own: int) -> tuple[SimDisk, int]:
 
 def test_force_new_cluster_is_refused_on_a_removed_member(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, _ = two_member_disk(ADD_NODE, REMOVE_NODE)
-    monkeypatch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+    monkeypatch.setattr("tests.support.node.BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
     for _ in range(2):
         with pytest.raises(StartError, match="was removed from its cluster"):
             Node(disk=disk)
@@ -196,7 +189,7 @@ def test_force_new_cluster_is_refused_on_a_removed_member(monkeypatch: pytest.Mo
 def test_force_new_cluster_turns_a_learner_into_a_voter(monkeypatch: pytest.MonkeyPatch) -> None:
     disk, own_id = two_member_disk(ADD_LEARNER_NODE)
     with monkeypatch.context() as patch:
-        patch.setattr(harness, "BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
+        patch.setattr("tests.support.node.BootstrapOptions", partial(BootstrapOptions, force_new_cluster=True))
         forced = Node(disk=disk).start()
     forced.put(b"k", b"1")
     disk.kill()

@@ -22,8 +22,8 @@ from quorate.server.shared.entry import ALARM, COMPACTION
 from quorate.server.shared.peer_hash import COMPACTED_TEXT, FUTURE_REV_TEXT, OTHER_CLUSTER, read_hash
 from quorate.storage.schema import KEY
 from tests.support.fakes.loop import SECOND
-from tests.unit.peer.test_network import PeerCluster
-from tests.unit.server.harness import Answer
+from tests.support.node import Answer
+from tests.support.peer_cluster import PeerCluster
 from tests.unit.storage.log_lines import Lines
 
 CHECK_NS = 3 * SECOND

@@ -7,63 +7,27 @@ including its leases. That revision must be at least the last acknowledged one.
 
 from __future__ import annotations
 
-import random
 from functools import cache
 
 import pytest
 
 from quorate.interfaces import File, NullLog
-from quorate.proto.rpc_pb2 import (
-    CompactionRequest,
-    DeleteRangeRequest,
-    LeaseGrantRequest,
-    LeaseRevokeRequest,
-    PutRequest,
-    RangeRequest,
-    RequestOp,
-    TxnRequest,
-)
 from quorate.proto.rpc_pb2 import PutResponse as AnyResponse
+from quorate.proto.rpc_pb2 import (
+    RangeRequest,
+)
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.entry import COMPACTION, DELETE_RANGE, LEASE_GRANT, LEASE_REVOKE, PUT, TXN
 from quorate.storage.bolt import Db
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import MS, SECOND, member_loop
-from tests.unit.server.harness import Answer, Node, new_disk
+from tests.support.node import Answer, Node, new_disk
+from tests.unit.server.workloads import REQUESTS
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
 BATCH = 3
 CUTS = 12  # The number of power failures per test case. Each case starts at a different disk operation.
-
-
-def workload() -> list[tuple[int, object]]:
-    rng = random.Random(1)
-    requests: list[tuple[int, object]] = [(LEASE_GRANT, LeaseGrantRequest(ID=5, TTL=10_000))]
-    for number in range(45):
-        key = b"k%d" % rng.randrange(6)
-        kind = rng.randrange(10)
-        if kind < 5:
-            requests.append((PUT, PutRequest(key=key, value=b"%d" % number * 30, lease=rng.choice([0, 5]))))
-        elif kind < 7:
-            requests.append((DELETE_RANGE, DeleteRangeRequest(key=key, range_end=rng.choice([b"", b"k3"]))))
-        else:
-            ops = [
-                RequestOp(request_put=PutRequest(key=b"t%d" % part, value=b"%d" % number, ignore_lease=False))
-                for part in range(3)
-            ]
-            ops.append(RequestOp(request_delete_range=DeleteRangeRequest(key=key)))
-            requests.append((TXN, TxnRequest(success=ops)))
-        if number % 15 == 14:
-            requests.append((COMPACTION, CompactionRequest(revision=number - 8)))
-        if number == 20:
-            requests.append((LEASE_REVOKE, LeaseRevokeRequest(ID=5)))
-            requests.append((LEASE_GRANT, LeaseGrantRequest(ID=5, TTL=10_000)))
-    return requests
-
-
-REQUESTS = workload()
 
 
 def state(node: Node) -> tuple[int, bytes, list[bytes]]:

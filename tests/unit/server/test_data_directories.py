@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import random
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -12,7 +12,6 @@ import pytest
 from quorate.base.start_error import StartError
 from quorate.interfaces import NullLog
 from quorate.ops.offline.files import Paths
-from quorate.ops.offline.restore import RestoreOptions, restore
 from quorate.ops.offline.verify import verify_directory
 from quorate.raft.types import ConfState, HardState, Snapshot
 from quorate.runtime.disk import OsDisk
@@ -22,14 +21,12 @@ from quorate.server.consensus.received_snapshot import save_received
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.snapfile import SaveTimes, snap_db_name, snap_name
 from quorate.storage.wal import Wal, has_segments
+from tests.support.data_directories import DB, PEER, database, restore_to, restored, used
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.support.fakes.loop import SECOND
-from tests.unit.server.harness import Node, new_disk
+from tests.support.node import Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
-PEER = "http://127.0.0.1:2380"
-DB = "d/member/snap/db"
 OTHER_FILES = ("w/notes", "w/upload.tmp", "w/0.wal", "w/postgres/1", "w.tmp/1")
 
 
@@ -84,33 +81,6 @@ def test_the_wal_directory_is_used_in_place(tmp_path: Path) -> None:
     assert has_segments(OsDisk(), str(target))
 
 
-def database(disk: SimDisk, path: str) -> bytes:
-    """Return a small database without the megabytes of preallocated space at the end of its file."""
-    with closing(disk.open(path, read_only=True)) as file:
-        return file.read_at(256 << 10, 0)
-
-
-def used(disk: SimDisk, snapshot_count: int = 10_000) -> SimDisk:
-    """Run a member, and leave a copy of its database in the file `backup`."""
-    node = Node(disk, ServerConfig(snapshot_count=snapshot_count)).start()
-    for number in range(12):
-        node.put(b"k%d" % number, b"v")
-    node.loop.advance(SECOND)
-    node.stop()
-    disk.write("backup", database(disk, DB))
-    return disk
-
-
-def restore_to(disk: SimDisk, data_dir: str, cluster: str = f"m1={PEER}", token: str = "t", bump: int = 0) -> None:
-    options = RestoreOptions("backup", "m1", data_dir, "", cluster, token, [PEER], True, bump, bump > 0)
-    restore(disk, options, NullLog())
-    # Drop most of the preallocated space, as `small_wal_segments` does for a member.
-    segment = disk.open(f"{data_dir}/member/wal/{0:016x}-{0:016x}.wal")
-    segment.truncate(512 << 10)
-    segment.sync()
-    segment.close()
-
-
 def reports_old_wal(disk: SimDisk) -> bool:
     return any("not written by that restore" in each.text for each in verify_directory(disk, Paths("d")).findings)
 
@@ -132,13 +102,6 @@ def test_startup_error_names_a_dangling_wal_symlink(tmp_path: Path) -> None:
     (tmp_path / "wal").symlink_to(tmp_path / "absent")
     with pytest.raises(StartError, match="wal is a symlink whose target does not exist"):
         touch_directory(OsDisk(), str(tmp_path / "wal"), NullLog(), "cannot write to WAL directory")
-
-
-def restored(bump: int = 0) -> SimDisk:
-    disk = used(new_disk())
-    disk.remove_tree("d")
-    restore_to(disk, "d", bump=bump)
-    return disk
 
 
 def test_restored_member_that_lost_its_database_does_not_replay_the_wal_alone() -> None:

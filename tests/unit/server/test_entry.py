@@ -15,16 +15,14 @@ from quorate.proto.raft_internal_pb2 import InternalRaftRequest
 from quorate.proto.rpc_pb2 import (
     AuthUserGetRequest,
     AuthUserGrantRoleRequest,
-    Compare,
     PutRequest,
-    RangeRequest,
-    RequestOp,
     ResponseHeader,
     TxnRequest,
 )
 from quorate.server.shared import entry
 from quorate.server.shared.encode import Headers, revision_header
 from quorate.server.shared.entry import RequestIds, entry_data, parse_entry
+from tests.unit.server.workloads import deep_txn
 
 DAY_NS = 86_400 * 1_000_000_000
 
@@ -110,27 +108,6 @@ def test_v2_request_keys_and_values_may_be_invalid_utf8() -> None:
     assert parsed.request.Val == "v\ufffdlue"  # type: ignore[attr-defined]
     with pytest.raises(CorruptError):
         parse_entry(raw.replace(b"PUT", b"PU\xe5"), 6)
-
-
-def deep_txn(levels: int, put: PutRequest | None = None) -> bytes:
-    """Return an encoded txn nested `levels` deep. Each level has a compare and a range; the innermost has a put."""
-    innermost = RequestOp(request_put=PutRequest(key=b"k", value=b"v") if put is None else put)
-    raw = TxnRequest(success=[innermost]).SerializeToString()
-    beside = RequestOp(request_range=RangeRequest(key=b"r")).SerializeToString()
-    # This compare is false, so each level runs its failure branch, which holds the nested txn.
-    compare = Compare(key=b"c", result=Compare.GREATER).SerializeToString()
-    around = [raw]  # Collect the levels from the inside out, to avoid quadratic copying.
-    size = len(raw)
-    for _ in range(levels - 1):
-        nested = message_head(4, size)
-        head = message_field(1, compare) + message_field(2, beside) + message_head(3, len(nested) + size) + nested
-        around.append(head)
-        size += len(head)
-    return b"".join(reversed(around))
-
-
-def message_head(number: int, size: int) -> bytes:
-    return varint(number << 3 | BYTES) + varint(size)
 
 
 @pytest.mark.parametrize("levels", [1, entry.MAX_TXN_LEVELS, entry.MAX_TXN_LEVELS + 1, 128, 4999])

@@ -9,7 +9,7 @@ from quorate.proto.rpc_pb2 import LeaseRevokeRequest, PutRequest
 from quorate.sched.limits import APPLY_BACKLOG
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import PUT
-from tests.unit.server.harness import Answer, Node
+from tests.support.node import Answer, Node
 
 
 def renewals(node: Node, lease_id: int) -> list[tuple[int, RpcError | None]]:

@@ -11,7 +11,7 @@ from quorate import errors
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.kv.key_read import scan_range
 from tests.unit.audit.harness import Call
-from tests.unit.server.test_key_write import KEYS, Member, mutated, random_request
+from tests.unit.server.key_requests import KEYS, Member, mutated, random_request
 
 
 def test_fast_path_decodes_reads_like_protobuf() -> None:

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from quorate.api.lease import LeaseService
-from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
+from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED
 from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.store import StoreOptions
 from quorate.proto.kv_pb2 import KeyValue
@@ -23,75 +23,10 @@ from quorate.proto.rpc_pb2 import (
 from quorate.server.kv.range_scan import RangeScan
 from quorate.server.shared.config import ServerConfig
 from quorate.storage.schema import LEASE, lease_key
-from quorate.wire.rpc import ServerCall
 from tests.support.fakes.loop import MS, SECOND
+from tests.support.node import Node, interpreted_only
 from tests.unit.mvcc.fakes import Member
-from tests.unit.server.harness import Node, interpreted_only
-
-
-class Reader(ServerCall):
-    """A fake client that receives a response in chunks, and consumes them only when `read` is called."""
-
-    def __init__(self, needs_length: bool = True, name: str = "a:1") -> None:
-        self.path = b""
-        self.ended = False
-        self.on_message = None
-        self.on_half_close = None
-        self.on_end = None
-        self.on_drain = None
-        self.needs_length = needs_length
-        self.name = name
-        self.length = -1
-        self.received = b""
-        self.waiting = 0
-        self.error: RpcError | None = None
-
-    def peer(self) -> str:
-        return self.name
-
-    def portion(self) -> int:
-        return 200
-
-    def wants_length(self) -> bool:
-        return self.needs_length
-
-    def queued_bytes(self) -> int:
-        return self.waiting
-
-    def start_response(self, length: int) -> None:
-        self.length = length
-
-    def send_part(self, fields: bytes) -> None:
-        self.received += fields
-        self.waiting += len(fields)
-
-    def read(self) -> None:
-        self.waiting = 0
-        if self.on_drain is not None:
-            self.on_drain()
-
-    def read_all(self, node: Node) -> None:
-        while not self.ended:
-            self.read()
-            node.loop.advance(MS)
-
-    def end_response(self) -> None:
-        self.ended = True
-
-    def complete(self, response: bytes) -> None:
-        self.received = response
-        self.ended = True
-
-    def fail(self, error: RpcError) -> None:
-        self.error = error
-        self.ended = True
-
-
-def filled(keys: int = 300, **config: int) -> Node:
-    node = Node(config=ServerConfig(**{"range_part_rows": 10, **config})).start()  # type: ignore[arg-type]
-    for number in range(keys):
-        node.put(b"k%04d" % number, b"v%d" % number)
-    return node
+from tests.unit.server.readers import Reader, filled
 
 
 @pytest.mark.parametrize("memory", [1_000, 100_000])

@@ -24,9 +24,9 @@ from quorate.proto.rpc_pb2 import (
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import DELETE_RANGE, LEASE_REVOKE, PUT, TXN
 from tests.support.fakes.loop import MS, SECOND
+from tests.support.node import Answer, Node
 from tests.unit.mvcc.fakes import Sink
-from tests.unit.server.harness import Answer, Node
-from tests.unit.server.test_long_reads import Reader
+from tests.unit.server.readers import Reader
 
 KEYS = 100
 

@@ -7,8 +7,8 @@ import pytest
 from quorate.server.maintenance.lost_files import CHECK_NS, EXIT_NS
 from quorate.server.shared.config import ServerConfig
 from tests.support.fakes.loop import SECOND
-from tests.unit.server.harness import Node
-from tests.unit.server.test_cluster import SimulatedCluster
+from tests.support.node import Node
+from tests.unit.server.cluster import SimulatedCluster
 
 DETECTED_NS = 3 * CHECK_NS
 

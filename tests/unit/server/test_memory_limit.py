@@ -12,8 +12,8 @@ from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import TXN
 from quorate.storage.wal import WalOptions
 from tests.support.fakes.loop import SECOND
-from tests.unit.server.harness import Node
-from tests.unit.server.test_long_reads import Reader
+from tests.support.node import Node
+from tests.unit.server.readers import Reader
 
 MEMORY = 16 << 20
 VALUE = bytes(50_000)

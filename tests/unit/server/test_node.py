@@ -51,8 +51,7 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND
-from tests.unit.server.harness import Answer, Node
-from tests.unit.server.test_consistent_index import log_of
+from tests.support.node import Answer, Node, log_of
 
 
 def revoke(node: Node, lease_id: int) -> LeaseRevokeResponse:

@@ -19,29 +19,13 @@ from quorate.server.shared.entry import COMPACTION
 from quorate.sim.disk import PowerCut, SimDisk
 from quorate.storage.schema import META, STORAGE_VERSION
 from quorate.storage.snapfile import SaveTimes, snap_db_name
+from tests.support.data_directories import DB, SEGMENT, database, member, restored, write
 from tests.support.fakes.loop import SECOND
-from tests.unit.server.harness import Node, new_disk
-from tests.unit.server.test_data_directories import DB, database, restored
+from tests.support.node import Node, new_disk
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 
-SEGMENT = f"d/member/wal/{0:016x}-{0:016x}.wal"
 ETCD_TEXT = r"failed to find database snapshot file \(snap: snapshot file doesn't exist\)"
-
-
-def member(disk: SimDisk, replay: bool = False, snapshot_count: int = 5) -> Node:
-    return Node(disk, ServerConfig(snapshot_count=snapshot_count), replay_old_database=replay).start()
-
-
-def write(disk: SimDisk, count: int, value: bytes = b"v", snapshot_count: int = 5) -> bytes:
-    """Run a member that overwrites a few keys, so that a repeated entry shows in their versions. Return its `db`."""
-    node = member(disk, snapshot_count=snapshot_count)
-    for number in range(count):
-        node.put(b"k%d" % (number % 4), value)
-        node.loop.advance(SECOND // 50)  # lets a snapshot finish
-    node.loop.advance(SECOND)
-    node.stop()
-    return database(disk, DB)
 
 
 def keys(node: Node) -> tuple[int, list[object]]:

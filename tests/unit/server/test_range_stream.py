@@ -15,7 +15,6 @@ from quorate.proto.rpc_pb2 import (
     PutRequest,
     RangeRequest,
     RangeResponse,
-    RangeStreamResponse,
     RequestOp,
     TxnRequest,
 )
@@ -23,39 +22,10 @@ from quorate.sched.limits import SHORT_RESPONSE_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
 from tests.support.fakes.loop import MS, SECOND
-from tests.unit.server.harness import Node, interpreted_only
-from tests.unit.server.test_long_reads import Reader, filled
+from tests.support.node import Node, interpreted_only
+from tests.unit.server.readers import StreamReader, filled
 
 ALL = RangeRequest(key=b"k", range_end=b"l")
-
-
-class StreamReader(Reader):
-    """A fake client that records the messages of a RangeStream."""
-
-    def __init__(self, name: str = "a:1") -> None:
-        super().__init__(name=name)
-        self.messages: list[bytes] = []
-        self.pieces: list[int] = []
-
-    def send(self, message: bytes) -> None:
-        self.messages.append(message)
-        self.waiting += len(message)
-
-    def start_response(self, length: int) -> None:
-        assert self.length in (-1, len(self.messages[-1]) if self.messages else 0), "previous message is incomplete"
-        super().start_response(length)
-        self.messages.append(b"")
-
-    def send_part(self, fields: bytes) -> None:
-        super().send_part(fields)
-        self.messages[-1] += fields
-        self.pieces.append(len(fields))
-
-    def finish(self) -> None:
-        self.ended = True
-
-    def merged(self) -> RangeResponse:
-        return RangeStreamResponse.FromString(b"".join(self.messages)).range_response
 
 
 def response(node: Node, request: RangeRequest) -> RangeResponse:

@@ -8,11 +8,10 @@ import pytest
 
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.proto.rpc_pb2 import RangeRequest, RequestOp, TxnRequest
-from quorate.server.apply.state_machine import StateMachine
 from quorate.server.shared.config import ServerConfig
 from tests.support.fakes.loop import MS, SECOND
-from tests.unit.server.harness import Node
-from tests.unit.server.test_long_reads import Reader
+from tests.support.node import Node
+from tests.unit.server.readers import Reader, txn_at_once
 
 
 class Client(Reader):
@@ -89,14 +88,6 @@ def random_range(rng: random.Random, node: Node) -> RangeRequest:
         if rng.random() < 0.08:
             setattr(request, name, rng.randrange(store.current_rev + 2))
     return request
-
-
-def txn_at_once(executor: StateMachine, request: TxnRequest) -> bytes:
-    response = executor.txn(request, True)
-    while executor.unfinished is not None:
-        response = executor.resume()
-    assert isinstance(response, bytes)
-    return response
 
 
 @pytest.mark.parametrize("seed", range(24))

@@ -24,10 +24,9 @@ from quorate.server.apply.applier import Applier
 from quorate.server.shared.entry import CLUSTER_VERSION_SET, PUT, TXN, RequestIds, entry_data
 from quorate.storage import schema
 from tests.support.fakes.loop import SECOND, member_loop
-from tests.unit.server.harness import Answer, Node
-from tests.unit.server.test_crash import REQUESTS
-from tests.unit.server.test_entry import deep_txn
-from tests.unit.server.test_slow import Lines
+from tests.support.node import Answer, Node
+from tests.unit.server.log_lines import Lines
+from tests.unit.server.workloads import REQUESTS, deep_txn
 
 pytestmark = pytest.mark.usefixtures("small_wal_segments")
 

@@ -10,7 +10,7 @@ from quorate import errors
 from quorate.errors import CorruptError, RpcError, storage_error
 from quorate.proto.rpc_pb2 import CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest
 from quorate.server.shared.entry import COMPACTION, PUT
-from tests.unit.server.harness import Answer, Node
+from tests.support.node import Answer, Node
 
 
 class RaisingCompletion(Answer):

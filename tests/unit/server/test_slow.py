@@ -3,27 +3,15 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from quorate.errors import LEASE_NOT_FOUND, ROOT_USER_NOT_EXIST
-from quorate.interfaces import NullLog
 from quorate.proto.rpc_pb2 import AuthUserAddRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from quorate.server.logs.prototext import loggable
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.stats import ServerStats
 from tests.support.fakes.loop import MS, SECOND, FakeLoop, member_loop
-
-
-class Lines(NullLog):
-    def __init__(self) -> None:
-        self.lines: list[tuple[str, str, dict[str, Any]]] = []
-
-    def info(self, caller: str, msg: str, **fields: object) -> None:
-        self.lines.append(("info", msg, fields))
-
-    def warn(self, caller: str, msg: str, **fields: object) -> None:
-        self.lines.append(("warn", msg, {name: str(value) for name, value in fields.items()}))
+from tests.unit.server.log_lines import Lines
 
 
 def make() -> tuple[SlowLog, Lines, ServerStats, FakeLoop]:

@@ -13,7 +13,7 @@ from quorate.storage.backend import Backend
 from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.fakes.loop import FakeLoop
-from tests.unit.server.harness import Node
+from tests.support.node import Node
 
 SNAPS = "d/member/snap"
 RECORDS = [WalSnapshot(10, 2), WalSnapshot(20, 2), WalSnapshot(30, 3)]

@@ -13,9 +13,9 @@ from quorate.server.kv.deleted_keys import DeletedKeys
 from quorate.server.kv.ranges import run_range
 from quorate.server.kv.txn import is_read_only, is_serializable
 from quorate.server.shared.config import ServerConfig
-from tests.unit.server.harness import Node
+from tests.support.node import Node
 from tests.unit.server.naive import NaiveStore, Refused
-from tests.unit.server.test_reads_at_random import txn_at_once
+from tests.unit.server.readers import txn_at_once
 
 KEYS = [b"a", b"b", b"bb", b"c", b"d"]
 ENDS = [b"", b"", b"\0", b"bb", b"c", b"zz"]

@@ -8,45 +8,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorate.errors import CorruptError
-from quorate.interfaces import File, Log, NullLog
+from quorate.interfaces import File
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.batched_db import BATCH_INTERVAL_NS
 from quorate.storage.bolt.db import Db
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from quorate.storage.view import ReadView
+from tests.support.backend import LOG, check, committed, dump, rev, start, view_of
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
-
-LOG = NullLog()
-
-
-def rev(main: int, sub: int = 0) -> bytes:
-    return main.to_bytes(8, "big") + b"_" + sub.to_bytes(8, "big")
-
-
-def start(disk: SimDisk, loop: FakeLoop, options: BackendOptions | None = None, log: Log = LOG) -> Backend:
-    disk.make_dirs("d")
-    backend = Backend(loop, disk, "d/db", log, options)
-    for name in BUCKETS:
-        backend.create_bucket(name)
-    return backend
-
-
-def committed(backend: Backend, loop: FakeLoop) -> None:
-    done: list[int] = []
-    backend.commit(lambda: done.append(1))
-    loop.settle()
-    assert done
-
-
-def check(disk: SimDisk, path: str = "d/db") -> None:
-    db = Db.open(disk, path, LOG, read_only=True)
-    assert list(db.check()) == []
-    db.close()
-
-
-def dump(view: ReadView) -> dict[bytes, dict[bytes, bytes]]:
-    return {name: dict(view.range(name, b"", b"")) for name in view.buckets()}
 
 
 def test_reads_see_pending_writes_as_well_as_committed_data() -> None:
@@ -382,13 +352,6 @@ def test_unsafe_no_fsync_disables_fsync() -> None:
 
 
 # Tests of read views
-
-
-def view_of(backend: Backend, loop: FakeLoop) -> ReadView:
-    views: list[ReadView] = []
-    backend.read_view(views.append)
-    loop.settle()
-    return views[0]
 
 
 def test_read_view_ignores_later_writes_and_streams_a_valid_database() -> None:

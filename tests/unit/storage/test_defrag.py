@@ -17,10 +17,10 @@ from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt.reach import Reach
 from quorate.storage.defrag import RESERVED_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
+from tests.support.backend import LOG, check, committed, dump, rev, start, view_of
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
 from tests.unit.storage.log_lines import Lines
-from tests.unit.storage.test_backend import LOG, check, committed, dump, rev, start, view_of
 
 
 def fragmented(

@@ -14,35 +14,28 @@ from hypothesis import strategies as st
 
 from quorate.base.protowire import varint
 from quorate.errors import CorruptError
-from quorate.interfaces import LOCK_OFD, NullLog
+from quorate.interfaces import LOCK_OFD
 from quorate.proto import raft_pb2, wal_pb2
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.runtime.disk import OsDisk
 from quorate.server.consensus.received_snapshot import save_received
 from quorate.storage import wal_record
-from quorate.storage.purge import Purge
 from quorate.storage.snapfile import SaveTimes
 from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.support.fakes.loop import FakeLoop
 from tests.support.fakes.memory import MemoryDisk
 from tests.unit.raft.group import encode_entry
 from tests.unit.storage.log_lines import Lines
+from tests.unit.storage.wal_files import LOG, META, entry, purge
 
-LOG = NullLog()
-META = bytes.fromhex("08b3ffbff3b0879df3970110fdc38facb2c6cfc78501")
 START = WalSnapshot()
 SMALL = 4096
 
 
 def options(segment_bytes: int = SMALL) -> WalOptions:
     return WalOptions(segment_bytes=segment_bytes)
-
-
-def entry(index: int, term: int = 1, size: int = 20) -> Entry:
-    return Entry(0, term, index, bytes([1 + index % 255]) * size)
 
 
 def key(e: Entry) -> tuple[int, int, int, bytes | None]:
@@ -75,14 +68,6 @@ def open_or_error(disk: SimDisk, segment_bytes: int) -> WalContents | CorruptErr
         return error
     wal.close()
     return contents
-
-
-def purge(disk: SimDisk, keep: int) -> list[str]:
-    loop, done = FakeLoop(), []
-    job = Purge(loop, disk, "d/wal", "wal", keep, LOG)
-    job.start(lambda: done.append(1))
-    loop.run_until(lambda: done)
-    return job.removed
 
 
 def segments(disk: SimDisk) -> list[str]:

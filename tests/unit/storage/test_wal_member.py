@@ -16,7 +16,7 @@ from quorate.storage import snapfile
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
-from tests.unit.storage.test_wal import LOG, META, entry, purge
+from tests.unit.storage.wal_files import LOG, META, entry, purge
 
 VOTERS = ConfState([1])
 

@@ -14,7 +14,6 @@ from quorate.wire.frames import (
     CONTINUATION,
     DATA,
     FLAG_END_HEADERS,
-    FLAG_END_STREAM,
     GOAWAY,
     HEADERS,
     PING,
@@ -26,29 +25,18 @@ from quorate.wire.frames import (
     frame,
 )
 from quorate.wire.headers import encode_fields, encode_integer
-from tests.unit.wire.rig import SECOND, Server, goaway_of, grpc_message, resets_of, split_frames
-
-HELLO = frames.PREFACE + frames.settings_frame([])
-
-
-def fields(path: bytes = b"/test.Echo/Unary", *more: tuple[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    return [
-        (b":method", b"POST"),
-        (b":scheme", b"http"),
-        (b":path", path),
-        (b"content-type", b"application/grpc"),
-        (b"te", b"trailers"),
-        *more,
-    ]
-
-
-def headers(stream: int, path: bytes = b"/test.Echo/Unary", end=False) -> bytes:
-    flags = FLAG_END_HEADERS | (FLAG_END_STREAM if end else 0)
-    return frame(HEADERS, flags, stream, encode_fields(fields(path)))
-
-
-def data(stream: int, message: bytes, end=True) -> bytes:
-    return frame(DATA, FLAG_END_STREAM if end else 0, stream, grpc_message(message))
+from tests.support.wire import (
+    HELLO,
+    SECOND,
+    Server,
+    data,
+    fields,
+    goaway_of,
+    grpc_message,
+    headers,
+    resets_of,
+    split_frames,
+)
 
 
 def call(stream: int, path: bytes = b"/test.Echo/Unary") -> bytes:

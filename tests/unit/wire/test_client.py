@@ -11,7 +11,7 @@ from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.client import ClientConnection
 from quorate.wire.endpoint import TransportStats
-from tests.unit.wire.rig import SECOND, Clock, Server, goaway_of, grpc_message, resets_of
+from tests.support.wire import SECOND, Clock, Server, goaway_of, grpc_message, resets_of
 
 
 class Call:

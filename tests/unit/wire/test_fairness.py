@@ -9,7 +9,7 @@ from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.headers import encode_fields
 from quorate.wire.pieces import Piece
-from tests.unit.wire.rig import SECOND, Server, goaway_of, grpc_message, request_fields, split_frames
+from tests.support.wire import SECOND, Server, goaway_of, grpc_message, request_fields, split_frames
 
 
 def block_of(path, **more):

@@ -13,8 +13,7 @@ from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import encode_fields
 from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler
-from tests.unit.wire.rig import Clock, Server, grpc_message
-from tests.unit.wire.test_attacks import fields
+from tests.support.wire import Clock, Server, fields, grpc_message
 
 EXAMPLES = int(os.environ.get("QUORATE_FUZZ_EXAMPLES", "400"))
 STREAMS = st.sampled_from([0, 1, 1, 1, 2, 3, 3, 5, 7, 2**31 - 1])

@@ -7,8 +7,8 @@ import pytest
 
 from quorate import errors
 from quorate.sched.limits import COMPRESSED_BYTES, COMPRESSED_RESPONSE_BYTES
-from tests.unit.wire.rig import SECOND
-from tests.unit.wire.test_server import Peer
+from tests.support.wire import SECOND
+from tests.unit.wire.peer import Peer
 
 EXPIRED = (errors.DEADLINE_EXCEEDED, "context deadline exceeded")
 

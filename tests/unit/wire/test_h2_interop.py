@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from quorate.sched.limits import Limits
 from quorate.wire.client import ClientConnection
 from quorate.wire.endpoint import TransportStats
-from tests.unit.wire.rig import Clock, Server, grpc_message, request_fields
+from tests.support.wire import Clock, Server, grpc_message, request_fields
 
 Codes = h2.settings.SettingCodes
 EXAMPLES = 150

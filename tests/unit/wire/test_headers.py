@@ -13,7 +13,7 @@ from quorate.wire import headers
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.headers import MAX_RESIZES, HeaderDecoder, encode_fields, encode_integer, valid_name, valid_value
 from quorate.wire.request import RECENT_KEPT, RequestReader, read_request
-from tests.unit.wire.rig import Server, request_fields
+from tests.support.wire import Server, request_fields
 
 NAMES = st.sampled_from([b":path", b":method", b"grpc-timeout", b"x-a", b"te", b"user-agent", b"authorization"])
 VALUES = st.one_of(st.sampled_from([b"POST", b"trailers", b"/a/b", b""]), st.binary(max_size=300))

@@ -13,8 +13,8 @@ from quorate.wire.http1 import Http1Connection
 from quorate.wire.http1reply import DIRECT_BYTES
 from quorate.wire.pieces import Piece
 from quorate.wire.web import FunctionHandler, HttpReply
-from tests.unit.wire.rig import SECOND, Clock
-from tests.unit.wire.test_http1 import Handler, get
+from tests.support.wire import SECOND, Clock
+from tests.unit.wire.http1_handler import Handler, get
 
 LIMITS = Limits()
 PIECE = bytes(range(256)) * 4096

@@ -6,7 +6,7 @@ from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.frames import FLAG_END_HEADERS, FLAG_END_STREAM
 from quorate.wire.headers import encode_fields
-from tests.unit.wire.rig import Server, grpc_message, request_fields, resets_of, split_frames
+from tests.support.wire import Server, grpc_message, request_fields, resets_of, split_frames
 
 
 def connected_server(limits: Limits | None = None) -> Server:

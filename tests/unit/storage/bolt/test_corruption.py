@@ -18,8 +18,7 @@ import pytest
 from quorate.errors import CorruptError
 from quorate.interfaces import NullLog
 from quorate.storage.bolt import Db, DenseCopy, Scan, Tree
-
-from .memory import MemoryDisk, assert_clean, open_bytes, plain, plain_db, sample_db
+from tests.support.bolt import MemoryDisk, assert_clean, open_bytes, plain, plain_db, sample_db
 
 PAGE = 1024
 

@@ -12,8 +12,7 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.storage.bolt import Db, WriteTx
-
-from .memory import (
+from tests.support.bolt import (
     PATH,
     MemoryDisk,
     assert_clean,

@@ -17,9 +17,9 @@ from quorate.sim.disk import SimDisk
 from quorate.storage.bolt import Tree
 from quorate.storage.bolt.cursor import Cursor, TreeCursor
 from quorate.storage.schema import KEY
+from tests.support.backend import committed, start
+from tests.support.bolt import assert_clean, commit, fill_revisions, new_db, plain_db, revision, sample_db
 from tests.support.fakes.loop import FakeLoop
-from tests.unit.storage.bolt.memory import assert_clean, commit, fill_revisions, new_db, plain_db, revision, sample_db
-from tests.unit.storage.test_backend import committed, start
 
 Part = tuple[list[tuple[bytes, bytes]], bytes]
 

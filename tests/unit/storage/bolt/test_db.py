@@ -17,11 +17,11 @@ from quorate.interfaces import NullLog
 from quorate.runtime.disk import OsDisk
 from quorate.storage.bolt import Db, DenseCopy, Scan
 from quorate.storage.bolt.freelist import FREE, USED, WAITING, Freelist
-
-from .memory import (
+from tests.support.bolt import (
     MemoryDisk,
     assert_clean,
     commit,
+    copy_of,
     fill_revisions,
     new_db,
     open_bytes,
@@ -31,7 +31,7 @@ from .memory import (
     sample_db,
     value_of,
 )
-from .test_model import Run
+from tests.unit.storage.bolt.model import Run
 
 
 def test_file_lock_is_exclusive_for_writers_and_shared_for_readers(tmp_path: object) -> None:
@@ -291,17 +291,6 @@ def test_a_read_transaction_pins_its_pages() -> None:
     assert seen == [k for k, _ in tree.range(b"", None)]
     assert plain(read.root) == state
     read.close()
-
-
-def copy_of(db: Db, step: int) -> Db:
-    disk = MemoryDisk()
-    read = db.begin_read()
-    copy = DenseCopy(read, disk, "db")
-    while copy.step(step):
-        pass
-    copy.finish()
-    read.close()
-    return Db.open(disk, "db", NullLog())
 
 
 def test_compacted_copy_has_all_data_and_no_free_pages() -> None:

@@ -12,8 +12,7 @@ from quorate.interfaces import NullLog
 from quorate.storage.bolt import Db
 from quorate.storage.bolt import page as formats
 from quorate.storage.bolt.page import BRANCH, FREELIST, LEAF, NO_FREELIST, Meta, Pages, parse_meta
-
-from .memory import MemoryDisk, assert_clean, commit, new_db, open_bytes, plain_db
+from tests.support.bolt import MemoryDisk, assert_clean, commit, new_db, open_bytes, plain_db
 
 # The meta page of transaction 1 in a new file. The docstring of quorate.storage.bolt.page shows the same bytes.
 EXAMPLE_META = (

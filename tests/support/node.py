@@ -9,6 +9,7 @@ import pytest
 
 from quorate.errors import RpcError
 from quorate.interfaces import Completion, Disk, Log, NullLog
+from quorate.membership.cluster import Cluster
 from quorate.mvcc import store
 from quorate.proto.rpc_pb2 import (
     DeleteRangeRequest,
@@ -17,6 +18,10 @@ from quorate.proto.rpc_pb2 import (
     RangeRequest,
     RangeResponse,
     TxnRequest,
+)
+from quorate.raft.types import (
+    NO_LIMIT,
+    Entry,
 )
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.core import Server
@@ -142,3 +147,15 @@ class Node:
     def get(self, key: bytes) -> bytes | None:
         kvs = self.range(key).kvs
         return kvs[0].value if kvs else None
+
+
+class ClusterBootstrap(Bootstrap):
+    """Bootstraps a member of a new cluster that has several initial members."""
+
+    def _initial_cluster(self) -> Cluster:
+        return Cluster.from_initial(self.log, self.options.initial_cluster, "t", self.config.max_learners)
+
+
+def log_of(node: Node) -> list[Entry]:
+    storage = node.components.raft_storage
+    return storage.entries(storage.first_index(), storage.last_index() + 1, NO_LIMIT)

@@ -6,6 +6,14 @@ from quorate.errors import NOT_FOUND, RpcError
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import TransportStats
+from quorate.wire.frames import (
+    DATA,
+    FLAG_END_HEADERS,
+    FLAG_END_STREAM,
+    HEADERS,
+    frame,
+)
+from quorate.wire.headers import encode_fields
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.server import ServerConnection
 
@@ -129,3 +137,26 @@ def resets_of(data: bytes) -> dict[int, int]:
     return {
         sid: int.from_bytes(payload, "big") for kind, _, sid, payload in split_frames(data) if kind == frames.RST_STREAM
     }
+
+
+HELLO = frames.PREFACE + frames.settings_frame([])
+
+
+def fields(path: bytes = b"/test.Echo/Unary", *more: tuple[bytes, bytes]) -> list[tuple[bytes, bytes]]:
+    return [
+        (b":method", b"POST"),
+        (b":scheme", b"http"),
+        (b":path", path),
+        (b"content-type", b"application/grpc"),
+        (b"te", b"trailers"),
+        *more,
+    ]
+
+
+def headers(stream: int, path: bytes = b"/test.Echo/Unary", end=False) -> bytes:
+    flags = FLAG_END_HEADERS | (FLAG_END_STREAM if end else 0)
+    return frame(HEADERS, flags, stream, encode_fields(fields(path)))
+
+
+def data(stream: int, message: bytes, end=True) -> bytes:
+    return frame(DATA, FLAG_END_STREAM if end else 0, stream, grpc_message(message))

@@ -6,7 +6,7 @@ import random
 import struct
 
 from quorate.interfaces import NullLog
-from quorate.storage.bolt import Bucket, Commit, Db, Scan, Tree, WriteTx
+from quorate.storage.bolt import Bucket, Commit, Db, DenseCopy, Scan, Tree, WriteTx
 from tests.support.fakes import memory
 
 
@@ -166,3 +166,14 @@ def sample_db(page_size: int = 1024, seed: int = 1) -> tuple[MemoryDisk, Db]:
     fill_revisions(key, 152, 20, 120)
     commit(db, tx)
     return disk, db
+
+
+def copy_of(db: Db, step: int) -> Db:
+    disk = MemoryDisk()
+    read = db.begin_read()
+    copy = DenseCopy(read, disk, "db")
+    while copy.step(step):
+        pass
+    copy.finish()
+    read.close()
+    return Db.open(disk, "db", NullLog())
