@@ -75,7 +75,8 @@ check: build .venv/.dev .venv/real-3.4 .venv/oracle ## Run the long tests, and t
 	$(BIN)/python tools/test.py --long $(ARGS)
 
 slow: build .venv/.dev .venv/real-3.4 .venv/oracle upstream ## Run the tests that take minutes each, except Kubernetes'; needs Go
-	QUORATE_SLOW=1 $(PYTEST) -n3 --dist=loadfile -o faulthandler_timeout=0 -m slow --ignore=tests/compat/kubernetes
+	QUORATE_SLOW=1 $(PYTEST) -n3 --dist=loadfile -o faulthandler_timeout=0 -m "slow and not alone" --ignore=tests/compat/kubernetes
+	QUORATE_SLOW=1 $(PYTEST) -rP -o faulthandler_timeout=0 -m alone
 
 # The interpreter is python3.14 from PATH; without one, micromamba installs it.
 smoke: export QUORATE_PURE = 1

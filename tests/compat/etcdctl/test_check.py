@@ -24,7 +24,7 @@ def test_check_refuses_prefix_that_already_has_keys(clients: ClientComparison, n
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["perf", "datascale"])
+@pytest.mark.parametrize("name", [pytest.param("perf", marks=pytest.mark.alone), "datascale"])
 def test_check_output_matches_upstream(clients: ClientComparison, name: str) -> None:
     shown = []
     for setup in clients.setups:  # Run sequentially, because the commands measure performance.

@@ -53,7 +53,7 @@ class Workload:
         self.random = random.Random(seed)
         self.keys = {}  # all key-value pairs at each revision
         self.hashes = {}  # the HashKV and the compact revision at each revision
-        self.users = {}  # the user names at each revision
+        self.users = {}  # each list of user names that existed while a revision was the current one
         self.ttls = {}
         self.leases = []
         self.revision = 0
@@ -86,7 +86,7 @@ class Workload:
         found = self.client.range(b"", prefix=True)
         self.revision = found.header.revision
         self.keys[self.revision] = {each.key: each for each in found.kvs}
-        self.users[self.revision] = sorted(self.client.users())
+        self.users.setdefault(self.revision, []).append(sorted(self.client.users()))
         response = self.client.hash_kv(revision=self.revision)
         self.hashes[self.revision] = response.hash, max(response.compact_revision, 0)
 
@@ -182,7 +182,7 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
         guessed = [lease for lease, ttl_s in content.leases.items() if ttl_s != work.ttls[lease]]
         assert [content.leases[lease] for lease in guessed] == [UNKNOWN_TTL_S] * len(guessed)
         assert bool(guessed) == any("could read their TTL" in text for text in restored.warnings)
-        assert sorted(content.users) == work.users[revision] or any("users or" in text for text in restored.warnings)
+        assert sorted(content.users) in work.users[revision] or any("users or" in text for text in restored.warnings)
         assert upstream_hash(path, work.hashes[revision][1]) == work.hashes[revision][0], revision
     for expected in checkpoints:
         assert restore(archive, path, revision=expected.revision).warnings == []

@@ -6,6 +6,7 @@ The rules that decide when autopilot acts are tested in tests/sim/test_autopilot
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 import pytest
@@ -84,10 +85,16 @@ def test_autopilot_compacts_upstream_members_but_does_not_defragment_them() -> N
         assert Path(leader.log_path).read_text().count("quorate maintain") == 1
 
         # Fill the leader's database toward its quota until autopilot compacts. The upstream member, which has the
-        # larger default quota, must apply that compaction too.
-        while made.status(leader)["dbSize"] < 18_000_000 and not any(each.action == "compact" for each in actions()):
-            made.puts(leader, ["key"] * 8, "v" * 100_000)
-        until(lambda: ("compact", "done") in [(each.action, each.outcome) for each in actions()], 60)
+        # larger default quota, must apply that compaction too. Free pages cause only a defragmentation.
+        made.puts(leader, ["key"] * 140, "v" * 100_000)
+        while made.raft_status(leader).dbSizeInUse < 18_200_000 and "compact" not in [a.action for a in actions()]:
+            made.puts(leader, ["key"], "v" * 100_000)
+            time.sleep(0.25)  # the quota must hold about 10 s of writes
+        until(
+            lambda: ("compact", "done") in [(each.action, each.outcome) for each in actions()],
+            60,
+            lambda: report([leader]),
+        )
         made.agree()
     finally:
         made.close()

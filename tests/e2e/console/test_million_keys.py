@@ -64,6 +64,7 @@ def put_p99(client: BlockingClient) -> float:
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.process
 def test_tree_of_a_million_keys_loads_quickly_without_slowing_writes() -> None:
     with running("quorate") as member:

@@ -27,7 +27,7 @@ def verdicts(kind: str, words: list[str]) -> tuple[int, list[str]]:
     return done.returncode, [re.sub(r"\d+(\.\d+)?", "#", line) for line in lines]
 
 
-@pytest.mark.parametrize("name", CHECKS)
+@pytest.mark.parametrize("name", [pytest.param("perf", marks=pytest.mark.alone), "datascale"])
 def test_check_passes_on_both_servers(name: str) -> None:
     upstream, quorate = (verdicts(kind, CHECKS[name]) for kind in ("upstream", "quorate"))
     assert quorate == upstream
