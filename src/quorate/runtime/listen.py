@@ -58,6 +58,7 @@ class Listener:
         self.siblings: list[Listener] = []  # the listeners whose connections also count against that limit
         self.min_connections = 0  # accepted even if the siblings have used up the limit
         self.on_refused: Callable[[], None] | None = None
+        self.closing = False  # since `drain` or `close`
         self._server: asyncio.Server | None = None
         self._date = b""
         self._date_s = 0
@@ -150,6 +151,7 @@ class Listener:
 
         Bidirectional streams are ended immediately. Connections that remain after `limit_ns` are aborted.
         """
+        self.closing = True
         self.stop_accepting()
         self.group.emptied = lambda: self._drained(done)
         if not self.group.sockets:
@@ -176,6 +178,7 @@ class Listener:
         done()
 
     def close(self) -> None:
+        self.closing = True
         self.stop_accepting()
         self.group.abort_all()
 
@@ -195,7 +198,8 @@ class _Detector:
             return b""
         # Clients of a Unix socket have no address, so each gets a unique number.
         peer = address_text(transport.get_extra_info("peername")) or f"@{next(_UNNAMED)}"
-        if not data[:1].isalpha():
+        # A socket joins the group one iteration after it was accepted, so `drain` and `close` can miss it.
+        if self._listener.closing or not data[:1].isalpha():
             sock.abort()
             return b""
         endpoint = self._listener.http2(peer) if data[:4] == PREFACE[:4] else self._listener.http1(peer)

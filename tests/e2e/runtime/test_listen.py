@@ -22,7 +22,7 @@ import pytest
 import trustme
 
 from quorate.base.units import SECOND
-from quorate.runtime.listen import http_date
+from quorate.runtime.listen import Listener, http_date
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket
 from quorate.runtime.tls.info import TlsInfo
@@ -405,6 +405,21 @@ def test_drain_aborts_calls_still_open_at_timeout(echo, channel):
     with pytest.raises(grpc.RpcError) as caught:
         slow.result()
     assert caught.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
+@pytest.mark.parametrize("end", [Listener.close, lambda listener: listener.drain(60 * SECOND, lambda: None)])
+def test_connection_that_is_accepted_just_before_the_end_is_not_served(echo, end):
+    def accept_and_end():
+        protocol = echo.listener.protocol()
+        end(echo.listener)  # asyncio calls `connection_made` only in its next iteration
+        return protocol
+
+    server = echo.await_(echo.loop.aio.create_server(accept_and_end, "127.0.0.1", 0))
+    echo.port = server.sockets[0].getsockname()[1]
+    try:
+        assert exchange(echo, b"GET /version HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n") == b""
+    finally:
+        echo.do(server.close)
 
 
 # Tests with TLS
