@@ -132,7 +132,7 @@ def test_member_is_defragmented_only_if_enough_space_would_be_freed(size: int, i
     assert len(session.calls) == count
 
 
-@pytest.mark.parametrize(("metrics", "handover"), [("quorate_info 1", []), ("", [("MoveLeader", "m1")])])
+@pytest.mark.parametrize(("metrics", "handover"), [('quorate_info{version="1"} 1', []), ("", [("MoveLeader", "m1")])])
 def test_leader_is_defragmented_last_and_transfers_leadership_if_it_would_block(
     metrics: str, handover: list[tuple[str, str]]
 ) -> None:

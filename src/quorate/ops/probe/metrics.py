@@ -69,6 +69,10 @@ class Metrics:
         """Return whether a metric is present."""
         return name in self._samples
 
+    def quorate_version(self) -> str:
+        """Return the member's Quorate version, or "" for upstream etcd."""
+        return next(iter(self.parts("quorate_info", "version")), "")
+
     def is_from(self, member_id: int) -> bool:
         """Return whether the metrics can be from this member. One address may lead to several members."""
         member_ids = self.member_ids()
@@ -123,5 +127,4 @@ def quota_of(status: pb.StatusResponse, metrics: Metrics | None) -> int:
 
 def hashed_bytes(metrics: Metrics | None) -> int:
     """Return the largest database that doctor hashes on this member."""
-    is_quorate = metrics is not None and metrics.value("quorate_info") > 0
-    return HASHED_BYTES if is_quorate else HASHED_UPSTREAM_BYTES
+    return HASHED_BYTES if metrics is not None and metrics.quorate_version() else HASHED_UPSTREAM_BYTES

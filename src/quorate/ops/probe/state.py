@@ -49,7 +49,7 @@ class MemberState:
 
     def quorate_version(self) -> str:
         """Return the Quorate version in the member's metrics, or "". Its status has only the etcd version."""
-        return next(iter(self.metrics.parts("quorate_info", "version")), "") if self.metrics else ""
+        return self.metrics.quorate_version() if self.metrics else ""
 
     def waiting_reason(self) -> str:
         """Return the member's own explanation if it runs but does not serve, or ""."""

@@ -55,7 +55,7 @@ class Node:
     @property
     def is_quorate(self) -> bool:
         """Whether its metrics show that it runs Quorate."""
-        return self.metrics is not None and self.metrics.has("quorate_info")
+        return self.metrics is not None and bool(self.metrics.quorate_version())
 
     @property
     def urls(self) -> tuple[str, ...]:
