@@ -15,7 +15,7 @@ from quorate.client import Client, CompactedError, EtcdError, KeyValue, Permissi
 from quorate.client.ops import mod_revision
 from quorate.console.past import Past
 from quorate.errors import FAILED_PRECONDITION, OUT_OF_RANGE
-from quorate.ops.keys.paging import Pager, Ranges
+from quorate.ops.keys.paging import MOST, Pager, Ranges
 from quorate.ops.keys.writer import LEASE_ENDED, NAMED_KEYS, RECREATE, TOO_LARGE, Keys, Step, Writer
 from quorate.proto import rpc_pb2 as pb
 
@@ -98,7 +98,7 @@ class Deletion:
     lock: Lock = field(default_factory=Lock)  # held while an undo runs
 
     def __post_init__(self) -> None:
-        self.pager = Pager(self.ranges, first=NAMED_KEYS, most=NAMED_KEYS)
+        self.pager = Pager(self.ranges, first=MOST)
 
 
 async def delete(client: Client, what: Deletion) -> None:
@@ -223,8 +223,7 @@ async def _write(client: Client, what: Deletion, page: pb.RangeResponse) -> None
     for batch in writer.batches(Step(pair.key, RECREATE, 0, pair.value, pair.lease) for pair in page.kvs):
         await writer.write(client, batch)
     what.written += writer.written[RECREATE]
-    for key in sorted(writer.skipped[LEASE_ENDED].named + writer.skipped[TOO_LARGE].named):  # a page has no more
-        what.skipped.add(key)
+    what.skipped.extend(writer.skipped[LEASE_ENDED], writer.skipped[TOO_LARGE])
 
 
 async def _lease_alive(client: Client, lease: int) -> bool:

@@ -46,6 +46,11 @@ class Keys:
         if len(self.named) < NAMED_KEYS:
             self.named.append(key)
 
+    def extend(self, *others: Keys) -> None:
+        """Count further keys, and name them in key order."""
+        self.count += sum(each.count for each in others)
+        self.named += sorted(key for each in others for key in each.named)[: NAMED_KEYS - len(self.named)]
+
 
 class Step(NamedTuple):
     """One write. It takes effect only if the key's mod revision is still `seen`, which is 0 for an absent key."""
