@@ -14,8 +14,13 @@ from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
 
 FIRST_PAGE_KEYS: Final = 16
-PAGE_BYTES: Final = 4 << 20  # what the next page would have if its values were like those of the last one
+PAGE_BYTES: Final = 4 << 20
 GROWTH: Final = 8
+
+
+def next_page_size(page: pb.RangeResponse, most: int) -> int:
+    """Return how many keys like those of `page` fit into PAGE_BYTES: at least 1, and at most `most`."""
+    return max(1, min(PAGE_BYTES * len(page.kvs) // page.ByteSize(), most))
 
 
 class Pages:
@@ -39,9 +44,8 @@ class Pages:
         request = self.request
         request.revision = request.revision or page.header.revision
         if page.more:
-            fitting = PAGE_BYTES * len(page.kvs) // page.ByteSize()
             request.key = page.kvs[-1].key + b"\0"
-            request.limit = max(min(fitting, GROWTH * request.limit, self._page_size), 1)
+            request.limit = next_page_size(page, min(GROWTH * request.limit, self._page_size))
         return page.kvs
 
 

@@ -18,6 +18,7 @@ from quorate import errors
 from quorate.cli.quorate.du.command import as_text
 from quorate.client import BlockingClient, Client, EtcdError
 from quorate.client.errors import DeadlineError
+from quorate.client.scan import PAGE_BYTES
 from quorate.ops.keys import paging, space
 from quorate.ops.keys.space import Usage, measure
 from quorate.proto import rpc_pb2
@@ -279,7 +280,7 @@ def test_every_page_of_large_values_stays_near_the_size_limit(monkeypatch: pytes
 
     with running("upstream") as member:
         asyncio.run(work(member))
-    assert max(page.ByteSize() for page in pages) < 2 * paging.PAGE_BYTES
+    assert max(page.ByteSize() for page in pages) < 2 * PAGE_BYTES
 
 
 @pytest.mark.process

@@ -7,7 +7,7 @@ from typing import Any
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError
 from quorate.client.ranges import prefix_end
-from quorate.client.scan import PAGE_BYTES
+from quorate.client.scan import next_page_size
 from quorate.proto import rpc_pb2 as pb
 
 FIRST, MOST = 10, 100  # keys per page, initially and at most; every value could have the maximum size, usually 1.5 MB
@@ -37,7 +37,7 @@ class Pager:
         page = await self.read(client, start, end, limit=self.limit, **options)
         self.rest = [*_remaining(page, end), *self.rest[1:]]
         if page.more:
-            self.limit = max(1, min(self.limit * PAGE_BYTES // page.ByteSize(), 2 * self.limit, self._most))
+            self.limit = next_page_size(page, min(2 * self.limit, self._most))
         return page
 
     async def read(self, client: Client, start: bytes, end: bytes, **options: Any) -> pb.RangeResponse:
