@@ -197,15 +197,8 @@ class WorkLoop(FakeLoop):
     """
 
     def work(self, job, done):
-        def run():
-            try:
-                result = job()
-            except Exception as error:
-                done(None, error)
-            else:
-                done(result, None)
-
-        self.soon(run)
+        super().work(job, done)
+        self.soon(self.job)
 
     def random_bits(self, bits):
         return 1 << (bits - 1)
