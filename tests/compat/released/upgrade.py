@@ -81,6 +81,7 @@ def upgrade_and_back(deployment: Deployment, old: Path, new: Path, folder: Path)
         member.flags += [f"--backup-url={archive}", "--audit-log=audit.log"]
     deployment.executables = dict.fromkeys(deployment.members, str(old))
     deployment.start()
+    until(lambda: any(archive.glob("*/heads/*.json")), TIMEOUT_S, "no backup has begun")  # until then, `list` fails
     wait_for_backup(old, archive, 1)
     rounds = []
     for direction, target in (("upgrade", new), ("downgrade", old)):
