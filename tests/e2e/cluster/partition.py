@@ -22,6 +22,7 @@ class Link:
         self.task = task
         self.source_port = source_port
         self.target = target
+        self.classified = False  # whether `open` says if it crosses the partition
         self.open = asyncio.Event()
         self.open.set()
 
@@ -32,6 +33,7 @@ class Network:
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
         self._links: set[Link] = set()
+        self._classifying = asyncio.Lock()
         self._cut: list[Member] = []
         self._inbound_blocked: list[Member] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -88,9 +90,10 @@ class Network:
     async def _serve(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._links.add(link)
         try:
-            if self._is_cut(link, self._cut_ports()):
-                link.open.clear()
-                await link.open.wait()
+            async with self._classifying:
+                if not link.classified:
+                    await self._classify()
+            await link.open.wait()
             target_reader, target_writer = await asyncio.open_connection("127.0.0.1", link.target.peer_listen_port)
             try:
                 # Members never half-close a connection, so EOF in either direction closes both directions.
@@ -110,9 +113,16 @@ class Network:
             self._links.discard(link)
 
     async def _set_cut(self, cut: list[Member], inbound_blocked: list[Member]) -> None:
-        self._cut, self._inbound_blocked = cut, inbound_blocked
-        ports = self._cut_ports()
-        for link in self._links:
+        async with self._classifying:
+            self._cut, self._inbound_blocked = cut, inbound_blocked
+            await self._classify()
+
+    async def _classify(self) -> None:
+        """Open or block all links. The ports are read in a thread, because that scans all sockets of the machine."""
+        links = list(self._links)
+        ports = await asyncio.to_thread(self._cut_ports)
+        for link in links:
+            link.classified = True
             if self._is_cut(link, ports):
                 link.open.clear()
             else:
