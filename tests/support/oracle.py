@@ -279,6 +279,10 @@ class Member:
         """Return the end of the server's output."""
         return Path(self.log_path).read_text(errors="replace")[-size:]
 
+    def wait_for_log(self, text: str, limit_s: float = 30) -> None:
+        """Wait until the server's output contains the text. A server may log an event after a client has seen it."""
+        until(lambda: text in Path(self.log_path).read_text(errors="replace"), limit_s, self.log_tail)
+
     def stop(self, sig: int = signal.SIGTERM, timeout: float = 20) -> int:
         """Send the signal, wait for the process to exit, and return the exit status."""
         if self.process is None:

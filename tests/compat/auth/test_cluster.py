@@ -85,7 +85,7 @@ def test_raft_snapshot_transfers_users_to_lagging_member(kinds: list[str]) -> No
                 write_as_users(client, number)
             expected = view(client)
         lagging.start()
-        until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
+        lagging.wait_for_log("applied snapshot")
         with Client(lagging) as client:
             assert view(client) == expected
             client.log_in("alice", "alice")

@@ -168,7 +168,7 @@ def test_members_restored_from_different_states_reject_each_other(kind, tmp_path
             member.start(wait=False)
         for member in agreeing:
             member.wait_healthy()
-        until(lambda: "cluster ID mismatch" in different.log_tail(100_000), why=different.log_tail)
+        different.wait_for_log("cluster ID mismatch")
         assert different.etcdctl("get", "key", "--dial-timeout=1s", "--command-timeout=1s").returncode != 0
 
         # Restore the rejected member again, now from the same revision as the other two members. It must be able to

@@ -33,7 +33,7 @@ def test_founders_wait_for_all_members_and_a_lost_volume_is_replaced_with_auth_e
         first.start(wait=False)
         second.start(wait=False)
         wait_for_reason(first, "waiting: m3 does not respond")
-        until(lambda: "m3 does not respond" in first.log_tail())
+        first.wait_for_log("m3 does not respond")
         third.start(wait=False)
         before = voter_ids(cluster)
         with BlockingClient(second.endpoint) as client:

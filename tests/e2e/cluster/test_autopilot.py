@@ -54,7 +54,7 @@ def test_defragmentation_is_reported_logged_and_counted_in_metrics() -> None:
         assert status["dbSize"] < 1_000_000
         assert report([member, member]).enabled == defragmented([member, member]) == [status["header"]["member_id"]]
         assert b'quorate_autopilot_actions_total{action="defragment",reason="fragmented"} 1\n' in member.get("/metrics")
-        until(lambda: '"action":"defragment","reason":"fragmented"' in member.log_tail(20_000))
+        member.wait_for_log('"action":"defragment","reason":"fragmented"')
 
 
 @pytest.mark.slow

@@ -113,7 +113,7 @@ def test_doctor_explains_the_survivor_and_recover_brings_its_data_back():
 
         survivor.start(wait=False)
         reason = until(lambda: refusal_of(made, survivor), 20)
-        assert reason in survivor.log_tail(1 << 20)
+        survivor.wait_for_log(reason)
         assert reason in doctor(survivor).stderr
         found = {each["check"]: each["text"] for each in json.loads(doctor(*made.members).stdout)["findings"]}
         assert reason in found["members-waiting"]

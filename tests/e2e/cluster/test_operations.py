@@ -86,7 +86,7 @@ def test_member_that_lost_its_data_directory_starts_only_after_it_is_added_again
         made.retry(other, "member", "remove", old_id)
         made.retry(made.members[1], "put", "a", "2")  # so that both peers have applied the removal
         lost.start(wait=False)
-        until(lambda: "waiting to be added" in lost.log_tail(), why=lost.log_tail)
+        lost.wait_for_log("waiting to be added")
         made.retry(other, "member", "add", lost.name, f"--peer-urls={lost.peer_url}")
         lost.wait_healthy()
         assert made.retry(lost, "get", "a").split() == ["a", "2"]
@@ -175,7 +175,7 @@ def test_restarted_follower_receives_snapshot_while_writes_continue() -> None:
             made.puts(others[number % 2], [f"l{number}"])
             if "applied snapshot" in lagging.log_tail(1 << 20):
                 break
-        until(lambda: "applied snapshot" in lagging.log_tail(1 << 20))
+        lagging.wait_for_log("applied snapshot")
         made.agree()
         names = [path.name for path in Path(lagging.data_dir, "member/snap").iterdir()]
         assert not [name for name in names if name.startswith("tmp")]

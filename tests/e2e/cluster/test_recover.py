@@ -218,7 +218,7 @@ def test_a_member_starts_after_an_interruption_of_recover_at_any_step(kind: str,
             if outcomes[-1] == "old":
                 Path(survivor.log_path).write_text("")
                 survivor.start(wait=False)
-                until(lambda: "is starting a new election" in survivor.log_tail(1 << 20), 60, survivor.log_tail)
+                survivor.wait_for_log("is starting a new election", 60)
                 survivor.kill()
             done = run(*QUORATE, "recover", f"--data-dir={survivor.data_dir}", f"--wal-dir={wal_dir}", "--yes")
             assert ("nothing to recover" if outcomes[-1] == "new" else "Recovered") in done.stdout, done.stderr

@@ -41,7 +41,7 @@ def test_racing_founders_refuse_the_first_request_and_later_starts_change_nothin
         (tmp_path / "password").write_text("other")
         member.stop()
         member.start()
-        until(lambda: "the password of root is not the one" in member.log_tail())
+        member.wait_for_log("the password of root is not the one")
         assert assert_protected(member) == revision
 
 
@@ -83,7 +83,7 @@ def test_member_without_quorum_serves_only_if_authentication_is_enabled(flag):
         member.kill()
         member.flags.append(flag)
         member.start(wait=False)
-        until(lambda: "failed to publish" in member.log_tail(), 30)
+        member.wait_for_log("failed to publish")
         with pytest.raises(TimeoutError):
             member.get("/version", 0.5)
         other.start()
@@ -91,7 +91,7 @@ def test_member_without_quorum_serves_only_if_authentication_is_enabled(flag):
         other.kill()
         member.kill()
         member.start(wait=False)
-        until(lambda: "serving only status" in member.log_tail(), 30)
+        member.wait_for_log("serving only status")
 
 
 def test_member_is_not_ready_before_authentication_is_enabled(flag):

@@ -195,10 +195,10 @@ def test_cluster_id_mismatch_is_logged_once_with_both_ids() -> None:
             member.flags = [f"--initial-cluster-token=token-of-{name}"]
         # Each member bootstraps alone, because an empty member would wait for a peer with another cluster ID.
         first.start(wait=False)
-        until(lambda: "starting local member" in first.log_tail(1 << 20))
+        first.wait_for_log("starting local member")
         first.kill()
         second.start(wait=False)
-        until(lambda: "starting local member" in second.log_tail(1 << 20))
+        second.wait_for_log("starting local member")
         first.start(wait=False)
         texts = ("request cluster ID mismatch", "request sent was ignored by remote peer due to cluster ID mismatch")
         until(lambda: all(logged(member, text) for member in members.values() for text in texts))

@@ -169,6 +169,6 @@ def test_member_with_automatic_features_restarts_and_serves_on_a_full_disk(membe
     member.flags += [f"--backup-url={small.path}/backup"]
     member.start()
     assert member.etcdctl("put", "after", "x").stdout == "OK\n"
-    assert "failed to update member/auto-membership" in member.log_tail(50_000)
+    member.wait_for_log("failed to update member/auto-membership")
     assert metric_sum(member, "quorate_volume_free_bytes") == 0
     assert metric_sum(member, "quorate_volume_size_bytes") == shutil.disk_usage(small.path).total

@@ -321,7 +321,7 @@ def test_separate_http_port_uses_tls_and_crl(pki: Pki) -> None:
         assert https_get(member.client_port, "/health", client_context(pki.authority, pki.client))[0] == 404
         for each in (port, member.client_port):  # the CRL applies to both ports
             assert not served(each, client_context(pki.authority, revoked))
-        assert len(member.log_lines("rejected connection on client endpoint")) == 2
+        until(lambda: len(member.log_lines("rejected connection on client endpoint")) == 2, why=member.log_tail)
     finally:
         member.close()
 

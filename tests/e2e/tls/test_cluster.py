@@ -77,8 +77,8 @@ def test_peer_cert_allowed_cn_rejects_other_names(authority: Authority, client: 
         cluster.retry(quorate, "put", "a", "c")
         assert isinstance(quorate, TlsMember)
         assert not served(quorate.peer_port, client_context(authority, client))
-        (line,) = until(lambda: quorate.log_lines("rejected connection on peer endpoint")[-1:])
-        assert line["error"] == "client certificate authentication failed"
+        # The restart may have rejected a connection too, whose handshake was in progress.
+        until(has_rejected(quorate, "client certificate authentication failed"), why=quorate.log_tail)
 
 
 def test_outgoing_peer_connections_use_peer_client_certificate(authority: Authority, client: Pair) -> None:
