@@ -12,6 +12,7 @@ import itertools
 import statistics
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from quorate.client import BlockingClient
 from tests.e2e.console.million_keys import CLICKS, FIRST_SCREEN, fill, load
@@ -43,13 +44,13 @@ def put_p99_while_browsing(client: BlockingClient, served: Console) -> float:
                 return
             load(served, (path,))
 
-    browser = threading.Thread(target=browse)
-    browser.start()
-    try:
-        return put_p99(client)
-    finally:
-        ended.set()
-        browser.join()
+    with ThreadPoolExecutor(1) as pool:
+        browsing = pool.submit(browse)
+        try:
+            return put_p99(client)
+        finally:
+            ended.set()
+            browsing.result()
 
 
 def main() -> None:
