@@ -10,7 +10,7 @@ differences:
     the reason why a stream message is malformed             upstream has one text for all reasons
     the lease in a keys_only response                        3.7.4 returns 0; see docs/reference/compatibility.md
     order of keys that sort equal, and of a lease's keys     unspecified
-    the batching of watch events                             depends on timing
+    the batching of events, and their order across watchers  depends on timing
     responses to progress requests                           depend on timing
 """
 
@@ -22,7 +22,7 @@ import re
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NoReturn
 
 import grpc
@@ -284,20 +284,24 @@ class Runner:
         self.operations += 1
         if request.HasField("create_request"):
             self.watched = self.new_watcher = True
-        # Wait for the `created` or `canceled` response. Search all new responses, because upstream may send events
-        # first.
+
+        def confirms(response: pb.WatchResponse) -> bool:
+            if not cancels:
+                return response.created
+            canceled = response.canceled and not response.compact_revision
+            return canceled and response.watch_id == request.cancel_request.watch_id
+
+        # Search all new responses, because events and the cancellations of other watchers may come first.
         if cancels or request.HasField("create_request"):
             for stream, count in zip(self.watches, before, strict=True):
-                _wait(
-                    lambda stream=stream, count=count: any(r.created or r.canceled for r in stream.responses[count:]),
-                    stream,
-                )
+                _wait(lambda stream=stream, count=count: any(map(confirms, stream.responses[count:])), stream)
 
     def settle(self) -> None:
         """Wait until all watchers have caught up, and compare the events from both servers.
 
-        Lagging watchers catch up together, so all are synced once a newly created one is. The event of a final write to
-        the sentinel key then arrives after all earlier events of the stream.
+        Upstream's lagging watchers catch up together, so all are synced once a newly created one is. The event of a
+        final write to the sentinel key then arrives after all earlier events of the stream. Quorate's watchers catch up
+        one by one, and also lag while they read from the disk, so their events may follow the sentinel's.
         """
         if self.watches is None or not self.watched or self.corrupt:
             return
@@ -313,7 +317,7 @@ class Runner:
         self.call(KV + "Put", pb.PutRequest(key=SENTINEL))
         for stream in self.watches:
             _wait(lambda stream=stream: self.state.revision in stream.sentinels(SENTINEL_ID), stream)
-        if upstream.summary() != quorate.summary():
+        if not _becomes_true(lambda: upstream.summary() == quorate.summary()):
             self.report_difference(*_unequal(upstream.summary(), quorate.summary()))
 
     def end_watches(self) -> None:
@@ -459,12 +463,18 @@ def _content(blob: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
             db.close()
 
 
-def _wait(condition: object, stream: RecordedWatch) -> None:
+def _becomes_true(condition: Callable[[], object]) -> bool:
     deadline = time.monotonic() + 60
     while not condition():
         if time.monotonic() > deadline:
-            raise DifferenceError(f"no answer to a watch request: {stream.responses}")
+            return False
         time.sleep(0.001)
+    return True
+
+
+def _wait(condition: Callable[[], object], stream: RecordedWatch) -> None:
+    if not _becomes_true(condition):
+        raise DifferenceError(f"no answer to a watch request: {stream.responses}")
 
 
 def _outcome(future: grpc.Future) -> object:

@@ -47,3 +47,18 @@ def test_random_requests_get_same_responses_as_from_upstream(runner: Runner, seq
     runner.settle()
     runner.call(KV + "Range", pb.RangeRequest(key=b"\0", range_end=b"\0"))
     runner.call(MAINTENANCE + "HashKV", pb.HashKVRequest())
+
+
+@pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="needs Linux")
+def test_watcher_gets_same_previous_values_if_they_are_not_in_the_page_cache(runner: Runner) -> None:
+    runner.reset()
+    runner.watch(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k", range_end=b"l", prev_kv=True)))
+    for number in range(30):
+        runner.call(KV + "Put", pb.PutRequest(key=b"k%d" % number, value=b"x" * 3000))
+    runner.settle()
+    runner.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())  # moves the values into a new, synced file
+    with open(f"{runner.quorate.member.data_dir}/member/snap/db", "rb") as database:
+        os.posix_fadvise(database.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    runner.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+    runner.settle()
+    assert sum(bool(event.prev_kv.value) for each in runner.watches[1].responses for event in each.events) == 30
