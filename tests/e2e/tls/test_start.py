@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import subprocess
 import urllib.request
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -82,8 +83,13 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return authority.folder
 
 
-def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | None, list[dict[str, Any]]]:
-    """Run a server until it exits or serves clients. Return its exit status (None if serving) and its log lines."""
+def run(
+    kind: str, flags: list[str], pki: Path, folder: Path, files: Sequence[Path] = ()
+) -> tuple[int | None, list[dict[str, Any]]]:
+    """Run a server until it exits, or serves clients and has written `files`.
+
+    Return its exit status (None if serving) and its log lines.
+    """
     folder.mkdir(mode=0o700, exist_ok=True)
     ports = {name: f"127.0.0.1:{free_port()}" for name in ("CLIENT", "PEER", "METRICS")}
     given = " ".join(flags)
@@ -100,10 +106,13 @@ def run(kind: str, flags: list[str], pki: Path, folder: Path) -> tuple[int | Non
     log = folder / "log"
     with open(log, "wb") as file:
         process = start_process([*command, *args], env, folder, file, file)
-    until(lambda: process.poll() is not None or "serving client traffic" in log.read_text(), 40)
-    status = process.poll()
-    process.kill()
-    process.wait()
+    try:
+        until(lambda: process.poll() is not None or "serving client traffic" in log.read_text(), 40)
+        until(lambda: all(path.exists() for path in files), why=log.read_text)
+        status = process.poll()
+    finally:
+        process.kill()
+        process.wait()
     text = log.read_text().replace(str(pki), "D").replace(str(folder), "T")
     for name, address in ports.items():
         text = text.replace(address, name)
@@ -163,7 +172,7 @@ def test_directory_and_file_permissions_match_upstream(pki: Path, tmp_path: Path
         data = tmp_path / kind / "data"
         flags = ["--auto-tls", "--peer-auto-tls", "--listen-metrics-urls=https://METRICS"]
         flags += [flag.replace("http://", "https://") for flag in (*CLIENTS, *PEERS)]
-        run(kind, flags, pki, tmp_path / kind)
+        run(kind, flags, pki, tmp_path / kind, [data / "member/snap/history"] if kind == "quorate" else [])
         modes = {}
         for path in sorted(data.rglob("*")):
             name = path.relative_to(data).as_posix()
