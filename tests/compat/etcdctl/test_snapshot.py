@@ -52,19 +52,20 @@ def test_snapshot_saved_to_stdout_is_not_mixed_with_messages(etcd: EmbeddedMembe
 def test_snapshot_is_written_through_fifo_or_symlink_without_replacing_it(
     etcd_client: BlockingClient, tmp_path: Path
 ) -> None:
-    pipe, link, target = (tmp_path / name for name in ("pipe", "link", "target"))
+    copy, link, pipe, target = paths = [tmp_path / name for name in ("copy", "link", "pipe", "target")]
     os.mkfifo(pipe)
     link.symlink_to(target)
-    with subprocess.Popen(["cat", pipe], stdout=subprocess.PIPE) as reader:
+    with copy.open("wb") as output, subprocess.Popen(["cat", pipe], stdout=output) as reader:
         try:
             size = etcd_client.snapshot(pipe)
-            data = reader.communicate(timeout=20)[0]
+            reader.wait(20)
         finally:
             reader.kill()
+    data = copy.read_bytes()
     assert (len(data), has_valid_checksum(data), pipe.is_fifo()) == (size, True, True)
     etcd_client.snapshot(link)
     assert (link.is_symlink(), has_valid_checksum(target.read_bytes())) == (True, True)
-    assert sorted(tmp_path.iterdir()) == [link, pipe, target]
+    assert sorted(tmp_path.iterdir()) == paths
 
 
 @pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs Linux's /dev/full")

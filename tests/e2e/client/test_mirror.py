@@ -158,6 +158,7 @@ def test_blocking_mirror_loads_several_pages_and_applies_deletes(member: Member)
 def test_mirror_fails_without_read_permission(member: Member) -> None:
     """Alice can mirror only the prefix that her role can read."""
     with BlockingClient(member.endpoint) as admin:
+        admin.delete("", prefix=True)
         admin.user_add("root", "pw")
         admin.user_grant_role("root", "root")
         admin.auth_enable()
