@@ -111,7 +111,7 @@ def catch_up(cluster: AdverseCluster, follower: AdverseMember) -> Sample:
         time.sleep(POLL_INTERVAL_S)
         if follower.status(POLL_INTERVAL_S).raftAppliedIndex >= committed > 0:
             sample = {"behind": 0, "catch_up_s": time.monotonic() - started}
-    logs = "".join(Path(member.log_path).read_text(errors="replace") for member in others)
+    logs = "".join(member.log() for member in others)
     return sample | {"snapshots": logs.count('"sending database snapshot"')}
 
 

@@ -275,13 +275,17 @@ class Member:
         assert found, name
         return float(found[1])
 
+    def log(self) -> str:
+        """Return the server's output."""
+        return Path(self.log_path).read_text(errors="replace")
+
     def log_tail(self, size: int = 4000) -> str:
         """Return the end of the server's output."""
-        return Path(self.log_path).read_text(errors="replace")[-size:]
+        return self.log()[-size:]
 
     def wait_for_log(self, text: str, limit_s: float = 30) -> None:
         """Wait until the server's output contains the text. A server may log an event after a client has seen it."""
-        until(lambda: text in Path(self.log_path).read_text(errors="replace"), limit_s, self.log_tail)
+        until(lambda: text in self.log(), limit_s, self.log_tail)
 
     def stop(self, sig: int = signal.SIGTERM, timeout: float = 20) -> int:
         """Send the signal, wait for the process to exit, and return the exit status."""

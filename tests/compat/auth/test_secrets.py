@@ -134,7 +134,7 @@ def test_nothing_secret_is_logged(tmp_path, tokens):
         member.stop()
         member.start()
         member.stop()
-        log = Path(member.log_path).read_text(errors="replace")
+        log = member.log()
     assert '"level":"debug"' in log
     assert "took too long" in log, "slow requests must be logged"
     found = [secret for secret in secrets if secret and secret in log]
@@ -180,7 +180,7 @@ def test_data_directory_permissions_match_upstream(mask):
             member.start()
             member.stop()
             pattern = r'"msg":"check file permission","error":"directory \\"\S*?/data(\S*?)\\" (exist, .*?)"\}'
-            seen[kind, "warnings"] = re.findall(pattern, Path(member.log_path).read_text())
+            seen[kind, "warnings"] = re.findall(pattern, member.log())
         finally:
             member.close()
     assert seen["quorate"] == seen["upstream"] | {"/member/snap/history": "-rw-------"}

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
+from quorate.base.fsync import drop_cache
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.differential.runner import KV, MAINTENANCE, Runner
 from tests.compat.differential.steps import Step, steps
@@ -58,7 +59,7 @@ def test_watcher_gets_same_previous_values_if_they_are_not_in_the_page_cache(run
     runner.settle()
     runner.call(MAINTENANCE + "Defragment", pb.DefragmentRequest())  # moves the values into a new, synced file
     with open(f"{runner.quorate.member.data_dir}/member/snap/db", "rb") as database:
-        os.posix_fadvise(database.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cache(database.fileno())
     runner.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
     runner.settle()
     assert sum(bool(event.prev_kv.value) for each in runner.watches[1].responses for event in each.events) == 30

@@ -41,7 +41,7 @@ def test_startup_log_line_has_upstream_fields() -> None:
     found = []
     for kind in ("3.7", "quorate"):
         with running(kind) as member:
-            lines = [json.loads(line) for line in Path(member.log_path).read_text().splitlines() if line[:1] == "{"]
+            lines = [json.loads(line) for line in member.log().splitlines() if line[:1] == "{"]
             found.append(next(line for line in lines if line["msg"] == "starting an etcd server"))
     upstream, quorate = found
     missing = {name for name in set(upstream) - set(quorate) if not name.startswith("discovery-")}

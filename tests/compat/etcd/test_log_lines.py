@@ -31,7 +31,7 @@ VARYING_FIELDS = ("ts", "start time", "time spent", "took", "caller", "remote")
 def lines_of(member: Member, message: str) -> list[dict[str, Any]]:
     """Return the log lines with this message, without fields that vary. Asserts that Quorate logs only JSON."""
     found = []
-    for text in Path(member.log_path).read_text().splitlines():
+    for text in member.log().splitlines():
         if member.kind != "quorate" and not text.startswith("{"):
             continue  # Upstream's gRPC library writes lines that are not JSON.
         line = json.loads(text)
@@ -73,7 +73,7 @@ def test_slow_request_is_logged_without_values() -> None:
         logged = lines_of(member, "request stats")
         assert {line["level"] for line in logged} == {"warn"}
         assert logged[0]["request content"] == 'key:"a" value_size:6 prev_kv:true '
-        assert "secret" not in Path(member.log_path).read_text()
+        assert "secret" not in member.log()
 
 
 def test_request_log_reports_total_size_of_response_sent_in_parts() -> None:

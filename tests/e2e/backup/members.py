@@ -15,10 +15,6 @@ from tests.support.waiting import until
 RESTORE = "--backup-restore-if-empty"
 
 
-def log_of(member: Member) -> str:
-    return Path(member.log_path).read_text()
-
-
 def histories(archive: Path) -> list[str]:
     return [name[:4] for name in history_names(open_store(str(archive)))]
 
@@ -52,5 +48,5 @@ def refusal(member: Member) -> str:
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(60) == 1, member.log_tail()
-    assert "Traceback" not in log_of(member)
-    return log_of(member)
+    assert "Traceback" not in member.log()
+    return member.log()

@@ -24,7 +24,7 @@ from tests.e2e.backup.harness import (
     short_intervals,
     succeeds,
 )
-from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.support.oracle import Member, quorate_path, running
 from tests.support.waiting import until
 
@@ -58,7 +58,7 @@ def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
 
         wait_archived(original.start(), put(original, "original"))
         until(lambda: original.metric("quorate_backup_shared"), 60, original.log_tail)
-        assert "another cluster uses the archive" in log_of(original)
+        assert "another cluster uses the archive" in original.log()
         original.stop()
         shutil.rmtree(original.data_dir)
         assert keys_of(original.start()) == ["common", "original"]

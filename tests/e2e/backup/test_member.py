@@ -37,7 +37,7 @@ from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
 from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
-from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member, free_port, quorate_path, run
@@ -58,7 +58,7 @@ def quorate(*words: object) -> str:
 
 
 def agent_of(member: Member) -> int:
-    return int(until(lambda: re.findall(r'started the backup agent","pid":(\d+)', log_of(member)))[-1])
+    return int(until(lambda: re.findall(r'started the backup agent","pid":(\d+)', member.log()))[-1])
 
 
 def is_running(pid: int) -> bool:
@@ -170,7 +170,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
     member.flags = [f"--backup-url={tmp_path}/file/archive"]
     member.start()
     until(lambda: member.metric("quorate_backup_errors_total"), why=member.log_tail)
-    assert "failed to start backing up" in log_of(member)
+    assert "failed to start backing up" in member.log()
     (tmp_path / "file").unlink()
     wait_archived(member, put(member, "a"))
     agent = agent_of(member)
@@ -185,7 +185,7 @@ def test_an_unusable_store_or_agent_does_not_affect_the_member(member: Member, t
     )
     member.env = {"PYTHONPATH": f"{tmp_path}:{quorate_path()}"}
     member.start()
-    until(lambda: log_of(member).count("output of the backup process") > 10, why=member.log_tail)
+    until(lambda: member.log().count("output of the backup process") > 10, why=member.log_tail)
     put(member, "b")
     assert member.metric("quorate_backup_active") == 0
     agent = agent_of(member)
@@ -222,7 +222,7 @@ def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member:
     with BlockingClient(url, tls=tls, user="root", password="secret") as client:
         revision = client.put("a", "b", lease=client.lease_grant(600).ID).header.revision
     wait_archived(member, revision)
-    until(lambda: "verified the archive" in log_of(member).partition('"reason":"auth"')[2], why=member.log_tail)
+    until(lambda: "verified the archive" in member.log().partition('"reason":"auth"')[2], why=member.log_tail)
     assert member.metric("quorate_backup_errors_total") == 0, member.log_tail()
     if sys.platform == "linux":
         assert member.process is not None
@@ -283,7 +283,7 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
             os.kill(agent_of(each), signal.SIGKILL)
             each.kill()
             shutil.rmtree(each.data_dir)
-            assert "Traceback" not in log_of(each)
+            assert "Traceback" not in each.log()
         quorate("backup", "verify", archive)
         for each in members:
             flags = [f"--data-dir={each.data_dir}", f"--name={each.name}", f"--initial-cluster={each.initial_cluster}"]
@@ -324,7 +324,7 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
     member.stop()
     identity.unlink()
     assert content(member.start()) == expected
-    assert log_of(member).count("restored the member from the archive") == 3
+    assert member.log().count("restored the member from the archive") == 3
 
 
 def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None:
@@ -358,7 +358,7 @@ def test_restore_if_empty_refuses_to_start_if_archive_is_unusable(member: Member
         # backup agent must add nothing to the archive but the record of its refusal.
         shutil.rmtree(original.data_dir)
         original.start()
-        until(lambda: "is not this cluster's" in log_of(original), why=original.log_tail)
+        original.wait_for_log("is not this cluster's")
         assert original.metric("quorate_backup_active") == 0
         original.stop()
         (record,) = archive.glob("*/refusals/*")
@@ -401,10 +401,10 @@ def test_backup_moves_to_other_follower_in_cluster_with_upstream_leader(tmp_path
             return {(1, 0): followers, (0, 1): followers[::-1]}.get(tuple(active), []) if informed else []
 
         active, other = until(roles, 60)
-        before = log_of(other).count("the uploading agent has stopped")
+        before = other.log().count("the uploading agent has stopped")
         active.stop()
         wait_archived(other, put(upstream, "after"))
-        assert log_of(other).count("the uploading agent has stopped") > before
+        assert other.log().count("the uploading agent has stopped") > before
 
 
 def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:

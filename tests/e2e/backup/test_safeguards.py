@@ -16,7 +16,7 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.backup.harness import backing_up, member_flags, quorate, succeeds
-from tests.e2e.backup.members import RESTORE, histories, log_of, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.support.oracle import QUORATE, Member, environment, running
 from tests.support.waiting import until
 
@@ -45,9 +45,9 @@ def test_rolled_back_member_stays_refused_and_does_not_restore_the_abandoned_sta
                 client.lease_grant(600)
                 client.compact(client.put("later", "value").header.revision)
         member.stop()
-        seen = len(log_of(member))
+        seen = len(member.log())
         member.start()
-        until(lambda: "was refused before" in log_of(member)[seen:], why=member.log_tail)
+        until(lambda: "was refused before" in member.log()[seen:], why=member.log_tail)
         member.stop()
         shutil.rmtree(member.data_dir)
         assert "abandoned by a rollback" in refusal(member)
@@ -62,7 +62,7 @@ def test_drill_is_refused_while_production_is_down_and_a_real_restore_is_admitte
         wait_archived(production, put(production, "after the drill's restore"))
         production.stop()
         drill.start()
-        until(lambda: "went on after this member was restored" in log_of(drill), why=drill.log_tail)
+        drill.wait_for_log("went on after this member was restored")
         assert histories(archive) == ["0001"]
         shutil.rmtree(production.data_dir)
         succeeds("restore", archive, *member_flags(production))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from contextlib import ExitStack
-from pathlib import Path
 
 from tests.support.cluster import Cluster
 from tests.support.fakes.dns_server import Records
@@ -26,7 +25,7 @@ def failed_start_log(member: Member) -> list[dict[str, str]]:
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(20) == 1
-    lines = [json.loads(line) for line in Path(member.log_path).read_text().splitlines() if line.startswith("{")]
+    lines = [json.loads(line) for line in member.log().splitlines() if line.startswith("{")]
     last = next((at for at, line in enumerate(lines) if line["msg"].startswith(("failed to b", "member "))), -1)
     return lines[last:]
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from pathlib import Path
 
 import pytest
 
@@ -82,7 +81,7 @@ def test_autopilot_compacts_upstream_members_but_does_not_defragment_them() -> N
         assert [(each.kind, each.member_id) for each in report(made.members).warnings] == [
             ("not-enabled", ids[upstream.name])
         ]
-        assert Path(leader.log_path).read_text().count("quorate maintain") == 1
+        assert leader.log().count("quorate maintain") == 1
 
         # Fill the leader's database toward its quota until autopilot compacts. The upstream member, which has the
         # larger default quota, must apply that compaction too. Free pages cause only a defragmentation.

@@ -23,7 +23,7 @@ def wait_for_exit(member):
 
 
 def runs_backup_agent(member):
-    latest_start = Path(member.log_path).read_text().rpartition("starting an etcd server")[2]
+    latest_start = member.log().rpartition("starting an etcd server")[2]
     return latest_start.rfind("started the backup agent") > latest_start.rfind("stopped the backup agent")
 
 
@@ -75,7 +75,7 @@ def test_copy_stays_out_without_any_setting():
         members.puts(original, ["data"])
         original.stop()
         wait_for_exit(copy.start(wait=False))
-        assert Path(copy.log_path).read_text().count("its data directory is a copy: another process answers") == 2
+        assert copy.log().count("its data directory is a copy: another process answers") == 2
 
 
 def test_whole_cluster_moves_to_new_addresses():

@@ -70,7 +70,7 @@ def assert_one_history(made: Cluster, history: str) -> None:
     made.agree()
     assert history
     assert {history_of(member) for member in made.members} == {history}
-    assert not any("ignoring a peer" in Path(member.log_path).read_text() for member in made.members)
+    assert not any("ignoring a peer" in member.log() for member in made.members)
 
 
 @pytest.mark.parametrize("role", ["follower", "leader"])

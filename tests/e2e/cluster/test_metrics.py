@@ -255,7 +255,7 @@ def test_slow_applies_are_counted_and_logged_without_values(kind: str) -> None:
         wait_for_increase(member, before, "etcd_server_slow_apply_total", 2)
         line = next(
             found
-            for text in Path(member.log_path).read_text().splitlines()
+            for text in member.log().splitlines()
             if text.startswith("{") and (found := json.loads(text))["msg"] == "apply request took too long"
             if 'key:"b"' in found["request"]
         )
@@ -266,4 +266,4 @@ def test_slow_applies_are_counted_and_logged_without_values(kind: str) -> None:
         assert line["expected-duration"] == "1ns"
         assert re.fullmatch(r'header:<ID:\d+ ?> put:<key:"b" value_size:6 >', line["request"])
         assert line["response"].startswith("size:")
-        assert "secret" not in Path(member.log_path).read_text()
+        assert "secret" not in member.log()

@@ -22,10 +22,6 @@ FAST = ["--heartbeat-interval=50", "--election-timeout=300"]
 READY, LIMITED = "ready to serve client requests", "serving only status, member list and serializable reads"
 
 
-def log_of(member: Member) -> str:
-    return Path(member.log_path).read_text()
-
-
 def restart_alone(made: Cluster) -> Member:
     # Stop this member cleanly. If it were killed, it might restart without knowing that its last entries are committed.
     made.members[0].stop()
@@ -34,7 +30,7 @@ def restart_alone(made: Cluster) -> Member:
     survivor = made.members[0]
     Path(survivor.log_path).write_text("")
     survivor.start(wait=False)
-    until(lambda: LIMITED in log_of(survivor), 60, survivor.log_tail)
+    survivor.wait_for_log(LIMITED, 60)
     return survivor
 
 
@@ -98,7 +94,7 @@ def test_member_without_quorum_is_alive_but_not_ready(without_quorum: Cluster) -
     with pytest.raises(urllib.error.HTTPError, match="503") as caught:
         survivor.get("/health")
     caught.value.close()
-    assert READY not in log_of(survivor)
+    assert READY not in survivor.log()
 
 
 def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
@@ -120,7 +116,7 @@ def test_the_member_becomes_ready_when_quorum_returns(without_quorum: Cluster) -
     survivor = without_quorum.members[0]
     without_quorum.members[1].start()
     try:
-        until(lambda: READY in log_of(survivor), 60, survivor.log_tail)
+        survivor.wait_for_log(READY, 60)
         without_quorum.retry(survivor, "put", "other", "v")
     finally:
         restart_alone(without_quorum)
@@ -130,8 +126,8 @@ def test_a_member_that_was_never_ready_serves_nothing() -> None:
     made = Cluster(["quorate"] * 3, ["--heartbeat-interval=10", "--election-timeout=50"])
     try:
         survivor = made.members[0].start(wait=False)
-        until(lambda: log_of(survivor).count("is starting a new election") > 8, 60, survivor.log_tail)
-        assert LIMITED not in log_of(survivor)
+        until(lambda: survivor.log().count("is starting a new election") > 8, 60, survivor.log_tail)
+        assert LIMITED not in survivor.log()
         with pytest.raises(TimeoutError):
             survivor.get("/version", 0.3)
     finally:

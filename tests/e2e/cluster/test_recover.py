@@ -115,7 +115,7 @@ def test_recover_keeps_all_writes_after_two_of_three_members_are_lost(kind: str)
         for each, process in zip(lost, processes, strict=True):
             assert process is not None
             process.wait(60)
-            assert "permanently removed from the cluster" in Path(each.log_path).read_text()
+            assert "permanently removed from the cluster" in each.log()
         after = made.status(survivor)
         assert (after["raftTerm"], after["header"]["revision"]) == (before["raftTerm"], before["header"]["revision"])
         made.ctl(survivor, "put", "new", "v")

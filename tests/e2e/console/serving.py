@@ -97,7 +97,7 @@ def console(endpoint: str, *flags: str) -> Iterator[Console]:
 
 def address_of(member: Member) -> str:
     """Read the console's URL from the file whose path the member logs, and assert that the file has mode 0600."""
-    (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", Path(member.log_path).read_text()))
+    (path,) = until(lambda: re.findall(r"URL is in a file.*\"path\":\"(.+?)\"", member.log()))
     file = Path(path)
     address = until(lambda: file.exists() and file.read_text().strip(), why=member.log_tail)
     assert file.stat().st_mode & 0o777 == 0o600

@@ -6,7 +6,6 @@ import re
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 
 import grpc
 
@@ -75,7 +74,7 @@ def check_membership(fleet: Fleet) -> None:
             listed = client.call("Cluster/MemberList", pb.MemberListRequest()).members
         found = {(entry.ID, *entry.peerURLs, entry.isLearner) for entry in listed}
         assert found == wanted, f"{member.name} lists {found}, not {wanted}"
-        *_, configuration = CONFIGURATION.findall(Path(member.log_path).read_text(errors="replace"))
+        *_, configuration = CONFIGURATION.findall(member.log())
         assert configuration in configurations, f"{member.name}'s raft has {configuration}, not {configurations}"
 
 

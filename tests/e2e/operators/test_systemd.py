@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -125,7 +124,7 @@ def test_generated_certificates_match_cfssl_profiles(masters: Site) -> None:
 
 
 def test_member_logs_its_environment_variables_and_that_it_ignores_auto_tls(masters: Site) -> None:
-    log = Path(masters.members[1].log_path).read_text()
+    log = masters.members[1].log()
     for name in ("ETCD_NAME", "ETCD_INITIAL_CLUSTER", "ETCD_PROXY_FAILURE_WAIT", "ETCD_STRICT_RECONFIG_CHECK"):
         assert f'"variable-name":"{name}"' in log
     assert "ETCD_DEBUG=false" in log

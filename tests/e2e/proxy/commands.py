@@ -77,7 +77,7 @@ class Proxy:
         until(answers, timeout, self.log)
         return self
 
-    def wait_log(self, text: str, timeout: float = 30) -> None:
+    def wait_for_log(self, text: str, timeout: float = 30) -> None:
         until(lambda: text in self.log(), timeout, lambda: f"no {text!r} in {self.log()}")
 
     def __enter__(self) -> Proxy:

@@ -125,13 +125,13 @@ def test_gateway_uses_round_robin_and_skips_dead_endpoints() -> None:
         for kind in ("upstream", "quorate"):
             proxy = Proxy(kind, "gateway", endpoints, "--retry-delay=300ms")
             try:
-                proxy.wait_log("ready to proxy")
+                proxy.wait_for_log("ready to proxy")
                 seen.append([backend_name(proxy) for _ in range(8)])
-                proxy.wait_log("deactivated")
-                proxy.wait_log("stay inactive")
+                proxy.wait_for_log("deactivated")
+                proxy.wait_for_log("stay inactive")
                 back = Backend("c", dead)
                 try:
-                    proxy.wait_log('"activated"')
+                    proxy.wait_for_log('"activated"')
                     seen[-1].append(sorted({backend_name(proxy) for _ in range(9)}))  # type: ignore[arg-type]
                 finally:
                     back.close()
@@ -149,7 +149,7 @@ def test_gateway_closes_connection_when_all_endpoints_are_down() -> None:
         with Proxy(kind, "gateway", f"--endpoints=127.0.0.1:{free_port()}") as proxy:
             assert backend_name(proxy) == ""
             assert backend_name(proxy) == ""
-            proxy.wait_log("connection refused")
+            proxy.wait_for_log("connection refused")
 
 
 def test_gateway_tries_inactive_endpoints_when_none_is_active() -> None:
@@ -185,7 +185,7 @@ def test_client_disconnect_closes_socket_to_unresponsive_member() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         proxy = Proxy("quorate", "gateway", f"--endpoints=127.0.0.1:{silent.getsockname()[1]}")
         try:
-            proxy.wait_log("ready to proxy")
+            proxy.wait_for_log("ready to proxy")
             opened = Path(f"/proc/{proxy.process.pid}/fd")
             before = len(os.listdir(opened))
             with socket.create_connection(("127.0.0.1", proxy.port), 20):

@@ -103,7 +103,7 @@ def wait_for_fatal_path(member: Member, start: int = 0) -> str:
     """Wait for the member to exit, and return the path in its only fatal log line."""
     assert member.process is not None
     assert member.process.wait(20) == 1
-    lines = Path(member.log_path).read_text()[start:].splitlines()
+    lines = member.log()[start:].splitlines()
     fatal = [json.loads(line) for line in lines if '"fatal"' in line]
     assert len(fatal) == 1, lines[-5:]
     assert lines[-1].count('"fatal"') == 1, lines[-5:]

@@ -42,7 +42,7 @@ def member() -> Iterator[Member]:
 
 
 def lines(member: Member) -> list[dict[str, object]]:
-    return [json.loads(line) for line in Path(member.log_path).read_text().splitlines()]
+    return [json.loads(line) for line in member.log().splitlines()]
 
 
 # Log messages that external tools wait for, in the order in which etcd logs them.

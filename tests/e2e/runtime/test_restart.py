@@ -138,7 +138,7 @@ def test_corrupt_file_fails_startup_and_is_named_in_log(member: Member, tmp_path
     member.start(wait=False)
     assert member.process is not None
     assert member.process.wait(15) == 1
-    last = json.loads(Path(member.log_path).read_text().splitlines()[-1])
+    last = json.loads(member.log().splitlines()[-1])
     assert last["level"] == "fatal"
     assert str(path).endswith(last["path"].rpartition("data/")[2])
     if part == "wal":

@@ -1,7 +1,6 @@
 """Imports take most of the CPU time of a member's start, so a member must not import what it does not use."""
 
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -18,7 +17,7 @@ UNUSED = {
 def test_plain_member_imports_no_unused_features() -> None:
     with closing(Member("quorate")) as member:
         member.launcher = ["env", "PYTHONPROFILEIMPORTTIME=1"]
-        lines = Path(member.start().log_path).read_text().splitlines()
+        lines = member.start().log().splitlines()
     imported = {line.rpartition("|")[2].strip() for line in lines if line.startswith("import time:")}
     assert "quorate.runtime.member" in imported
     assert imported & UNUSED == set()

@@ -13,7 +13,6 @@ import select
 import subprocess
 import termios
 import time
-from pathlib import Path
 
 import pytest
 
@@ -189,7 +188,7 @@ def test_auth_setup_over_tls_matches_upstream_and_logs_no_secrets(
             cluster.leader()
             shown[kind] = run_script(cluster)
             for member in cluster.members:
-                log = Path(member.log_path).read_text()
+                log = member.log()
                 for secret in SECRETS:
                     assert secret not in log, (kind, secret)
                 assert not re.search(r"\b[A-Za-z]{16}\.[0-9]+", log), "the log contains an auth token"
