@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 
 QUORATE_SETTINGS = {"ETCD_AUTOPILOT": "true", "ETCD_AUTO_MEMBERSHIP": "true"}  # as in deploy/
 

@@ -20,7 +20,8 @@ from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, pid_o
 from bench.settings import tuned
 from quorate.proto.rpc_pb2 import StatusRequest, StatusResponse
 from tests.e2e.tls.members import TlsCluster, TlsMember
-from tests.support.oracle import Member, free_port, upstream_binary
+from tests.support.oracle import Member, upstream_binary
+from tests.support.ports import free_port
 from tests.support.rpc import unary
 
 FLAGS = ("--auto-compaction-retention=1h", "--initial-cluster-state=existing")

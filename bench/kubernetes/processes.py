@@ -22,7 +22,8 @@ from bench.kubernetes.results import Sample
 from bench.settings import tuned
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsCluster
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 SOURCE = Path(__file__).with_name("generator")

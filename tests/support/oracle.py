@@ -7,18 +7,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import http.client
 import os
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -29,18 +25,13 @@ import pytest
 
 import quorate
 from tests.support.forking import SOURCE, Run, start_forked
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"  # programs that make installs
 KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # display name of each kind of server in reports
 use_fork_server = False  # set by tests/conftest.py; benchmarks must measure ordinary processes
-_ports = random.Random(os.getpid() ^ time.time_ns())
-_taken: set[int] = set()
-# Holds the descriptor of a lock file that concurrent test runs share. Locking byte N of the file reserves port N.
-_claims: list[int] = []
-
-
 REFERENCE = "3.7"  # the version of etcd that Quorate implements
 
 
@@ -140,31 +131,6 @@ def run(
 
 # These flags keep etcdctl from timing out on a busy machine.
 LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")
-
-
-def free_port() -> int:
-    """Return an unused port below the kernel's ephemeral range.
-
-    The port stays reserved until this process exits, so concurrent test runs get different ports.
-    """
-    if not _claims:
-        path = f"{tempfile.gettempdir()}/quorate-test-ports-{os.getuid()}"
-        _claims.append(os.open(path, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600))
-    while True:
-        port = _ports.randrange(10000, 32000)
-        if port in _taken:
-            continue
-        try:
-            fcntl.lockf(_claims[0], fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
-        except OSError:
-            continue
-        _taken.add(port)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return port
 
 
 class Member:

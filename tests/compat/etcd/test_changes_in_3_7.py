@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcd.commands import failure, run
-from tests.support.oracle import Member, free_port, quorate_command, running, upstream_release
+from tests.support.oracle import Member, quorate_command, running, upstream_release
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

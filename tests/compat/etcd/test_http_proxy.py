@@ -28,13 +28,13 @@ from tests.support.oracle import (
     QUORATE_ETCDCTL,
     Member,
     environment,
-    free_port,
     quorate_command,
     quorate_path,
     run,
     running,
     upstream_binary,
 )
+from tests.support.ports import free_port
 
 
 @pytest.fixture(autouse=True)

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import free_port, quorate_command, quorate_path
+from tests.support.oracle import quorate_command, quorate_path
+from tests.support.ports import free_port
 
 DENIED = "permission denied"
 ETCDCTL = [sys.executable, "-m", "quorate.cli.etcdctl.main"]

@@ -12,7 +12,8 @@ import pytest
 from quorate.cli.etcdctl.commands import GROUPS, ROOT
 from quorate.version import VERSION
 from tests.compat.etcdctl.comparison import HELP_FOOTER, ClientComparison, Outcome, Setup
-from tests.support.oracle import environment, free_port, upstream_release
+from tests.support.oracle import environment, upstream_release
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -14,7 +14,7 @@ from quorate.cli.framework.command import Command
 from quorate.client import BlockingClient
 from tests.compat.members import running_single
 from tests.e2e.client.interrupts import SignalInjector
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

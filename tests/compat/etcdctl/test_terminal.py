@@ -18,7 +18,8 @@ from pathlib import Path
 import pytest
 
 from tests.compat.etcdctl.comparison import ClientComparison
-from tests.support.oracle import Member, environment, free_port, upstream_binary
+from tests.support.oracle import Member, environment, upstream_binary
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 V3 = {"ETCDCTL_API": "3"}

@@ -14,7 +14,8 @@ import pytest
 from quorate.cli.etcdctl.main import has_v2_flags
 from tests.compat.etcdctl.comparison import ClientComparison, Setup
 from tests.compat.etcdctl.output import Outcome
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -23,7 +23,8 @@ from tests.compat.interchange.visible import Client, View
 from tests.compat.members import SingleMember, copy_sparse
 from tests.compat.offline.history import saved
 from tests.support.cluster import Cluster, cluster
-from tests.support.oracle import ROOT, Member, free_port, upstream_release
+from tests.support.oracle import ROOT, Member, upstream_release
+from tests.support.ports import free_port
 from tests.support.rpc import parts
 from tests.support.waiting import pause, until
 

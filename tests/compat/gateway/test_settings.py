@@ -7,7 +7,7 @@ import pytest
 from tests.compat.gateway.client import KINDS, GatewayClient, expect
 from tests.compat.gateway.recorded import b64, of, put
 from tests.compat.members import SingleMember, running_single
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.process
 

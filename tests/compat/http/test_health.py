@@ -18,7 +18,8 @@ from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import Completion, NullLog
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.shared.refusals import Refusals
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 

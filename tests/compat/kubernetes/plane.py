@@ -23,7 +23,8 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.support.oracle import CACHE, free_port
+from tests.support.oracle import CACHE
+from tests.support.ports import free_port
 
 VERSION = "1.38"
 TOKEN = "a-token-of-the-tests"

@@ -19,7 +19,8 @@ from quorate.compat import etcd3
 from quorate.compat.etcd3 import etcdrpc, exceptions, utils, watch
 from quorate.compat.etcd3.events import DeleteEvent, PutEvent
 from quorate.testing import EmbeddedMember
-from tests.support.oracle import ROOT, Member, free_port
+from tests.support.oracle import ROOT, Member
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

@@ -21,7 +21,8 @@ from quorate.proto.insight_pb2 import (
     TimesOfResponse,
 )
 from quorate.server.maintenance.revision_times import APART_NS, RevisionTimes
-from tests.support.oracle import free_port, running
+from tests.support.oracle import running
+from tests.support.ports import free_port
 from tests.unit.api.fakes import ApiHarness
 
 INSIGHT = "/quorate.Insight/"

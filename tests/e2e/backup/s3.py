@@ -22,7 +22,8 @@ from moto.server import create_backend_app
 from werkzeug.serving import WSGIRequestHandler, make_server
 from werkzeug.wrappers import Request, Response
 
-from tests.support.oracle import CACHE, free_port
+from tests.support.oracle import CACHE
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 KEY_ID, SECRET = "test-key-id", "test-secret-0123456789"

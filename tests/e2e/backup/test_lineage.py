@@ -30,7 +30,8 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.support.cluster import Cluster
-from tests.support.oracle import Member, free_port, running
+from tests.support.oracle import Member, running
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

@@ -40,7 +40,8 @@ from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
 from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
-from tests.support.oracle import Member, free_port, quorate_path, run
+from tests.support.oracle import Member, quorate_path, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

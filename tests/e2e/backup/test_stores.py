@@ -32,7 +32,8 @@ from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3
 from tests.e2e.backup.harness import short_intervals, succeeds
 from tests.e2e.backup.s3 import KEY_ID, S3, SECRET, FaultyS3, cut_off, limited, lose_response, refuse
-from tests.support.oracle import QUORATE, Member, environment, free_port, run, running, upstream_binary
+from tests.support.oracle import QUORATE, Member, environment, run, running, upstream_binary
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

@@ -32,7 +32,8 @@ from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.source import Source
 from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds
 from tests.e2e.cli.commands import run
-from tests.support.oracle import Member, environment, free_port, running
+from tests.support.oracle import Member, environment, running
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]

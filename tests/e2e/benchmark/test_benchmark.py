@@ -13,7 +13,8 @@ import pytest
 from quorate.cli.benchmark.main import run
 from quorate.client import BlockingClient
 from tests.support.cluster import metric_sum
-from tests.support.oracle import ROOT, Member, free_port, running
+from tests.support.oracle import ROOT, Member, running
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -22,7 +22,8 @@ from cryptography import x509
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
 from tests.support import in_process
-from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment, free_port
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

@@ -18,7 +18,8 @@ import pytest
 
 from quorate.client import BlockingClient
 from tests.e2e.cli.terminal import TerminalProcess
-from tests.support.oracle import ROOT, free_port
+from tests.support.oracle import ROOT
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.process
 

@@ -14,7 +14,8 @@ import pytest
 from quorate import client as public
 from quorate.client import BlockingClient, BlockingWatcher, Client, ClosedError, EtcdError, KeyValue, ops
 from tests.e2e.client.resources import resources
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 CLASSES = ("Client", "Watcher", "Lease", "Mirror", "Lock", "Election", "Barrier", "Transaction", "Transactions", "Scan")

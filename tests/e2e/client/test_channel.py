@@ -21,8 +21,9 @@ from quorate.errors import RpcError
 from quorate.wire import frames
 from tests.e2e.proxy.fakes import HangingHandler, Method, learner
 from tests.e2e.proxy.fakes import member as fake_member
-from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port
+from tests.support.oracle import QUORATE_ETCDCTL, Member
 from tests.support.oracle import run as run_etcdctl
+from tests.support.ports import free_port
 from tests.support.tcp_proxy import Proxy
 
 CONNECT_S = 20.0

@@ -11,7 +11,8 @@ import pytest
 
 from quorate import errors
 from quorate.client import BlockingClient, Client, CompactedError, EtcdError, ops
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 from tests.support.tcp_proxy import Proxy
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -12,7 +12,8 @@ import threading
 import psutil
 
 from tests.support.cluster import Cluster
-from tests.support.oracle import Member, free_port
+from tests.support.oracle import Member
+from tests.support.ports import free_port
 
 
 class Link:

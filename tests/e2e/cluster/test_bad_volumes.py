@@ -12,7 +12,8 @@ from tests.compat.members import copy_sparse
 from tests.e2e.cluster.automatic import automatic, read_everywhere, voter_ids, wait_for_reason, wait_until_ready
 from tests.e2e.crash.writers import Client
 from tests.support.cluster import cluster
-from tests.support.oracle import QUORATE, free_port, run
+from tests.support.oracle import QUORATE, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

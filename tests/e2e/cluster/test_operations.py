@@ -15,7 +15,8 @@ import pytest
 
 from quorate.proto.rpc_pb2 import MemberAddRequest
 from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, metric_sum
-from tests.support.oracle import QUORATE_ETCDUTL, free_port, run
+from tests.support.oracle import QUORATE_ETCDUTL, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]

@@ -11,7 +11,8 @@ import pytest
 from quorate.client import BlockingClient, EtcdError
 from tests.e2e.cluster.automatic import automatic, probe, remove, wait_until_ready
 from tests.support.cluster import cluster
-from tests.support.oracle import QUORATE, Member, free_port, run
+from tests.support.oracle import QUORATE, Member, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

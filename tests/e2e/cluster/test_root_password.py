@@ -10,7 +10,7 @@ from quorate.client.errors import EtcdError
 from quorate.runtime.startup.root_user import read_password
 from tests.e2e.cluster.automatic import automatic, lose_volumes, probe, wait_until_ready
 from tests.support.cluster import Cluster, cluster
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

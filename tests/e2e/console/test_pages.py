@@ -19,7 +19,8 @@ from tests.e2e.console.kubernetes import objects
 from tests.e2e.console.pages import HTML, TEXT, navigate, sign_in
 from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.cluster import NOWHERE, cluster
-from tests.support.oracle import Member, free_port, running
+from tests.support.oracle import Member, running
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]

@@ -13,7 +13,8 @@ from typing import Any
 
 import yaml
 
-from tests.support.oracle import ROOT, free_port
+from tests.support.oracle import ROOT
+from tests.support.ports import free_port
 
 DEPLOY = ROOT / "deploy"
 

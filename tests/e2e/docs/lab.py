@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.e2e.deploy.page import commands
-from tests.support.oracle import ROOT, environment, free_port, quorate_command, quorate_path
+from tests.support.oracle import ROOT, environment, quorate_command, quorate_path
+from tests.support.ports import free_port
 
 MEMBERS = ("etcd1", "etcd2", "etcd3")
 SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine", "start/local-cluster.md")

@@ -23,10 +23,10 @@ from tests.support.oracle import (
     QUORATE_ETCDUTL,
     Member,
     environment,
-    free_port,
     quorate_command,
     upstream_release,
 )
+from tests.support.ports import free_port
 
 READY_S = 60
 

@@ -60,7 +60,8 @@ from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, tls_cluster
 from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
-from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
+from tests.support.oracle import QUORATE_ETCDCTL, Member, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 BASELINE_FINDINGS = {"3.5": ["old-version"]}  # the tests use etcd 3.5.1, which doctor reports as outdated

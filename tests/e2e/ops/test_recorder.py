@@ -28,7 +28,7 @@ from quorate.testing import EmbeddedMember
 from tests.e2e.ops.recording import settled
 from tests.e2e.tls.certs import Authority
 from tests.support.cluster import cluster
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
 
 

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from quorate.version import VERSION
-from tests.support.oracle import ROOT, free_port
+from tests.support.oracle import ROOT
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.process
 

@@ -7,15 +7,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.support.oracle import (
-    environment,
-    free_port,
-    quorate_command,
-    quorate_path,
-    run,
-    start_process,
-    upstream_binary,
-)
+from tests.support.oracle import environment, quorate_command, quorate_path, run, start_process, upstream_binary
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 

@@ -21,7 +21,8 @@ from quorate.interfaces import NullLog
 from quorate.proxy.tcp import Remote, TcpProxy, listen_tcp, lookup_host
 from tests.e2e.proxy.commands import Proxy, etcdctl, on_free_ports, run_etcd, without_log
 from tests.support.fakes.dns_server import dns_server
-from tests.support.oracle import free_port, running
+from tests.support.oracle import running
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]

@@ -21,7 +21,8 @@ from quorate.proxy.upstream import CONNECT_S
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
 from tests.support.cluster import Cluster
-from tests.support.oracle import ROOT, Member, free_port, has_upstream
+from tests.support.oracle import ROOT, Member, has_upstream
+from tests.support.ports import free_port
 
 pytestmark = [
     pytest.mark.oracle,

@@ -15,7 +15,8 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proxy.kv import RANGE_STREAM
 from tests.compat.etcdctl.comparison import ServerComparison, Setup
 from tests.e2e.proxy.commands import Proxy
-from tests.support.oracle import Member, free_port, running
+from tests.support.oracle import Member, running
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.e2e.proxy.commands import on_free_ports, run_etcd, without_log
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

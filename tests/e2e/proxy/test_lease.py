@@ -25,7 +25,7 @@ from quorate.proxy.namespace import Namespace
 from quorate.proxy.upstream import Upstream
 from quorate.wire.rpc import ServerCall
 from tests.e2e.proxy.fakes import Call, HangingHandler, member
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 
 REQUEST = pb.LeaseKeepAliveRequest(ID=7).SerializeToString()
 

@@ -5,7 +5,7 @@ import pytest
 from quorate.client import BlockingClient
 from tests.e2e.repair.support import KINDS, listed, quorate
 from tests.support.cluster import cluster
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.process
 

@@ -23,7 +23,8 @@ from quorate.ops.repair.replace_plan import Request
 from quorate.ops.repair.session import Session
 from tests.e2e.repair.support import KINDS, QUORATE, SLOW_KINDS, listed, quorate, start_with, writing
 from tests.support.cluster import Cluster, cluster
-from tests.support.oracle import Member, environment, free_port, run
+from tests.support.oracle import Member, environment, run
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

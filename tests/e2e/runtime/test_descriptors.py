@@ -9,7 +9,8 @@ from urllib.request import urlopen
 import pytest
 
 from quorate.ops.probe.metrics import Metrics
-from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, run
+from tests.support.oracle import QUORATE_ETCDCTL, Member, run
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 

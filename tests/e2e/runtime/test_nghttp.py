@@ -13,7 +13,7 @@ import pytest
 from quorate.runtime.loop import UvLoop
 from tests.e2e.runtime.connector import Connector
 from tests.e2e.runtime.echo_server import EchoServer, Result
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 from tests.support.wire import grpc_message
 
 GRPC = ["-H", "content-type: application/grpc", "-H", "te: trailers"]

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.oracle import QUORATE_ETCDCTL, environment, free_port, quorate_command, quorate_path
+from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

@@ -26,10 +26,10 @@ from tests.support.oracle import (
     QUORATE_ETCDUTL,
     Member,
     environment,
-    free_port,
     quorate_command,
     quorate_path,
 )
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 

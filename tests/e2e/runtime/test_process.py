@@ -28,7 +28,8 @@ from quorate.runtime.loop import MemberLoop
 from quorate.runtime.process import notify_ready
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
-from tests.support.oracle import QUORATE_ETCDCTL, Member, free_port, quorate_command, quorate_path, run, upstream_binary
+from tests.support.oracle import QUORATE_ETCDCTL, Member, quorate_command, quorate_path, run, upstream_binary
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process

@@ -22,7 +22,7 @@ from quorate.runtime.embedded import MemberThread
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
-from tests.support.oracle import free_port
+from tests.support.ports import free_port
 from tests.support.rpc import Client, parts
 from tests.support.waiting import until
 

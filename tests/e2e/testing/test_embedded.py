@@ -16,6 +16,7 @@ from quorate.runtime.bind import ListenError
 from quorate.testing import EmbeddedCluster, EmbeddedMember
 from tests.e2e.tls.certs import Authority
 from tests.support.oracle import ROOT, upstream_binary
+from tests.support.ports import free_port
 
 pytest_plugins = ["pytester"]
 
@@ -129,8 +130,9 @@ def test_cluster_members_get_consecutive_ports() -> None:
 
 
 def test_cluster_start_error_names_port_in_use() -> None:
-    with EmbeddedMember() as other:
-        cluster = EmbeddedCluster(client_port=other.client_port - 1)
+    first = free_port(3)
+    with EmbeddedMember(client_port=first + 1) as other:
+        cluster = EmbeddedCluster(client_port=first)
         with pytest.raises(ListenError, match=f"{other.client_port}: bind: address already in use"):
             cluster.start()
         assert not any(member.running for member in cluster.members)

@@ -21,15 +21,8 @@ from tests.e2e.deploy.files import certs
 from tests.e2e.deploy.page import commands
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import TlsMember, client_context, https_get, served, tls_member
-from tests.support.oracle import (
-    QUORATE_ETCDCTL,
-    environment,
-    free_port,
-    quorate_command,
-    quorate_path,
-    run,
-    upstream_binary,
-)
+from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path, run, upstream_binary
+from tests.support.ports import free_port
 from tests.support.rpc import unary
 from tests.support.waiting import until
 

@@ -24,12 +24,12 @@ from tests.e2e.tls.members import TlsMember, client_context, https_get, served
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     environment,
-    free_port,
     quorate_command,
     quorate_path,
     start_process,
     upstream_binary,
 )
+from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
