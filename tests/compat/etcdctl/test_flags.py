@@ -15,7 +15,7 @@ from tests.compat.etcdctl.comparison import ClientComparison, Job
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember
 from tests.support.fakes.dns_server import DnsServer
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 SHORT_TIMEOUT = "--command-timeout=600ms"
@@ -170,7 +170,7 @@ def test_watch_fails_over_from_unresponsive_server(clients: ClientComparison) ->
     clients.jobs.append(job)
     until(setup.member.watchers)
     assert setup.member.process is not None
-    setup.member.process.send_signal(signal.SIGSTOP)
+    pause(setup.member.process.pid)
     try:
         end_s = time.monotonic() + 40
         while not job.lines:

@@ -337,19 +337,19 @@ def test_agent_detects_corrupt_archive_and_takes_a_new_snapshot(tmp_path, encryp
         assert content_of_file(tmp_path / "out.db") == content_of_cluster(client)
 
 
-@pytest.mark.parametrize("pause", [False, True])
-def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path, pause):
+@pytest.mark.parametrize("paused", [False, True])
+def test_restore_rejects_a_time_at_which_no_backup_agent_was_running(tmp_path, paused):
     path, output = tmp_path / "archive", tmp_path / "out.db"
     with (
         running("quorate") as member,
         BlockingClient(member.endpoint) as client,
         backing_up(path, member.endpoint) as agent,
     ):
-        agent.process.send_signal(signal.SIGSTOP) if pause else agent.stop()
+        pause(agent.process.pid) if paused else agent.stop()
         unobserved_us = now_us() + TOLERANCE_US + 1
         revision = client.put("a", "1").header.revision
         until(lambda: now_us() > unobserved_us)
-        agent.process.send_signal(signal.SIGCONT) if pause else agent.start()
+        agent.process.send_signal(signal.SIGCONT) if paused else agent.start()
         agent.settle()
     error = fails("restore", path, "--output", output, "--to", show_time(unobserved_us, "microseconds"))
     assert "no agent was watching" in error
@@ -368,7 +368,7 @@ def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
     ):
         # Each agent writes its own head file to the archive, so two head files mean that both agents are running.
         other.wait(lambda history: len(history.heads) == 2)
-        paused.process.send_signal(signal.SIGSTOP)
+        pause(paused.process.pid)
         other.settle()
         time_us = now_us() + TOLERANCE_US + 1
         revision = client.put("a", "1").header.revision

@@ -42,7 +42,7 @@ from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member, quorate_path, run
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.process
 
@@ -267,7 +267,7 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
         wait_only_uploader(first, members)
 
         agent = agent_of(first)
-        os.kill(agent, signal.SIGSTOP)
+        pause(agent)
         try:
             revision = put(first, "while stopped", 700)
             followers = [each for each in members if each is not first]

@@ -34,7 +34,7 @@ from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate
 from tests.e2e.cli.commands import run
 from tests.support.oracle import Member, environment, running
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -269,7 +269,7 @@ def test_undo_respects_request_limits_and_can_be_rerun_after_sigint(kind: str) -
             subprocess.Popen([*QUORATE, *command], env=environment(), stdout=subprocess.PIPE, text=True) as process,
         ):
             watcher.next(60)
-            member.process.send_signal(signal.SIGSTOP)
+            pause(member.process.pid)
             process.send_signal(signal.SIGINT)
             try:
                 output = process.communicate(timeout=60)[0]

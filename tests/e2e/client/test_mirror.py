@@ -19,6 +19,7 @@ from quorate.client import BlockingClient, Client, ClosedError, EtcdError, ops
 from tests.e2e.client.proxied import through_proxy
 from tests.support.oracle import Member
 from tests.support.tcp_proxy import Proxy
+from tests.support.waiting import pause
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
 ROUNDS = int(os.environ.get("QUORATE_MIRROR", "2"))
@@ -62,7 +63,7 @@ async def inject_faults(rng: random.Random, member: Member, proxy: Proxy) -> Non
             if fault == "silence":
                 proxy.hold_responses(True)
             elif fault == "stop":
-                member.process.send_signal(signal.SIGSTOP)
+                pause(member.process.pid)
             else:
                 proxy.refusing = fault == "refuse"
                 proxy.cut(reset=fault == "reset")

@@ -34,7 +34,7 @@ from tests.e2e.cluster.load import PREFIX, Load
 from tests.e2e.cluster.partition import CuttableCluster
 from tests.support.cluster import Cluster, CommandError, cluster
 from tests.support.oracle import Member
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -59,7 +59,7 @@ def inject_fault(made: CuttableCluster, member: Member, fault: str) -> float:
         member.kill()
     elif fault == "stop":
         assert member.process is not None
-        member.process.send_signal(signal.SIGSTOP)
+        pause(member.process.pid)
     else:
         made.network.cut_off([member])
     return time.monotonic()

@@ -19,7 +19,7 @@ from quorate.server.history.evidence import UNRECORDED
 from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster
 from tests.support.oracle import QUORATE, QUORATE_ETCDUTL, Member, run
 from tests.support.rpc import unary
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -82,7 +82,7 @@ def test_paused_survivor_stops_serving_and_the_new_majority_continues(role):
             create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()
             watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([create]), timeout=40)
             next(watch)
-            survivor.process.send_signal(signal.SIGSTOP)
+            pause(survivor.process.pid)
             others = empty_the_others(made, survivor)
             made.puts(others[0], NEW[:5])
             survivor.process.send_signal(signal.SIGCONT)

@@ -22,7 +22,7 @@ from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value
 from tests.support.cluster import Cluster, cluster, metric_sum
 from tests.support.oracle import ROOT, Member
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -188,7 +188,7 @@ def check_late_heartbeats(made: Cluster, leader: Member) -> None:
 
     def pause_is_counted() -> bool:
         assert leader.process is not None
-        leader.process.send_signal(signal.SIGSTOP)
+        pause(leader.process.pid)
         time.sleep(0.5)
         leader.process.send_signal(signal.SIGCONT)
         name = "etcd_server_heartbeat_send_failures_total"
@@ -205,7 +205,7 @@ def check_quorum_loss(made: Cluster) -> None:
     followers = [member for member in made.running() if member is not leader]
     for member in followers:
         assert member.process is not None
-        member.process.send_signal(signal.SIGSTOP)
+        pause(member.process.pid)
     calls = [("put", "lost", "x"), ("get", "lost")]
     callers = [threading.Thread(target=leader.etcdctl, args=(*call, "--command-timeout=12s")) for call in calls]
     for caller in callers:

@@ -14,7 +14,7 @@ import pytest
 from tests.e2e.cluster.load import Load
 from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, CommandError, cluster, peer_get
 from tests.support.oracle import Member
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]  # these tests run upstream's etcdctl
 
@@ -132,7 +132,7 @@ def test_no_acknowledged_write_is_lost_when_leaders_are_killed(three_members: Cl
 def test_paused_leader_is_replaced_and_rejoins_when_resumed(three_members: Cluster) -> None:
     leader = three_members.leader()
     assert leader.process is not None
-    leader.process.send_signal(signal.SIGSTOP)
+    pause(leader.process.pid)
     try:
         others = [member for member in three_members.members if member is not leader]
         three_members.retry(others[0], "--command-timeout=1s", "put", "frozen", "1")

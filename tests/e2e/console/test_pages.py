@@ -21,7 +21,7 @@ from tests.e2e.console.serving import ON_DEMAND, Console, console
 from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, running
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
@@ -453,7 +453,7 @@ def test_deletion_whose_response_was_lost_can_be_undone(browser: Browser) -> Non
             browser.click("Delete all")
             browser.until("document.querySelector('dialog')")
             for member in ids.values():
-                member.process.send_signal(signal.SIGSTOP)
+                pause(member.process.pid)
             try:
                 browser.click("Delete")
                 browser.until("document.querySelector('.toast').innerText.includes('may still have been applied')")
@@ -478,7 +478,7 @@ def test_value_panel_shows_the_selected_key_name_while_the_value_is_loading(brow
         browser.until("document.querySelector('nav')")
         browser.run("location.hash = '#/keys?key=/a'")
         browser.until(f"{TEXT}.includes('value of a')")
-        member.process.send_signal(signal.SIGSTOP)
+        pause(member.process.pid)
         try:
             browser.click("/b")
             browser.until("document.querySelector('key-value').innerText.includes('Loading…')")

@@ -8,8 +8,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
-import os
-import signal
 import socket
 import subprocess
 import urllib.request
@@ -31,7 +29,7 @@ from tests.e2e.cli.commands import QUORATE
 from tests.support.cluster import cluster
 from tests.support.in_process import etcdctl
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, run, running
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.process
 
@@ -78,7 +76,7 @@ def stopped_watcher(member: Member, prefix: str) -> Iterator[None]:
     with subprocess.Popen(args, stdout=subprocess.DEVNULL, env=environment()) as process:
         try:
             until(lambda: member.watchers() > before)
-            os.kill(process.pid, signal.SIGSTOP)
+            pause(process.pid)
             yield
         finally:
             process.kill()

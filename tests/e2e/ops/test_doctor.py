@@ -62,7 +62,7 @@ from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import pause, until
 
 BASELINE_FINDINGS = {"3.5": ["old-version"]}  # the tests use etcd 3.5.1, which doctor reports as outdated
 
@@ -964,7 +964,7 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
         assert initial.stdout.endswith(f"3 members, {len(CHECKS)} checks: {outcome}\n")
         hung = frozen.process
         assert hung is not None
-        hung.send_signal(signal.SIGSTOP)
+        pause(hung.pid)
         assert checks_of(doctor(first, "--command-timeout=1s", "-w", "json")) == ["members-down", *baseline]
         hung.send_signal(signal.SIGCONT)
         made.retry(first, "member", "add", "late", "--learner", "--peer-urls=http://127.0.0.1:1")

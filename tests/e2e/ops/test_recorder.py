@@ -30,6 +30,7 @@ from tests.e2e.tls.certs import Authority
 from tests.support.cluster import cluster
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
+from tests.support.waiting import pause
 
 
 def test_histogram_quantile_is_interpolated_within_its_bucket() -> None:
@@ -221,7 +222,7 @@ def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind
                 assert max(value or 0 for _, value in recorder.series("requests_s", leader.endpoint)) > 1
 
                 assert third.process is not None
-                third.process.send_signal(signal.SIGSTOP)
+                pause(third.process.pid)
                 started_s = time.monotonic()
                 while not moment.members[int(third.name[1]) - 1].down:  # wait until the paused member counts as down
                     moment = await recorder.next(moment)
