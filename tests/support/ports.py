@@ -31,6 +31,8 @@ def _can_bind(port: int) -> bool:
             probe.bind(("127.0.0.1", port))
         except OSError:
             return False
+        # A child that another thread is starting holds this socket until its exec. Let a server bind the port anyway.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         return True
 
 

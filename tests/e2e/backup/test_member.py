@@ -247,7 +247,7 @@ def unix_socket_names(*pids: int) -> list[str]:
 
 def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
-    with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}", *FAST_ELECTIONS])) as cluster:
+    with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}"])) as cluster:
         members = cluster.start().members
         first = cluster.leader()
         wait_only_uploader(first, members)
