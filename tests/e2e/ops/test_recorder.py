@@ -204,7 +204,7 @@ def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind
         async def work() -> None:
             access = Access([second.endpoint])
             async with Recorder(access, interval_s=0.5, kept_s=2) as recorder, Client(first.endpoint) as client:
-                moment = await recorder.next()
+                moment = await settled(recorder, 3)
                 assert [each.name for each in moment.members] == ["m1", "m2", "m3"]
                 assert not any(each.error for each in moment.members)
                 assert (moment.margin, moment.leader and moment.leader.name) == (1, first.name)
@@ -258,7 +258,7 @@ def test_advertised_urls_are_used_instead_of_a_load_balancer(kind: str) -> None:
                 load_balancer(backends) as port,
                 Recorder(Access([f"127.0.0.1:{port}"]), interval_s=0.5) as recording,
             ):
-                moment = await recording.next()
+                moment = await settled(recording, 3)
                 assert [each.endpoint for each in moment.members] == [each.url for each in made.members]
 
         asyncio.run(asyncio.wait_for(work(), 60))
