@@ -114,7 +114,8 @@ def test_kv_commands_match_upstream_proxy(pair: ProxyPair) -> None:
 
 
 def test_lease_commands_match_upstream_proxy(pair: ProxyPair) -> None:
-    pair.save("lease", r"lease (\w+) granted", pair.run("lease", "grant", "600"))
+    # If upstream's proxy stalls, it can drop a keepalive's response. It sends the next after a third of the TTL.
+    pair.save("lease", r"lease (\w+) granted", pair.run("lease", "grant", "90"))
     pair.run("put", "leased", "x", "--lease={lease}")
     pair.run("lease", "timetolive", "{lease}", "--keys", "-w", "fields")
     pair.run("lease", "list")
