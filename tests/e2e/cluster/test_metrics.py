@@ -135,7 +135,11 @@ def shape_of(family: Family) -> set[tuple[str, tuple[tuple[str, str], ...]]]:
 
 def test_network_and_snapshot_metrics_match_upstream_in_mixed_cluster() -> None:
     with cluster(["upstream", "quorate", "upstream"], flags=["--snapshot-count=20", "--metrics=extensive"]) as mixed:
-        mixed.puts(mixed.leader(), [f"k{number}" for number in range(50)])
+        for _ in range(2):  # a member that lags would take one snapshot for both rounds
+            before = {member: scrape(member.url) for member in mixed.running()[:2]}
+            mixed.puts(mixed.leader(), [f"k{number}" for number in range(25)])
+            for member, old in before.items():
+                wait_for_increase(member, old, "etcd_debugging_snap_save_total_duration_seconds_count", 1)
         upstream, quorate = (scrape(member.url) for member in mixed.running()[:2])
     names = [name for name in upstream if name.startswith(("etcd_network_", "etcd_snap", "etcd_debugging_snap"))]
     assert len(names) >= 10
@@ -188,7 +192,7 @@ def check_late_heartbeats(made: Cluster, leader: Member) -> None:
 
     def pause_is_counted() -> bool:
         assert leader.process is not None
-        pause(leader.process.pid)
+        leader.process.send_signal(signal.SIGSTOP)
         time.sleep(0.5)
         leader.process.send_signal(signal.SIGCONT)
         name = "etcd_server_heartbeat_send_failures_total"
