@@ -6,13 +6,16 @@ import fcntl
 import os
 import random
 import socket
-import sys
 import tempfile
 from functools import cache
+from pathlib import Path
 
-# The ports above and below the kernel's ephemeral range; only Linux has any above it. Those below come last, because an
-# embedded member in a subprocess picks from them without a reservation.
-RANGES = [range(61_000, 65_536), range(10_000, 32_000)] if sys.platform == "linux" else [range(10_000, 32_000)]
+# The ports below the kernel's ephemeral range. An embedded member in a subprocess picks from them without a
+# reservation, so the ports above that range are preferred, if the system has them.
+RANGES = [range(10_000, 32_000)]
+_EPHEMERAL = Path("/proc/sys/net/ipv4/ip_local_port_range")
+if _EPHEMERAL.exists() and int(_EPHEMERAL.read_text().split()[1]) < 61_000:
+    RANGES.insert(0, range(61_000, 65_536))
 ATTEMPTS = 100  # in each range
 
 _random = random.SystemRandom()
