@@ -203,13 +203,10 @@ def test_interactive_watch_of_several_keys_prints_the_same_for_both_servers(serv
         job.write_line(lines)
     wait_watchers(servers.setups, 4)
     # Each watch prints independently of the others, so wait for the output of one change before making the next.
-    puts = [("i/a", 3), ("i/b", 6), ("i/b", 11), ("i/c", 14), ("i/d", 17), ("i/e", 17), ("i/x1", 20), ("i/a", 23)]
-    for key, printed in puts:
-        servers.run("put", key, f"value of {key}")
-        for job in jobs:
-            job.wait_lines(printed)
-    for key, printed in (("i/b", 28), ("i/x1", 31), ("i/nothing", 31)):
-        servers.run("del", key)
+    puts = [("put", key, f"value of {key}") for key in ("i/a", "i/b", "i/b", "i/c", "i/d", "i/e", "i/x1", "i/a")]
+    deletes = [("del", key) for key in ("i/b", "i/x1", "i/nothing")]
+    for change, printed in zip(puts + deletes, (3, 6, 11, 14, 17, 17, 20, 23, 28, 31, 31), strict=True):
+        servers.run(*change)
         for job in jobs:
             job.wait_lines(printed)
     servers.finish(jobs, 31)
