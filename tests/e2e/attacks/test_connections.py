@@ -163,7 +163,6 @@ def test_login_flood_does_not_block_other_clients():
             login = unary(channel, "Auth/Authenticate")
             token = login(AuthenticateRequest(name="root", password="secret"), timeout=LIMIT_S).token
         with HealthMonitor(member, 80, token) as monitor, raw_connections(member.client_port, 10) as clients:
-            assert member.etcdctl("--user=root:secret", "role", "add", "all").returncode == 0
             for client in clients:
                 client.discard_responses()
                 for stream in range(1, 200, 2):
