@@ -32,6 +32,7 @@ def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         with Client(member) as client:
             client.write_history(0)
             client.write_history(1)
+        member.wait_for_log("saved snapshot")
         member.kill()
     finally:
         member.close()
@@ -120,7 +121,9 @@ def test_verify_detects_wal_that_ends_before_consistent_index(folder: Path) -> N
 
 
 def test_verify_detects_corrupt_snap_file(folder: Path) -> None:
-    newest = max((folder / "d/member/snap").glob("*.snap"))
+    # The member may have been killed before it recorded its last .snap file in the WAL. Such a file is never used.
+    index = int(verify(folder)[1]["facts"]["snapshots"].partition("newest usable index ")[2])
+    (newest,) = (folder / "d/member/snap").glob(f"*-{index:016x}.snap")
     flip_byte(newest, 60)
     code, found = verify(folder)
     assert code == EXIT_CORRUPT

@@ -42,7 +42,8 @@ def other(kind: str) -> str:
 
 
 def wait_for_snapshot(member: Member) -> None:
-    until(lambda: list(Path(member.data_dir, "member/snap").glob("*.snap")))
+    member.wait_for_log("saved snapshot")  # a .snap file counts only once the WAL records it
+    assert list(Path(member.data_dir, "member/snap").glob("*.snap"))
 
 
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=list(FLAGS))

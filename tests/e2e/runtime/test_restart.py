@@ -24,7 +24,6 @@ from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from tests.support.oracle import Member
-from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
@@ -98,7 +97,8 @@ def test_member_writes_raft_snapshots_and_restarts_from_them(member: Member, tmp
     member.start()
     put_keys(member, "k", 40, "x")
     before = durable_state(member)
-    until(lambda: list((tmp_path / "data/member/snap").glob("*.snap")))
+    member.wait_for_log("saved snapshot to disk")
+    assert list((tmp_path / "data/member/snap").glob("*.snap"))
     member.kill()
     member.start()
     assert durable_state(member) == before
