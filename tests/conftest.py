@@ -61,8 +61,11 @@ settings.load_profile("repeatable" if os.environ.get("QUORATE_REPEATABLE") == "1
     params=[pytest.param("quorate", marks=pytest.mark.process), pytest.param("upstream", marks=pytest.mark.oracle)],
 )
 def member(request: pytest.FixtureRequest) -> Iterator[Member]:
-    """Start a member that a module's tests share. The tests run once with Quorate and once with upstream etcd."""
-    with running(request.param) as member:
+    """Start a member that a module's tests share. The tests run once with Quorate and once with upstream etcd.
+
+    The module may set MEMBER_FLAGS.
+    """
+    with running(request.param, flags=getattr(request.module, "MEMBER_FLAGS", None)) as member:
         yield member
 
 

@@ -25,6 +25,8 @@ from tests.support.waiting import pause, until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
+MEMBER_FLAGS = ["--unsafe-no-fsync"]  # after a few slow fsyncs, the overview would keep showing a warning
+
 
 def edit(page: Browser, key: str) -> None:
     """Open a key's editor."""
