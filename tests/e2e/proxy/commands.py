@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 import subprocess
 import tempfile
+import weakref
 from pathlib import Path
 
 from tests.support.oracle import environment, quorate_command, quorate_path, run, start_process, upstream_binary
@@ -48,6 +50,7 @@ class Proxy:
         self.kind = kind
         self.port = port or free_port()
         self.folder = tempfile.mkdtemp(prefix="quorate-proxy-")
+        weakref.finalize(self, shutil.rmtree, self.folder, ignore_errors=True)  # tests read the log after `close`
         self.log_path = f"{self.folder}/log"
         args = (args[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *args[1:])
         with open(self.log_path, "wb") as log:
