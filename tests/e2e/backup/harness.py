@@ -126,6 +126,16 @@ def backing_up(archive: Path, endpoints: str, *flags: str, default_intervals: bo
     assert "Traceback" not in agent.log, agent.log
 
 
+def files_in(folder: Path) -> dict[Path, bytes]:
+    """Return the content of each file. No agent may be writing to the folder."""
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def objects_of(archive: Path) -> list[Path]:
+    """Return the paths of an archive's objects, without the temporary files of unfinished writes."""
+    return sorted(path for path in archive.rglob("*") if path.is_file() and not path.name.startswith("."))
+
+
 def open_archive(path: Path, identity: Path | None = None) -> Archive:
     return Archive(open_store(str(path)), read_identities(str(identity)) if identity else [])
 

@@ -32,6 +32,7 @@ from tests.e2e.backup.harness import (
     content_of_file,
     fails,
     keygen,
+    objects_of,
     open_archive,
     quorate,
     restore,
@@ -90,10 +91,6 @@ def recorded(tmp_path_factory):
     return Recorded(folder / "archive", folder / "key", states, deleted)
 
 
-def files_of(archive):
-    return sorted(path for path in archive.rglob("*") if path.is_file() and not path.name.startswith("."))
-
-
 def flip(path):
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 1
@@ -120,9 +117,11 @@ def depends_on(item, history, content):
 @pytest.mark.parametrize("damage", [flip, truncate, os.unlink])
 def test_verify_names_each_corrupt_object_and_unaffected_revisions_still_restore(recorded, damage, tmp_path):
     (history,) = load_histories(open_archive(recorded.archive).store)
-    records = [each for each in files_of(recorded.archive) if each.parent.name in ("heads", "checkpoints", "retention")]
+    records = [
+        each for each in objects_of(recorded.archive) if each.parent.name in ("heads", "checkpoints", "retention")
+    ]
     records.append(recorded.archive / horizon_name(history.name))
-    for original in sorted(set(files_of(recorded.archive)) - set(records)):  # the next test has the records
+    for original in sorted(set(objects_of(recorded.archive)) - set(records)):  # the next test has the records
         name, copy = str(original.relative_to(recorded.archive)), tmp_path / "archive"
         item = parse_name(name, original.stat().st_size)
         shutil.rmtree(copy, ignore_errors=True)
@@ -173,7 +172,7 @@ def test_corrupt_archive_fails_verify_and_restore_leaves_no_files(recorded, tmp_
     copy, identity = tmp_path / "archive", f"--identity={recorded.identity}"
     shutil.copytree(recorded.archive, copy)
     assert succeeds("backup", "verify", copy, identity).endswith("OK: the archive restores.\n")
-    last = next(path for path in files_of(copy) if f"-{recorded.states[-1][1].revision:019}-2" in path.name)
+    last = next(path for path in objects_of(copy) if f"-{recorded.states[-1][1].revision:019}-2" in path.name)
     flip(last)
     assert last.name in fails("backup", "verify", copy, identity)
     for target in (f"--output={tmp_path}/out.db", f"--data-dir={tmp_path}/data"):
@@ -207,7 +206,7 @@ def test_agent_verification_does_not_report_a_concurrent_auth_snapshot_as_missin
 
 def test_encrypted_archive_contains_no_plaintext_key_value_or_user(recorded):
     secrets = [b"confidential", b"confidential".hex().encode(), base64.b64encode(KEY)[:16], b"AGE-SECRET"]
-    for path in files_of(recorded.archive):
+    for path in objects_of(recorded.archive):
         content = path.read_bytes()
         assert not [secret for secret in secrets if secret in content + bytes(path.relative_to(recorded.archive))]
         if path.suffix != ".json":

@@ -21,8 +21,10 @@ from tests.e2e.backup.harness import (
     content_of_cluster,
     content_of_file,
     fails,
+    files_in,
     keygen,
     member_flags,
+    objects_of,
     open_archive,
     quorate,
     restore,
@@ -38,8 +40,9 @@ pytestmark = pytest.mark.process
 KINDS = ["quorate", pytest.param("upstream", marks=[pytest.mark.oracle, pytest.mark.slow])]
 
 
-def listing(path):
-    return {each: each.read_bytes() for each in path.rglob("*") if each.is_file()}
+def archived_data(path):
+    """Return the snapshots and segments. Unlike the JSON objects, they do not change while an agent is idle."""
+    return {each: each.read_bytes() for each in objects_of(path) if each.suffix != ".json"}
 
 
 def put(member, value, count=1):
@@ -53,9 +56,9 @@ def wipe(member):
 
 
 def refusal(path, member, *flags):
-    before = listing(path)
+    before = files_in(path)
     error = fails("backup", "run", path, "--endpoints", member.endpoint, *flags)
-    assert listing(path) == before | {each: each.read_bytes() for each in path.glob("*/refusals/*")}
+    assert files_in(path) == before | {each: each.read_bytes() for each in path.glob("*/refusals/*")}
     return error
 
 
@@ -71,12 +74,12 @@ def test_agent_refuses_archive_of_another_cluster_even_with_the_same_cluster_id(
                 assert "it belongs to cluster" in fails("backup", "run", path, "--endpoints", other.endpoint)
                 assert "is in use" in fails("backup", "run", path, "--endpoints", other.endpoint, "--new-history")
             member.kill()
-            before = {each: content for each, content in listing(path).items() if each.suffix != ".json"}
+            before = archived_data(path)
             wipe(member)
             member.start()
             assert agent.process.wait(30) == 1
             assert "the cluster is at 1" in agent.log
-            assert before == {each: content for each, content in listing(path).items() if each.suffix != ".json"}
+            assert before == archived_data(path)
 
         # Advance the wiped cluster beyond the archive's revision and Raft index. The agent can then tell that this is a
         # different cluster only by comparing its writes with the archived writes.
@@ -120,7 +123,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             old = put(member, "old", 3)
             agent.settle()
         wipe(member)
-        first = listing(path)
+        first = files_in(path)
         succeeds("restore", path, *member_flags(member), f"--revision={old - 1}")
         with BlockingClient(member.start().endpoint) as client:
             assert client.range("key").header.revision == old - 1 + BUMP
@@ -133,7 +136,7 @@ def test_restored_cluster_starts_a_new_history(kind, tmp_path):
             # An earlier agent has already started the new backup history, so --new-history is no longer needed.
             with backing_up(path, member.endpoint):
                 expected = content_of_cluster(client)
-        assert first.items() <= listing(path).items()
+        assert first.items() <= files_in(path).items()
         assert [each.head.keep for each in load_histories(open_archive(path).store)] == ["all:forever"] * 2
         succeeds("backup", "verify", path)
         restore(open_archive(path), output)

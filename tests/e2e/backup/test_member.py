@@ -36,7 +36,7 @@ from quorate.ops.backup.records import Head
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
-from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
+from tests.e2e.backup.harness import DEFAULT_TICK, files_in, short_intervals
 from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
@@ -64,10 +64,6 @@ def agent_of(member: Member) -> int:
 
 def is_running(pid: int) -> bool:
     return run("ps", "-o", "stat=", "-p", str(pid)).stdout.strip()[:1] not in ("", "Z")
-
-
-def files_in(folder: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
 def content(member: Member) -> tuple[list, dict[int, int]]:
