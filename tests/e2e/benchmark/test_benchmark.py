@@ -167,6 +167,7 @@ def test_invalid_arguments_and_unreachable_endpoint_exit_with_an_error(
 ) -> None:
     if any(word.startswith("--endpoints") for word in words):
         bench.member = Member("upstream")  # this member is never started, so connections are refused
+        bench.member.close()  # removes its folder
     bench(*words, status=1)
     assert bench.err.startswith(text)
 
