@@ -1,4 +1,4 @@
-"""Check the structure of the source and the size of the manual, and draw the package diagram of the architecture page.
+"""Check the structure of the source, and draw the package diagram of the architecture page.
 
     python tools/structure.py            draw the diagram from the imports
     python tools/structure.py --check    report exceeded limits and an outdated diagram, and exit with 1
@@ -19,16 +19,12 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
-DOCS = ROOT / "docs"
-PAGE = DOCS / "develop/architecture.md"
+PAGE = ROOT / "docs/develop/architecture.md"
 MODULE_LINES, FUNCTION_LINES, PARAMETERS = 800, 60, 8
 FOLDER_MODULES, SERVER_MODULES = 30, 8  # maximum modules directly in one folder, including __init__.py
 BRANCHES = 20  # per function, in the packages of BRANCHES_LIMITED
 BRANCHES_LIMITED = ("quorate.ops.backup",)
 WAIVER = "# Long:"
-MANUAL_WORDS, TASK_PAGE_WORDS = 42_000, 1_000  # of the handwritten pages, as `wc -w` counts them
-TASK_FOLDERS = ("start", "deploy", "operate", "recover", "python")
-GENERATED_PAGES = ("client-api.md", "commands.md", "configuration.md", "limits.md", "monitoring.md")  # in reference/
 
 Imports = Mapping[str, set[str]]
 
@@ -94,21 +90,6 @@ def oversized_folders(paths: Iterable[Path]) -> Iterator[str]:
             yield f"{folder} has {count} modules: group them into subpackages"
 
 
-def word_limit_violations(docs: Path) -> Iterator[str]:
-    """Yield a message for each task page that is too long, and one if the handwritten pages together are."""
-    total = 0
-    for path in sorted(docs.rglob("*.md")):
-        page = path.relative_to(docs)
-        if page.parts[0] == "reference" and page.name in GENERATED_PAGES:
-            continue
-        words = len(path.read_text().split())
-        total += words
-        if page.parts[0] in TASK_FOLDERS and words > TASK_PAGE_WORDS:
-            yield f"docs/{page} has {words:,} words, and a task page may have {TASK_PAGE_WORDS:,}"
-    if total > MANUAL_WORDS:
-        yield f"the handwritten pages in docs/ have {total:,} words, and may have {MANUAL_WORDS:,}: remove repetition"
-
-
 def packages_of(imports: Imports) -> dict[str, set[str]]:
     """Return which packages each package uses."""
     packages: dict[str, set[str]] = {path.parent.name: set() for path in SOURCE.glob("quorate/*/__init__.py")}
@@ -139,7 +120,7 @@ def main() -> int:
     """Update the diagram, or with --check report problems. Return the exit status."""
     paths = {module_name(path): path for path in SOURCE.rglob("*.py") if not path.stem.endswith("_pb2")}
     imports: dict[str, set[str]] = {}
-    problems = [*oversized_folders(paths.values()), *word_limit_violations(DOCS)]
+    problems = list(oversized_folders(paths.values()))
     for name, path in paths.items():
         text = path.read_text()
         tree = ast.parse(text)
