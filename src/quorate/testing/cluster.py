@@ -10,6 +10,7 @@ from typing import Any
 
 from quorate.client import BlockingClient, Client
 from quorate.testing.member import EmbeddedMember, clear
+from quorate.testing.ports import reserve
 
 
 class EmbeddedCluster:
@@ -36,6 +37,7 @@ class EmbeddedCluster:
             raise ValueError(
                 f"client ports from {client_port} and peer ports from {peer_port} overlap for {size} members"
             )
+        client_ports = [client_port and client_port + number for number in range(size)]
         peer_ports = [peer_port and peer_port + number for number in range(size)]
         # Peer ports are stored in the membership, so a restarted cluster must reuse them.
         self._kept_ports = None if data_dir is None else Path(data_dir) / "peer-ports"
@@ -43,11 +45,13 @@ class EmbeddedCluster:
             peer_ports = json.loads(self._kept_ports.read_text())
             if len(peer_ports) != size:
                 raise ValueError(f"{data_dir} holds a cluster of {len(peer_ports)} members, but size is {size}")
+        for port in filter(None, client_ports + peer_ports):
+            reserve(port, self)  # before an earlier member can pick it
         self.members = [
             EmbeddedMember(
                 None if data_dir is None else Path(data_dir) / f"m{number}",
                 name=f"m{number}",
-                client_port=client_port and client_port + number - 1,
+                client_port=client_ports[number - 1],
                 peer_port=port,
                 **settings,
             )

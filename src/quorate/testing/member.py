@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import random
 import shutil
-import socket
 import tempfile
 import time
 from contextlib import suppress
@@ -24,29 +22,11 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.testing.keywords import read_keywords
+from quorate.testing.ports import HOST, free_port, is_free, reserve
 
-HOST = "127.0.0.1"
 BIND_ATTEMPTS = 5
 LOG_TAIL_BYTES = 4000
 FREEING_S = 30.0  # how long `clear` waits for disk space to be freed
-
-
-def free_port() -> int:
-    """Return a free port below the kernel's range of ephemeral ports."""
-    while True:
-        port = random.SystemRandom().randrange(10_000, 32_000)  # test workers may share a seed
-        if is_free(port):
-            return port
-
-
-def is_free(port: int) -> bool:
-    """Tell whether a port can be bound now."""
-    with socket.socket() as probe:
-        try:
-            probe.bind((HOST, port))
-        except OSError:
-            return False
-        return True
 
 
 class EmbeddedMember:
@@ -83,6 +63,8 @@ class EmbeddedMember:
         self.name = name
         self.data_dir = str(data_dir) if data_dir is not None else f"{self._temporary}/data"
         self.log_path = f"{self._temporary}/log" if data_dir is None else f"{self.data_dir}.log"
+        for port in filter(None, self._wanted_ports):
+            reserve(port, self)
         self.choose_ports()
 
     # Addresses and clients
@@ -138,8 +120,8 @@ class EmbeddedMember:
     def choose_ports(self) -> None:
         """Pick new free ports for those that were not given explicitly."""
         client_port, peer_port = self._wanted_ports
-        self.client_port = client_port or free_port()
-        self.peer_port = peer_port or free_port()
+        self.client_port = client_port or free_port(owner=self)
+        self.peer_port = peer_port or free_port(owner=self)
 
     def ports_are_free(self) -> bool:
         """Tell whether both ports can be bound now."""
