@@ -2,4 +2,5 @@
 
 `faults` lists the mutations. `python -m tests.mutation [NAMES]` (`make mutation`) applies each one to a copy of the
 source, runs its tests or simulator seeds on that copy, and reports whether it was detected, and by which test or seed.
+Those tests or seeds must first pass on an unmutated copy, so that an unrelated failure is not a detection.
 """

@@ -3,57 +3,85 @@
 from __future__ import annotations
 
 import argparse
+import functools
 import os
 import re
 import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from dataclasses import dataclass
 from pathlib import Path
 
-from tests.mutation.fault import ROOT, Fault, Seeds, compiled_source
+from tests.mutation.fault import ROOT, Fault, Seeds, Suite, compiled_source
 from tests.mutation.faults import FAULTS
 
 _LIMIT_S = 1800.0
+# One mutation for each kind of check in the simulator. The simulator detects each of them within its first few seeds.
+QUICK = ("answer-before-sync", "index-left-out", "two-votes-a-term", "compares-ignored", "renewals-forgotten")
 
 
+@dataclass(frozen=True)
 class Outcome:
-    """The result of one mutation. `by` names the test or seed that detected it, or says why none did."""
+    """The result of a run. `by` names the test or seed that failed, or says why nothing was detected."""
 
-    def __init__(self, found: bool, by: str, output: str = "") -> None:
-        self.found = found
-        self.by = by
-        self.output = output
+    found: bool
+    by: str
+    output: str = ""
+    passed: bool = False
 
 
-def run_mutation(fault: Fault, source: Path, limit_s: float = _LIMIT_S) -> Outcome:
-    """Apply a mutation to a copy of the source, and run its tests or simulator seeds on that copy."""
-    with tempfile.TemporaryDirectory(prefix="quorate-mutated-") as folder:
-        copy = Path(folder) / "src"
-        fault.inject(source, copy)
-        environment = {**os.environ, "PYTHONPATH": f"{copy}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
-        # Servers that the tests start must run the mutated source, not the installed build that QUORATE_ETCD names.
-        environment.pop("QUORATE_ETCD", None)
-        command = [sys.executable, *fault.finder.arguments()]
-        try:
-            run = subprocess.run(
-                command, env=environment, cwd=ROOT, capture_output=True, text=True, timeout=limit_s, check=False
-            )
-        except subprocess.TimeoutExpired:
-            return Outcome(False, f"timed out after {limit_s:.0f} s")
-    if isinstance(fault.finder, Seeds):
-        return _simulator_outcome(run.stdout, run.stderr)
-    failed = re.search(r"^(?:FAILED|ERROR) (\S+)(.*)", run.stdout, re.MULTILINE)
-    if run.returncode == 1 and failed is not None:
+def run_finder(finder: Seeds | Suite, source: Path) -> Outcome:
+    """Run tests or simulator seeds on a copy of the source."""
+    environment = {**os.environ, "PYTHONPATH": f"{source}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
+    # Servers that the tests start must run the copy, not the installed build that QUORATE_ETCD names.
+    environment.pop("QUORATE_ETCD", None)
+    command = [sys.executable, *finder.arguments()]
+    try:
+        run = subprocess.run(
+            command, env=environment, cwd=ROOT, capture_output=True, text=True, timeout=_LIMIT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return Outcome(False, f"timed out after {_LIMIT_S:.0f} s")
+    pattern = r"^(seed \d+) FAILED: (.*)" if isinstance(finder, Seeds) else r"^(?:FAILED|ERROR) (\S+)(.*)"
+    if run.returncode == 1 and (failed := re.search(pattern, run.stdout, re.MULTILINE)):
         return Outcome(True, failed[1], failed[2])
-    return Outcome(False, "no test failed", run.stdout[-2000:] + run.stderr[-2000:])
+    why = f"exit status {run.returncode}" if run.returncode else "nothing failed"
+    return Outcome(False, why, run.stdout[-2000:] + run.stderr[-2000:], passed=not run.returncode)
 
 
-def _simulator_outcome(output: str, errors: str) -> Outcome:
-    failed = re.search(r"^seed (\d+) FAILED: (.*)", output, re.MULTILINE)
-    if failed is not None:
-        return Outcome(True, f"seed {failed[1]}", failed[2])
-    return Outcome(False, "no seed failed", output[-300:] + errors[-2000:])
+def run_mutation(fault: Fault, source: Path) -> Outcome:
+    """Apply a mutation to a copy of the source, and run its tests or seeds. The seed that last found it runs first."""
+    with tempfile.TemporaryDirectory(prefix="quorate-mutated-") as folder:
+        copy, finder = Path(folder) / "src", fault.finder
+        fault.inject(source, copy)
+        if isinstance(finder, Seeds) and (outcome := run_finder(finder.only(finder.found), copy)).found:
+            return outcome
+        return run_finder(finder, copy)
+
+
+@functools.cache
+def unrelated_failure(finder: Seeds | Suite, source: Path) -> Outcome | None:
+    """Run tests or seeds on the unmutated source. Return None if they pass."""
+    run = run_finder(finder, source)
+    return None if run.passed else Outcome(False, f"the unmutated source fails: {run.by}", run.output)
+
+
+def check_mutation(fault: Fault, source: Path) -> Outcome:
+    """Run a mutation. It counts as detected only by tests or a seed that pass without it."""
+    finder = fault.finder
+    if isinstance(finder, Suite):
+        return unrelated_failure(finder, source) or run_mutation(fault, source)
+    # All seeds would take hours without a mutation to stop them, so only the expected and the detecting seed run.
+    outcome = unrelated_failure(finder.only(finder.found), source) or run_mutation(fault, source)
+    if not outcome.found:
+        return outcome
+    return unrelated_failure(finder.only(int(outcome.by.removeprefix("seed "))), source) or outcome
+
+
+def affected_by(files: list[str]) -> list[str]:
+    """Return the names of the quick mutations, and of those whose source or tests are among the files."""
+    return [fault.name for fault in FAULTS if fault.name in QUICK or fault.files().intersection(files)]
 
 
 def main() -> int:
@@ -63,7 +91,14 @@ def main() -> int:
     )
     parser.add_argument("names", nargs="*", help="mutations from tests/mutation/faults.py (default: all)")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel jobs (default: one per core)")
+    parser.add_argument("--changed", metavar="REVISION", help="select the files changed since, and the quick mutations")
     options = parser.parse_args()
+    if options.changed:
+        command = ["git", "diff", "--name-only", options.changed, "--"]
+        diff = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        if diff.returncode:
+            parser.error(f"--changed {options.changed}: {diff.stderr.strip()}")
+        options.names += affected_by(diff.stdout.splitlines())
     unknown = set(options.names) - {fault.name for fault in FAULTS}
     if unknown:
         parser.error(f"unknown mutation: {', '.join(sorted(unknown))}")
@@ -71,7 +106,7 @@ def main() -> int:
     missed = 0
     with tempfile.TemporaryDirectory(prefix="quorate-original-") as folder, ThreadPoolExecutor(options.jobs) as pool:
         source = compiled_source(Path(folder))
-        futures = {pool.submit(run_mutation, fault, source): fault for fault in faults}
+        futures = {pool.submit(check_mutation, fault, source): fault for fault in faults}
         for done in as_completed(futures):
             fault, outcome = futures[done], done.result()
             missed += not outcome.found

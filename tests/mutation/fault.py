@@ -5,7 +5,7 @@ from __future__ import annotations
 import compileall
 import shlex
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -32,7 +32,7 @@ class Edit:
 
 @dataclass(frozen=True)
 class Seeds:
-    """Specifies that the simulator must detect a mutation with one of the seeds 1..`last`.
+    """Specifies that the simulator must detect a mutation with one of the seeds `first`..`last`.
 
     `found` is the first seed that detected the mutation when it was last measured.
     """
@@ -40,10 +40,15 @@ class Seeds:
     found: int
     options: str = ""
     last: int = MAX_SEEDS
+    first: int = 1
+
+    def only(self, seed: int) -> Seeds:
+        """Return a run of one seed with the same options."""
+        return replace(self, found=seed, first=seed, last=seed)
 
     def arguments(self) -> list[str]:
         """Return the Python arguments that run the simulator."""
-        seeds = f"1..{self.last}"
+        seeds = f"{self.first}..{self.last}"
         return ["-m", "quorate.sim", "--jobs", "1", "--seeds", seeds, "--autopilot", "off", *self.options.split()]
 
 
@@ -53,7 +58,8 @@ class ArchiveSeeds(Seeds):
 
     def arguments(self) -> list[str]:
         """Return the Python arguments that run the model."""
-        return ["-m", "tests.sim.archive", "--fail-fast", "--seeds", f"1..{self.last}", *self.options.split()]
+        seeds = f"{self.first}..{self.last}"
+        return ["-m", "tests.sim.archive", "--fail-fast", "--seeds", seeds, *self.options.split()]
 
 
 @dataclass(frozen=True)
@@ -75,6 +81,11 @@ class Fault:
     description: str
     finder: Seeds | Suite
     edits: tuple[Edit, ...]
+
+    def files(self) -> set[str]:
+        """Return the files that the mutation edits, and the file of its tests, relative to the repository."""
+        tests = self.finder.path.split()[:1] if isinstance(self.finder, Suite) else []
+        return {*tests, *(f"src/quorate/{edit.path}" for edit in self.edits)}
 
     def edited(self) -> dict[str, str]:
         """Return the mutated text of each affected file. Raises ValueError if an edit no longer matches the source."""
