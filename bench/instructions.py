@@ -11,7 +11,6 @@ valgrind, faketime). bench/README.md has the method and its limits.
 from __future__ import annotations
 
 import argparse
-import os
 import re
 import shutil
 import subprocess
@@ -21,12 +20,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
-from unittest import mock
 
+from bench.builds import common_python, etcd_command, select_loads, using
 from bench.kubernetes import rows
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import IDLE_WINDOW_S, BenchmarkError, Testbed, exit_status, pid_of, start_all, workspace
-from bench.kubernetes.results import describe_python
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
@@ -48,7 +46,7 @@ def under_callgrind(testbed: Testbed, build: Build, size: int) -> Iterator[list[
     """Run a cluster under callgrind, with slow clocks, and yield its members with the leader first."""
     library = subprocess.check_output(["faketime", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
     with (
-        mock.patch.dict(os.environ, QUORATE_ETCD=str(build.etcd), QUORATE_PATH=""),
+        using(build.etcd),
         testbed.cluster("quorate", size, ELECTION_FLAG) as members,  # with slow clocks, forming it would take minutes
     ):
         for member in reversed(members):
@@ -121,20 +119,17 @@ def compare(old: Build, new: Build, args: argparse.Namespace) -> bool:
     """Measure the selected rows, and return whether all are within the limit."""
     if missing := [tool for tool in ("valgrind", "callgrind_control", "faketime") if not shutil.which(tool)]:
         raise BenchmarkError(f"cannot find {', '.join(missing)}; on Debian, install valgrind and faketime")
-    pythons = [describe_python([str(build.etcd)]) for build in (old, new)]
-    if pythons[0] != pythons[1]:
-        raise BenchmarkError(f"the builds need the same interpreter, but have {pythons[0]} and {pythons[1]}")
-    print(f"Instructions per operation, on {pythons[0]}.\n{'':21}{'old':>24}{'new':>24}{'ratio':>8}", flush=True)
+    python = common_python(old.etcd, new.etcd)
+    print(f"Instructions per operation, on {python}.\n{'':21}{'old':>24}{'new':>24}{'ratio':>8}", flush=True)
     failed = []
     with workspace() as folder:
         testbed = Testbed(folder, (1024, 4096), 256)
-        for size, group in ((3, rows.THREE_MEMBERS), (1, rows.ONE_MEMBER)):
-            if loads := [load for load in group if load.name in args.rows and isinstance(load, rows.Load)]:
-                before = list(count(testbed, old, size, loads, args))
-                after = count(testbed, new, size, loads, args)
-                failed += [
-                    load.name for load, *both in zip(loads, before, after, strict=True) if not report(load.name, *both)
-                ]
+        for size, loads in args.loads.items():
+            before = list(count(testbed, old, size, loads, args))
+            after = count(testbed, new, size, loads, args)
+            failed += [
+                load.name for load, *both in zip(loads, before, after, strict=True) if not report(load.name, *both)
+            ]
     if failed:
         print(f"over {LIMIT - 1:.0%} more instructions: {' '.join(failed)}", file=sys.stderr)
     return not failed
@@ -153,17 +148,12 @@ def main() -> int:
     args = parser.parse_intermixed_args()
     if not args.audit and not args.more:
         parser.error("name a second build, or use --audit")
-    old = Build(Path(args.old).absolute())
-    new = Build(old.etcd, audit=True) if args.audit else Build(Path(args.more.pop(0)).absolute())
-    for build in (old, new):
-        if not (build.etcd.is_file() and build.etcd.with_name("python").exists()):
-            parser.error(f"{build.etcd} is not the etcd command of a virtual environment")
     try:
-        args.rows = rows.select(args.more)
+        old = Build(etcd_command(args.old))
+        new = Build(old.etcd, audit=True) if args.audit else Build(etcd_command(args.more.pop(0)))
+        args.loads = select_loads(args.more)
     except ValueError as error:
         parser.error(str(error))
-    if not any(isinstance(load, rows.Load) and load.name in args.rows for load in rows.THREE_MEMBERS + rows.ONE_MEMBER):
-        parser.error("select at least one throughput row; `python -m bench.kubernetes --help` lists them")
     return exit_status(lambda: compare(old, new, args), BenchmarkError)
 
 

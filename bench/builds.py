@@ -1,0 +1,45 @@
+"""What the benchmarks that compare two Quorate builds share: their arguments, their clusters and their rows."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from unittest import mock
+
+from bench.kubernetes import rows
+from bench.kubernetes.processes import BenchmarkError
+from bench.kubernetes.results import describe_python
+
+
+def etcd_command(text: str) -> Path:
+    """Parse an argument that names a build."""
+    etcd = Path(text).absolute()
+    if not (etcd.is_file() and etcd.with_name("python").exists()):
+        raise ValueError(f"{etcd} is not the etcd command of a virtual environment")
+    return etcd
+
+
+def select_loads(patterns: Sequence[str]) -> dict[int, list[rows.Load]]:
+    """Return the throughput rows that match, by the size of their cluster. Raises ValueError if there are none."""
+    names, selected = rows.select(patterns), {}
+    for size, group in ((3, rows.THREE_MEMBERS), (1, rows.ONE_MEMBER)):
+        if loads := [load for load in group if load.name in names and isinstance(load, rows.Load)]:
+            selected[size] = loads
+    if not selected:
+        raise ValueError("select at least one throughput row; `python -m bench.kubernetes --help` lists them")
+    return selected
+
+
+def common_python(old: Path, new: Path) -> str:
+    """Describe the interpreter of two builds. Raises BenchmarkError if they have different ones."""
+    pythons = [describe_python([str(etcd)]) for etcd in (old, new)]
+    if pythons[0] != pythons[1]:
+        raise BenchmarkError(f"the builds need the same interpreter, but have {pythons[0]} and {pythons[1]}")
+    return pythons[0]
+
+
+def using(etcd: Path) -> AbstractContextManager[object]:
+    """Return a context in which members start from this build."""
+    return mock.patch.dict(os.environ, QUORATE_ETCD=str(etcd), QUORATE_PATH="")
