@@ -90,7 +90,8 @@ smoke smoke-compiled:
 	$(LOCKED) .venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
 
-containers: .venv/.dev $(ETCD) $(KUBERNETES) helm minio ## Test the image and the chart in a private Podman; needs root. ARGS goes to pytest
+containers: export QUORATE_WHEEL = $(WHEEL)
+containers: .venv/.dev $(ETCD) $(KUBERNETES) helm minio $(if $(filter 1,$(WHEEL)),dist) ## Test the image and the chart in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
 	$(MODULE) tests.containers.sandbox $(BIN)/python -m pytest -o testpaths=tests/containers -o faulthandler_timeout=0 $(ARGS)
 
 minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; needs micromamba
@@ -118,8 +119,8 @@ corruption: build .venv/.dev ## Start members on corrupt files: CASES=n, SEED=n
 fuzz: build .venv/.dev ## Feed random inputs to every parser: MINUTES=n, TARGETS="wal_file ..."
 	$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),5) $(TARGETS)
 
-mutation: build .venv/.dev ## Check that the tests find known bugs: NAMES="name ..."
-	$(BIN)/python -m tests.mutation $(NAMES)
+mutation: build .venv/.dev ## Check that the tests find known bugs: NAMES="name ...", or CHANGED=revision for the files changed since
+	$(BIN)/python -m tests.mutation $(NAMES) $(if $(CHANGED),--changed $(CHANGED))
 
 soak: build .venv/.dev ## Check that memory, descriptors and threads stay level over 10 million requests; needs Go
 	$(MODULE) bench.soak $(ARGS)
@@ -189,9 +190,11 @@ bench-volume-loss: build .venv/.dev ## Measure how fast --auto-membership replac
 BASE ?= $(LAST_RELEASE)
 BASE_COMMIT = $(shell git rev-parse --verify -q '$(BASE)^{commit}')
 BASE_ETCD = $(if $(BASE_COMMIT),$(CACHE)/build-$(BASE_COMMIT)/.venv/bin/etcd,$(BASE))
-bench-instructions: build .venv/.dev ## Fail if a row needs over 5% more instructions than in the last release: BASE=revision or etcd, ROWS="name ..."
+bench-instructions: ## Fail if a row needs over 5% more instructions than in the last release: BASE=revision or etcd, ROWS="name ..."
+bench-rates: ## Fail if a row has under 80% of the last release's rate on this host: BASE=revision or etcd, ROWS="name ..."
+bench-instructions bench-rates: build .venv/.dev
 	$(if $(BASE_COMMIT),$(MAKE) $(CACHE)/build-$(BASE_COMMIT)/.complete)
-	$(MODULE) bench.instructions $(BASE_ETCD) $(BIN)/etcd $(ROWS) $(ARGS)
+	$(MODULE) $(subst -,.,$@) $(BASE_ETCD) $(BIN)/etcd $(ROWS) $(ARGS)
 
 ##@ Release
 
@@ -213,7 +216,9 @@ version_field = $(shell $(PYTHON) -c 'import runpy; print(runpy.run_path("src/qu
 version: ## Print Quorate's version
 	@echo $(call version_field,VERSION)
 
-dist: .venv/.dev ## Build the sdist and the wheel for this Python in dist/; on Linux with profile-guided optimization
+dist: dist/.built ## Build the sdist and the wheel for this Python in dist/, unless they are current; on Linux with profile-guided optimization
+
+dist/.built: | .venv/.dev
 	rm -rf dist
 	$(BIN)/python -c "from setuptools import build_meta; build_meta.build_sdist('dist')"
 	mkdir -p dist/work/source
@@ -228,6 +233,7 @@ else
 	$(LOCKED) QUORATE_OPT=2 $(BIN)/pip wheel -q --no-deps -w dist ./dist/work/source
 endif
 	rm -rf dist/work
+	echo '$(DIST)' >$@
 
 client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
 	$(BIN)/pip wheel -q --no-deps --no-build-isolation -w dist packaging/client
@@ -241,6 +247,10 @@ image: ## Build both images, and save them in dist/: ENGINE=podman or docker. AR
 	rm -f dist/image*.tar
 	$(ENGINE) save -o dist/image.tar localhost/quorate:$(IMAGE_TAG)
 	$(ENGINE) save -o dist/image-kubernetes.tar localhost/quorate/etcd:$(IMAGE_TAG)
+
+image-check: image ## Build both images, and start a member in each: ENGINE=podman or docker
+	for name in quorate quorate/etcd; do $(ENGINE) run --rm -i --network=none localhost/$$name:$(IMAGE_TAG) \
+	  python - compiled <tools/smoke.py || exit 1; done
 
 chart: helm ## Package the Helm chart in dist/
 	$(CACHE)/helm/bin/helm package -d dist deploy/helm/etcd
@@ -292,10 +302,17 @@ override KIND := $(patsubst ours,quorate,$(patsubst real,upstream,$(KIND)))
 
 # The stamp holds a checksum of the package's files, so that added, removed and restored files are noticed too.
 PACKAGE := src/quorate src/quorate_pytest.py packaging/etcdctl pyproject.toml requirements.lock setup.py tools/compiled.py
-CHECKSUM := $(shell find $(PACKAGE) -type f -not -path '*/__pycache__/*' -exec cksum {} + | LC_ALL=C sort | cksum)
-BUILD := $(CHECKSUM) pure=$(filter 1,$(QUORATE_PURE)) opt=$(QUORATE_OPT)
+checksum = $(shell find $(1) -type f -not -path '*/__pycache__/*' -exec cksum {} + | LC_ALL=C sort | cksum)
+BUILD := $(call checksum,$(PACKAGE)) pure=$(filter 1,$(QUORATE_PURE)) opt=$(QUORATE_OPT)
 ifneq ($(BUILD),$(shell cat .venv/.built 2>/dev/null))
 .PHONY: .venv/.built
+endif
+
+# The stamp of dist/ also covers the interpreter, the training and the sdist's files. Both distributions must exist.
+DIST_FILES := .venv/pyvenv.cfg Makefile MANIFEST.in README.md CHANGELOG.md LICENSE NOTICE tools/backend.py tools/smoke.py tools/train.py
+DIST = $(BUILD) $(call checksum,$(DIST_FILES) 2>/dev/null)
+ifneq ($(DIST) 2,$(shell cat dist/.built 2>/dev/null) $(words $(wildcard dist/quorate-*)))
+.PHONY: dist/.built
 endif
 
 .venv/.built: | .venv/.base

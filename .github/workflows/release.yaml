@@ -29,7 +29,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: make install-check client-wheel
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: wheel-${{ matrix.python }}-${{ runner.arch }}
           path: dist/
@@ -42,8 +42,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v5
-      - run: make image ENGINE=docker
-      - uses: actions/upload-artifact@v5
+      - run: make image-check ENGINE=docker
+      - uses: actions/upload-artifact@v6
         with:
           name: image-${{ runner.arch }}
           path: dist/
@@ -53,9 +53,9 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: make chart
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: chart
           path: dist/

@@ -2,7 +2,8 @@
 
 The command runs in network, mount and PID namespaces of its own, with QUORATE_SANDBOX=1. It finds these images:
 
-- `quorate` and `quorate:kubernetes`: the two targets of the Containerfile. QUORATE_PURE=1 skips compilation.
+- `quorate` and `quorate:kubernetes`: the two targets of the Containerfile. QUORATE_PURE=1 skips compilation, and
+  QUORATE_WHEEL=1 installs the wheel in dist/.
 - `upstream-etcd`: upstream's commands, laid out as in upstream's image.
 
 No registry is used. A Debian system from apt's mirror stands in for the base image, and the build installs packages
@@ -24,8 +25,8 @@ from tests.support.oracle import CACHE, ROOT, upstream_binary
 
 STORAGE = ROOT / "build/containers"
 CONTAINERFILE = ROOT / "deploy/container/Containerfile"
-BASE = "python:3.11-slim"
-DEBIAN = "bookworm"  # the release whose Python is that of BASE
+DEBIAN = "bookworm"  # its own Python must be that of BASE
+BASE = f"python:3.11-slim-{DEBIAN}"
 BASE_PACKAGES = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase"
 PROGRAMS = ("podman", "podman-compose", "runc", "debootstrap", "catatonit", "iptables", "ip")
 ULIMITS = ["nofile=4096:4096", "nproc=4096:4096"]  # Podman's defaults can exceed the hard limits
@@ -143,6 +144,19 @@ def configure() -> None:
     os.environ["QUORATE_SANDBOX"] = "1"
 
 
+def wheel_options() -> list[str]:
+    """Return the options that make a build install the wheel in dist/, or none if it must compile the source."""
+    if os.environ.get("QUORATE_WHEEL") != "1":
+        return []
+    wheel = next(ROOT.glob("dist/quorate-*-cp311-*.whl"), None)
+    if wheel is None:
+        print("sandbox: dist/ has no wheel for Python 3.11, so the image compiles the source", file=sys.stderr)
+        return []
+    # Podman's layer cache sees the arguments of a build, but not the contents of its volumes.
+    folder = f"/dist-{hashlib.sha256(wheel.read_bytes()).hexdigest()[:12]}"
+    return [f"--volume={wheel.parent}:{folder}:ro", "--build-arg=PGO=0", f"--build-arg=PACKAGE={folder}/{wheel.name}"]
+
+
 def build_images(base: Path, wheels: Path) -> None:
     print("sandbox: building the images; this takes minutes if the source has changed", file=sys.stderr)
     pure = int(os.environ.get("QUORATE_PURE") == "1")
@@ -159,7 +173,7 @@ def build_images(base: Path, wheels: Path) -> None:
     run("podman", "tag", stand_in, BASE)
     build = ["podman", "build", "--pull=never", "--network=none", *(f"--ulimit={limit}" for limit in ULIMITS)]
     offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
-    options = [*offline, f"--build-arg=PGO={1 - pure}"]
+    options = [*offline, *(wheel_options() or [f"--build-arg=PGO={1 - pure}"])]
     # The build stage has a tag so that pruning keeps its layers.
     for target in ("build", "kubernetes"):
         run(*build, *options, f"--target={target}", "-t", f"quorate:{target}", "-f", CONTAINERFILE, ROOT)

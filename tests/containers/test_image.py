@@ -1,5 +1,6 @@
 """One member in a container of the image."""
 
+import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -7,7 +8,7 @@ import pytest
 
 from quorate.client import BlockingClient, EtcdError
 from tests.containers.shell import sh
-from tests.support.oracle import upstream_binary
+from tests.support.oracle import ROOT, upstream_binary
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("containers")
@@ -69,6 +70,12 @@ def test_json_gateway_works_with_the_python_of_the_image() -> None:
     start("quorate")
     sh("""curl -fsS 127.0.0.1:2379/v3/kv/put -d '{"key": "YQ==", "lease": 0, "value": "Yg=="}'""")
     assert sh("podman exec member etcdctl get a --print-value-only") == "b"
+
+
+@pytest.mark.parametrize("image", ["quorate", "quorate:kubernetes"])
+def test_image_passes_the_smoke_test_of_make_image_check(image: str) -> None:
+    kind = "interpreted" if os.environ.get("QUORATE_PURE") == "1" else "compiled"
+    sh(f"podman run --rm -i --network=none {image} python - {kind} <'{ROOT}/tools/smoke.py'")
 
 
 def test_failed_start_keeps_its_exit_status() -> None:

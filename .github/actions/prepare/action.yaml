@@ -9,8 +9,8 @@ runs:
         apt-get update -qq
         apt-get install -y -qq --no-install-recommends python3-dev python3-venv bzip2
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - uses: mamba-org/setup-micromamba@v2
-    - uses: actions/cache@v4
+    - uses: mamba-org/setup-micromamba@v3
+    - uses: actions/cache@v5
       with:
         path: |
           ~/.cache/quorate/etcd-*

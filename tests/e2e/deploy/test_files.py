@@ -74,7 +74,7 @@ def test_wheel_builds_from_the_files_that_the_containerfile_copies(tmp_path: Pat
 
 def test_the_image_has_all_extras_and_the_paths_of_the_official_image() -> None:
     text = (DEPLOY / "container" / "Containerfile").read_text()
-    (extras,) = re.findall(r"pip install .*/source\[(.*)\]", text)
+    (extras,) = re.findall(r"pip install .*\$\{PACKAGE\}\[(.*)\]", text)
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     optional = project["optional-dependencies"]
     assert set(extras.split(",")) == {name for name in optional if set(optional[name]) - set(project["dependencies"])}

@@ -9,6 +9,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from quorate.version import IMAGE_TAG, VERSION
+from tests.containers.sandbox import BASE, CONTAINERFILE
 from tests.support.oracle import ROOT
 
 
@@ -34,10 +35,14 @@ def test_manual_and_manifests_name_the_current_version():
     text = "".join(path.read_text() for path in paths)
     assert set(re.findall(r"\b\d[\d.]+-quorate\.[\d.]+\d", text)) == {IMAGE_TAG}
     assert set(re.findall(r"versions: Quorate (\S+)", text)) == {VERSION}
-    assert re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
+    assert re.findall(r"^## (?!Unreleased$)(\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
 
 
 def test_nightly_workflow_runs_every_stage_of_the_release_check():
     workflow = yaml.safe_load((ROOT / ".github/workflows/nightly.yaml").read_text())
     stages = runpy.run_path(str(ROOT / "tools/release_check.py"))["stages"]
     assert workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"] == list(stages(0))
+
+
+def test_image_names_the_debian_release_that_its_tests_use():
+    assert set(re.findall(r"^FROM (\S+:\S+)", CONTAINERFILE.read_text(), re.MULTILINE)) == {BASE}
