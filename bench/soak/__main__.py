@@ -2,7 +2,8 @@
 
 Three members run with TLS, authentication, backups, autopilot, automatic membership and the audit log. load.go
 describes the load, and growth.py the rule. Exits with 1 if a process grows or exits, or if a request fails. Bounded
-buffers fill in the first half, so a run much shorter than the default can fail without a leak.
+buffers fill in the first half, so a run much shorter than the default can fail without a leak. For that reason,
+--short does not judge memory.
 
 The load keeps 6,144 live keys, compacts regularly, and does not reuse keys, leases, watches, users or connections.
 About one request in six is a write. The election timeout is 5 s, so that a busy machine does not change the leader.
@@ -144,14 +145,17 @@ def run(total: int, samples_path: str) -> list[Sample]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.soak", description=__doc__)
-    parser.add_argument("--requests", type=int, default=10_000_000, help="default: %(default)s")
+    parser.add_argument("--requests", type=int, help="default: 10 million, or 2 million with --short")
+    parser.add_argument("--short", action="store_true", help="check everything except memory, in a shorter run")
     parser.add_argument("--samples", metavar="FILE", default=os.devnull, help="write the samples to this CSV file")
     args = parser.parse_args()
     try:
-        rows = growths(run(args.requests, args.samples))
+        rows = growths(run(args.requests or (2_000_000 if args.short else 10_000_000), args.samples))
     except (BenchmarkError, ValueError) as error:
         print(f"soak failed: {error}", file=sys.stderr)
         return 1
+    if args.short:
+        rows = [row for row in rows if row.resource != "anonymous_bytes"]
     print(table(rows))
     return int(not all(row.level for row in rows))
 

@@ -1,6 +1,9 @@
 """`make release-check` in a miniature repository, whose targets record that they ran."""
 
+import functools
 import os
+import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -13,7 +16,10 @@ MAKEFILE = """
 slow: ## ROWS="name ..."
 \techo "slow$(ROWS)$$QUORATE_PURE$$PYTEST_ADDOPTS" >>ran
 soak:
-\techo soak >>ran
+\techo soak$(ARGS) >>ran
+\ttest ! -e broken
+crash:
+\techo $(SEED) >>ran
 \ttest ! -e broken
 mutation:
 \ttouch src/edited.py
@@ -35,6 +41,7 @@ class Repository:
         return subprocess.check_output(["git", *author, *words], cwd=self.folder, text=True).strip()
 
     def commit(self, name, text):
+        (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
         (self.folder / name).write_text(text)
         self.git("add", ".")
         self.git("commit", "-m", name)
@@ -68,10 +75,10 @@ def test_stage_that_has_not_run_is_not_a_pass(repository):
     assert (status, ran, table.pop("slow"), set(table.values())) == (1, [], "passed", {"not run"})
 
 
-def test_only_a_change_of_the_source_outdates_a_pass(repository):
+def test_only_a_change_of_an_input_outdates_a_pass(repository):
     repository.check("slow")
     before = repository.git("rev-parse", "HEAD")
-    repository.commit("README.md", "text")
+    repository.commit("CHANGELOG.md", "text")
     assert repository.check("slow") == (0, {"slow": "passed"}, [])
     repository.commit("src/fix.py", "fix")
     assert repository.check("slow", "--table") == (1, {"slow": "outdated"}, [])
@@ -92,3 +99,75 @@ def test_stage_during_which_the_checkout_changed_has_no_result(repository):
 
 def test_options_of_the_targets_do_not_reach_a_stage(repository):
     assert repository.check("slow", ROWS="few", QUORATE_PURE="1", PYTEST_ADDOPTS="-k few")[2] == ["slow"]
+
+
+def test_change_outdates_only_the_stages_that_it_is_an_input_of(repository):
+    repository.check("slow", "soak")
+    repository.commit("src/quorate/console/app.py", "fix")
+    assert repository.check("slow", "soak")[2] == ["slow"]
+
+
+def test_search_is_short_until_the_fixes_since_its_full_run_are_no_longer_narrow(repository):
+    repository.check("soak")
+    for number, expected in enumerate(["soak--short", "soak--short", "soak", "soak--short"]):
+        repository.commit(f"src/fix{number}.py", "line\n" * 100)
+        assert repository.check("soak") == (0, {"soak": "passed"}, [expected])
+    assert repository.check("soak")[2] == []
+    assert repository.check("soak", "--full")[2] == ["soak"]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("src/quorate/version.py", "next"), ("requirements.lock", "newer"), ("src/table.gz", "\0")]
+)
+def test_new_release_dependency_or_binary_file_needs_a_full_search(repository, name, text):
+    repository.check("soak")
+    repository.commit(name, text)
+    assert repository.check("soak")[2] == ["soak"]
+
+
+def test_failed_search_is_repeated_in_the_same_form_and_with_the_same_seed(repository):
+    for form in ("soak", "soak--short"):
+        repository.commit("src/code.py", "bug")
+        (repository.folder / "broken").touch()
+        status, _, ran = repository.check("soak", "crash")
+        assert (status, ran[0]) == (1, form)
+        repository.commit("src/code.py", "fix")
+        (repository.folder / "broken").unlink()
+        assert repository.check("soak", "crash") == (0, {"soak": "passed", "crash": "passed"}, ran)
+
+
+MEMBER = "src/quorate/cli/etcd/*.py src/quorate/runtime/*.py src/quorate/ops/backup/agent/*.py"
+PROGRAMS = {
+    "upgrade": f"{MEMBER} tests/compat/released/upgrade.py",
+    "kubernetes": f"{MEMBER} tests/compat/kubernetes/test_*.py",
+    "crash": f"{MEMBER} tests/e2e/crash/harness.py",
+    "sim": "src/quorate/sim/*.py tests/sim/archive/__main__.py",
+    "soak": f"{MEMBER} bench/soak/*.py",
+    "etcd-suites": f"{MEMBER} src/quorate/cli/etcd?tl/*.py tools/raft_scripts.py",
+    "mutation": f"{MEMBER} tests/mutation/*.py tests/sim/*.py",
+    "containers": f"{MEMBER} tests/containers/**/*.py",
+    "speed": f"{MEMBER} bench/instructions.py bench/rates.py",
+    "differential": f"{MEMBER} tests/compat/differential/*.py tests/compat/*/test_walk.py tests/*/auth/test_diff*.py",
+}
+
+
+@functools.cache
+def imported_by(path):
+    """Return the files of the project's modules that a file imports, also inside its functions."""
+    statement = r"(?m)^ *(?:from|import) ((?:quorate|tests|bench)[\w.]*)(?: import (\([^)]*|.*))?"
+    files = set()
+    for module, names in re.findall(statement, (ROOT / path).read_text()):
+        stem = ("src/" if module.startswith("quorate") else "") + module.replace(".", "/")
+        files |= {f"{stem}.py", *(f"{stem}/{name}.py" for name in ["__init__", *re.findall(r"\w+", names)])}
+    return {name for name in files if os.path.exists(f"{ROOT}/{name}")}
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_inputs_of_a_stage_exist_and_include_what_it_imports(name):
+    pathspecs = runpy.run_path(str(ROOT / "tools/release_check.py"))["stages"](0)[name].pathspecs
+    assert [each for each in pathspecs if not any(ROOT.glob(each.removeprefix(":!")))] == []
+    used = {str(path.relative_to(ROOT)) for pattern in PROGRAMS[name].split() for path in ROOT.glob(pattern)}
+    while more := set().union(*map(imported_by, used)) - used:
+        used |= more
+    command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "--", *pathspecs]
+    assert used - set(subprocess.check_output(command, cwd=ROOT, text=True).splitlines()) == set()
