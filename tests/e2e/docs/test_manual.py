@@ -314,6 +314,9 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted: Lab, re
         lab.run(downgrade)
         lab.run_on_each(to_3_5)
     assert [healthy_count(output) for output in lab.run_on_each(back)] == [3, 3, 3]
+    if release == "3.7":
+        (repair,) = commands("etcd panics after a rollback", "deploy/rollback.md")
+        lab.run(repair)
     assert versions(lab) == {release}
     assert lab.run(READ) == "yes\n"
 

@@ -13,6 +13,9 @@ Not detected, because pages have no checksums: changed bytes in a value, or in a
 of a page's last entry, if it ends within the zeros around the true end; a branch entry that points to an older copy of
 the same subtree; and a lost nested bucket in a file without a persisted freelist.
 
+A branch page with one child is accepted, although bbolt cannot delete below it. Quorate 0.2.0 could write such pages,
+and its snapshots must stay restorable. Defragmentation removes them.
+
 Source: bbolt tx_check.go. The checks of element data are Quorate's own (every known writer packs it without gaps).
 """
 

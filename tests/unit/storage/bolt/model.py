@@ -3,11 +3,40 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 
-from quorate.storage.bolt import Bucket, ReadTx, WriteTx
-from tests.support.bolt import Model, assert_clean, new_db, plain, plain_db, reopen
+from quorate.storage.bolt import Bucket, Db, ReadTx, Tree, WriteTx
+from quorate.storage.bolt.compact import DenseWriter
+from quorate.storage.bolt.page import is_branch
+from tests.support.bolt import Model, assert_clean, commit, new_db, open_bytes, plain, plain_db, reopen
 
 NAMES = [b"a", b"b", b"c"]
+
+Changes = dict[bytes, bytes | None]  # None deletes
+
+
+def assert_balanced(db: Db) -> None:
+    """Check what bbolt assumes when it changes a tree. `Db.check` accepts violations, because old files have them."""
+
+    def first_key_and_height(pgid: int) -> tuple[bytes, int]:
+        page = read.pages.head(pgid)
+        if not is_branch(page):
+            leaf = read.pages.leaf(page, pgid)
+            return leaf.key(0) if leaf.count else b"", 1
+        keys, heights = zip(*map(first_key_and_height, read.pages.children(page, 0)), strict=True)
+        assert len(keys) >= 2, f"branch page {pgid} has one child"
+        assert list(keys) == read.pages.branch_keys(page, 0)
+        assert len(set(heights)) == 1
+        return keys[0], heights[0] + 1
+
+    def visit(tree: Tree) -> None:
+        if tree.root:
+            first_key_and_height(tree.root)
+        for _, child in tree.buckets():
+            visit(child)
+
+    with closing(db.begin_read()) as read:
+        visit(read.root)
 
 
 def random_key(rng: random.Random) -> bytes:
@@ -120,6 +149,7 @@ class Run:
         rng = self.rng
         assert plain_db(self.db) == self.model.plain()
         assert_clean(self.db)
+        assert_balanced(self.db)
         for read, expected in self.readers:
             assert plain(read.root) == expected
         if self.readers and rng.randrange(3) == 0:
@@ -136,4 +166,51 @@ class Run:
         assert self.db.freelist is not None
         assert self.db.freelist.free_count == free
         assert plain_db(self.db) == self.model.plain()
+        assert_clean(self.db)
+
+
+class DeepTree:
+    """The bucket "key" and its model. Long keys on small pages give it many levels."""
+
+    KEYS = 400
+
+    def __init__(self, seed: int) -> None:
+        self.rng = random.Random(seed)
+        self.keys = [b"%04d" % number + b"k" * self.rng.randrange(60, 200) for number in range(self.KEYS)]
+        self.pairs: dict[bytes, bytes] = {}
+        self.db = new_db()[1]
+
+    def next_changes(self) -> Changes:
+        """Fill the tree, or delete nearly all of a range, as a compaction does. Only the model is changed."""
+        rng = self.rng
+        refills = len(self.pairs) < self.KEYS // 4 and rng.randrange(2)
+        puts = self.keys if refills or not self.pairs else rng.sample(self.keys, rng.choice([0, 0, 3, 40]))
+        low, high = sorted(max(rng.randrange(-100, self.KEYS + 100), 0) for _ in range(2))
+        changes: Changes = {key: None for key in self.keys[low:high] if rng.randrange(40)}
+        changes |= {key: b"v" * rng.choice([0, 10, 100, 100, 700]) for key in puts}
+        self.pairs = {key: value for key, value in (self.pairs | changes).items() if value is not None}
+        return changes
+
+    def commit(self, changes: Changes) -> None:
+        tx = self.db.begin_write()
+        bucket = tx.create_bucket(b"key")
+        bucket.fill = self.rng.choice([0.1, 0.5, 0.9, 1.0])
+        for key, value in changes.items():
+            if value is None:
+                bucket.delete(key)
+            else:
+                bucket.put(key, value)
+        commit(self.db, tx)
+
+    def restored(self) -> Db:
+        """Return a new database with the model's pairs, built as a restore from an archive builds it."""
+        with closing(self.db.begin_read()) as read:
+            writer = DenseWriter(read.pages)
+            pages = [writer.add([key], [value]) for key, value in sorted(self.pairs.items())]
+            pages.append(writer.end_bucket(b"key"))
+            last, metas = writer.finish()
+        return open_bytes(b"".join([metas, *pages, last]))
+
+    def verify(self) -> None:
+        assert plain_db(self.db) == (0, [(b"key", (0, sorted(self.pairs.items())))])
         assert_clean(self.db)

@@ -6,14 +6,17 @@ They also check the file's consistency, long-running read transactions, and the 
 from __future__ import annotations
 
 import random
+import struct
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt import Db, ReadTx
-from tests.support.bolt import assert_clean, commit, new_db, plain, plain_db
-from tests.unit.storage.bolt.model import Run, random_key, random_value
+from quorate.storage.bolt.page import BRANCH
+from tests.support.bolt import assert_clean, commit, copy_of, new_db, open_bytes, plain, plain_db
+from tests.unit.storage.bolt.model import DeepTree, Run, assert_balanced, random_key, random_value
 
 
 @pytest.mark.long
@@ -28,6 +31,49 @@ def test_random_transactions_match_model(seed: int, page_size: int, count: int) 
         read.close()
     assert run.db.open_read_txs == 0
     run.reopen()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_commits_to_a_deep_tree_leave_every_branch_two_children(seed: int) -> None:
+    tree = DeepTree(seed)
+    tree.commit(tree.next_changes())
+    assert shape(tree.db, b"key")[0] >= 4
+    for _ in range(15):
+        tree.commit(tree.next_changes())
+        tree.verify()
+        assert_balanced(tree.db)
+
+
+def test_copies_of_any_size_leave_every_branch_two_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(thresholds(), "copy_leaf_bytes", 1)
+    monkeypatch.setattr(thresholds(), "copy_branch_entries", 1)
+    tree = DeepTree(1)
+    for key in tree.keys[:80]:
+        tree.pairs[key] = bytes(300)
+        restored = tree.restored()
+        assert_balanced(restored)
+        assert_balanced(copy_of(restored, 7))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_old_file_with_one_child_branches_stays_usable_and_defragmentation_repairs_it(seed: int) -> None:
+    tree = DeepTree(seed)
+    tree.commit(tree.next_changes())
+    content = bytearray(tree.db._file.read_at(tree.db.size, 0))
+    pages = tree.db.begin_read().pages
+    branches = [pgid for pgid in range(4, tree.db.meta.high_water) if content[pgid * 1024 + 8] == BRANCH]
+    for pgid in branches[:-1:3]:
+        page = pages.load(pgid)
+        key, child = pages.branch_keys(page, 0)[0], pages.children(page, 0)[0]
+        struct.pack_into("<QHHIIIQ992s", content, pgid * 1024, pgid, BRANCH, 1, 0, 16, len(key), child, key)
+    tree.db = open_bytes(bytes(content))
+    tree.pairs = dict(tree.db.begin_read().bucket(b"key").range(b"", None))
+    with pytest.raises(AssertionError, match="has one child"):
+        assert_balanced(tree.db)
+    assert_balanced(copy_of(tree.db, 100))
+    for _ in range(5):
+        tree.verify()
+        tree.commit(tree.next_changes())
 
 
 @settings(max_examples=15, deadline=None)
