@@ -1,8 +1,10 @@
 """Tests that the WAL uses etcd's file format, and handles crashes, truncation and flipped bits correctly."""
 
 import errno
+import os
 import random
 import threading
+import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +21,7 @@ from quorate.proto import raft_pb2, wal_pb2
 from quorate.raft.types import ConfState, Entry, HardState, Snapshot
 from quorate.runtime.disk import OsDisk
 from quorate.server.consensus.received_snapshot import save_received
-from quorate.storage import wal_record
+from quorate.storage import wal_record, wal_tail
 from quorate.storage.snapfile import SaveTimes
 from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
@@ -799,11 +801,7 @@ def test_power_failure_during_segment_rotation_loses_no_synced_entries() -> None
 
 
 @pytest.mark.parametrize("batches", [1, 2, 5])
-def test_zeroed_wal_sector_counts_as_corruption_if_several_write_batches_follow_it(batches: int) -> None:
-    """A zeroed sector counts as corruption if at least two more batches of entries were written after it.
-
-    With fewer later batches, the sector is treated as a torn write and the WAL is repaired.
-    """
+def test_zeroed_wal_sector_counts_as_corruption_if_another_write_batch_follows_it(batches: int) -> None:
     disk = MemoryDisk({})
     wal = Wal.create(disk, "d/wal", META, LOG)
     for index in range(1, 11):
@@ -818,11 +816,77 @@ def test_zeroed_wal_sector_counts_as_corruption_if_several_write_batches_follow_
     name = disk.list_dir("d/wal")[0]
     lost = (ends[0] // 512 + 1) * 512  # a sector inside the batch with entry 11
     disk.files[f"d/wal/{name}"].write_at(bytes(512), lost)
-    if batches <= 2:
-        # With at most one later batch, the damaged batch may never have been fsynced. The WAL therefore treats it as a
-        # torn write, and keeps the 10 entries before it.
+    if batches == 1:  # the damaged batch may never have been fsynced
         assert len(Wal.open(disk, "d/wal", WalSnapshot(), LOG)[1].entries) == 10
         return
     with pytest.raises(CorruptError, match="valid records of later batches follow") as caught:
         Wal.open(disk, "d/wal", WalSnapshot(), LOG)
     assert caught.value.offset == ends[0]
+
+
+def write_batches(folder: Path, batches: list[list[int]]) -> tuple[Path, list[int]]:
+    """Write a WAL whose batches have entries of the given sizes. Return its segment, and the offset of each batch."""
+    wal = Wal.create(OsDisk(), f"{folder}/wal", META, LOG, WalOptions(unsafe_no_fsync=True))
+    index, offsets = 0, []
+    for sizes in batches:
+        offsets.append(wal.offset)
+        wal.save(HardState(1, 1, index), [entry(index + 1 + n, size=size) for n, size in enumerate(sizes)])
+        wal.sync()
+        index += len(sizes)
+    wal.close()
+    return next(folder.glob("wal/*.wal")), offsets
+
+
+def overwrite(segment: Path, offset: int, data: bytes) -> None:
+    with segment.open("r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+@pytest.mark.parametrize(
+    ("batches", "skip", "length", "byte"),
+    [
+        pytest.param([[600_000]] * 4, 1000, 4096, 0, id="large values"),
+        pytest.param([[4000] * 300] * 4, 1000, 4096, 0, id="large batches"),
+        pytest.param([[4000]] * 600, 1000, 2 << 20, 0, id="large hole"),
+        pytest.param([[4000]] * 600, 0, 2 << 20, 0, id="large hole from the start of a record"),
+        pytest.param([[4000]] * 4, 0, 512, 0xFF, id="length beyond the end of the file"),
+        pytest.param([[10], [4000], [6 << 20], [10]], 0, 512, 0, id="huge entry"),
+    ],
+)
+def test_hole_before_fsynced_batches_is_refused_in_bounded_memory(
+    tmp_path: Path, batches: list[list[int]], skip: int, length: int, byte: int
+) -> None:
+    segment, offsets = write_batches(tmp_path, batches)
+    overwrite(segment, offsets[1] + skip, bytes([byte]) * length)
+    tracemalloc.start()
+    try:
+        with pytest.raises(CorruptError, match="valid records of later batches follow") as caught:
+            valid_snapshots(OsDisk(), str(segment.parent), LOG)
+        assert tracemalloc.get_traced_memory()[1] < 5 << 20
+    finally:
+        tracemalloc.stop()
+    assert caught.value.offset == offsets[1]
+    with pytest.raises(CorruptError):
+        Wal.open(OsDisk(), str(segment.parent), START, LOG)
+
+
+@pytest.mark.parametrize("distance", [-16, -8, 0, 8, 16])
+def test_batches_after_a_sparse_hole_are_found_at_the_edge_of_a_window(tmp_path: Path, distance: int) -> None:
+    segment, offsets = write_batches(tmp_path, [[10]] * 3)
+    with segment.open("rb") as file:
+        content = file.read(4096)
+    segment.write_bytes(content[: offsets[1]])
+    overwrite(segment, offsets[1] + 2 * wal_tail.WINDOW_BYTES + distance, content[offsets[1] :])
+    with pytest.raises(CorruptError, match="valid records of later batches follow"):
+        Wal.open(OsDisk(), str(segment.parent), START, LOG)
+
+
+@pytest.mark.parametrize("skip", [0, 1000])
+def test_large_last_batch_with_a_hole_is_a_torn_tail(tmp_path: Path, skip: int) -> None:
+    segment, offsets = write_batches(tmp_path, [[10], [300_000] * 10])
+    overwrite(segment, offsets[1] + skip, bytes(1 << 20))
+    os.truncate(segment, 4 << 20)  # keeps the copy of the torn segment small
+    wal, contents = Wal.open(OsDisk(), str(segment.parent), START, LOG, WalOptions(unsafe_no_fsync=True))
+    wal.close()
+    assert len(contents.entries) == 1
