@@ -302,24 +302,6 @@ class BatchedDb:
             self._postponed = False
             self._request()
 
-    def commit_blocking(self) -> None:
-        """Commit and wait for the disk, for member startup and shutdown. Raises OSError.
-
-        No commit may be in flight, because the event loop cannot wait for the storage thread.
-        """
-        if self._stopped:
-            return
-        assert self._in_flight is None, "a commit is in flight"
-        if self.before_commit is not None:
-            self.before_commit()
-        if self._freeze():
-            commit = self._build_some(_ALL, _NEVER)
-            assert commit is not None
-            self._stopped = True  # stays set if the write fails
-            commit.write()
-            self._stopped = False
-            self._finish(commit)
-
     def _request(self) -> None:
         if not self._scheduled:
             self._scheduled = True

@@ -22,6 +22,7 @@ from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import END, RecordReader, WalContents, valid_snapshots
 from quorate.storage.wal_record import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Framer, WalSnapshot
 from tests.compat.members import SingleMember, copy_sparse
+from tests.support.backend import committed
 from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member
 from tests.support.waiting import until
@@ -180,14 +181,15 @@ def test_upstream_serves_directory_written_entirely_by_quorate(member: Member, c
     assert snapshot is not None
     snapfile.save(DISK, f"{quorate}/snap", snapshot, LOG)
     upstream = Db.open(DISK, f"{copy}/snap/db", LOG).begin_read()
-    backend = Backend(FakeLoop(), DISK, f"{quorate}/snap/db", LOG)
+    loop = FakeLoop()
+    backend = Backend(loop, DISK, f"{quorate}/snap/db", LOG)
     for name in BUCKETS:
         backend.create_bucket(name)
         tree = upstream.bucket(name)
         for key, value in [] if tree is None else tree.range(b"", None):
             backend.put(name, key, value)
     assert backend.get(META, TERM)
-    backend.commit_blocking()
+    committed(backend, loop)
     backend.close()
     assert serve(member, quorate.parent) == [f"value {i}" for i in range(KEYS)]
 

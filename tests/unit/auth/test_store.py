@@ -78,7 +78,8 @@ def test_user_or_role_name_longer_than_32768_bytes_is_rejected(harness: AuthHarn
         harness.user(name + "a")
     with pytest.raises(RpcError, match="name is longer than 32768 bytes"):
         harness.store.role_add(name + "a")
-    harness.backend.commit_blocking()
+    harness.backend.commit()
+    harness.loop.run_until(lambda: harness.backend.commits)
 
 
 def test_users_and_roles_are_stored_in_etcd_format(harness: AuthHarness) -> None:

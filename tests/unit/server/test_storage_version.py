@@ -12,6 +12,7 @@ from quorate.storage import schema
 from quorate.storage.backend import Backend
 from quorate.storage.snapfile import snap_name
 from quorate.storage.wal_record import WalSnapshot
+from tests.support.backend import committed
 from tests.support.fakes.loop import FakeLoop
 from tests.support.node import Node
 
@@ -46,9 +47,10 @@ def test_a_database_of_a_later_version_is_refused(stored: str, name: str) -> Non
     node = Node().start()
     node.put(b"k", b"v")
     node.stop()
-    backend = Backend(FakeLoop(), node.disk, f"{SNAPS}/db", NullLog())
+    loop = FakeLoop()
+    backend = Backend(loop, node.disk, f"{SNAPS}/db", NullLog())
     backend.put(schema.META, schema.STORAGE_VERSION, stored.encode())
-    backend.commit_blocking()
+    committed(backend, loop)
     backend.close()
     with pytest.raises(StartError, match=f'^version "{name}" is not supported$'):
         Node(disk=node.disk)

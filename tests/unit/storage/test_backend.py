@@ -189,7 +189,7 @@ def test_snapshot_install_waits_for_commit_in_progress() -> None:
     other = Backend(loop, disk, "d/other", LOG)
     other.create_bucket(KEY)
     other.append_revision(rev(7), b"received")
-    other.commit_blocking()
+    committed(other, loop)
     other.close()
     notified: list[int] = []
     for main in range(1000):
@@ -220,7 +220,7 @@ def test_consistent_index_is_committed_atomically_with_applied_entries() -> None
             loop.random_step()
         if index == 20:
             loop.settle()
-            backend.commit_blocking()
+            committed(backend, loop)
         disk_now = SimDisk()
         disk_now.make_dirs("d")
         disk_now.write("d/db", disk.content("d/db"))
@@ -259,7 +259,7 @@ def test_a_failed_commit_is_fatal_and_never_tried_again(kind: str) -> None:
     backend.append_revision(rev(3), b"x")
     backend.commit()
     loop.advance(BATCH_INTERVAL_NS * 3)
-    backend.commit_blocking()
+    loop.settle()
     assert disk.operations == operations
     assert notified == []
     backend.close()
@@ -292,12 +292,13 @@ def test_opening_the_database_makes_an_unsynced_commit_durable(seed: int) -> Non
         loop.settle()
     assert loop.fatal_error is not None
     disk.kill()
-    backend = start(disk, FakeLoop())
+    loop = FakeLoop()
+    backend = start(disk, loop)
     disk.stop_at(1 + seed % 4)
     for main in range(2, 60):
         backend.put(KEY, rev(main), b"5" * 100)
     with pytest.raises(PowerCut):
-        backend.commit_blocking()
+        committed(backend, loop)
     disk.crash()
     check(disk)
     values = {value[:1] for _, value in start(disk, FakeLoop()).range(KEY, b"", b"")}
@@ -511,7 +512,7 @@ class Model:
 
     def reopen(self) -> None:
         self.settle()
-        self.backend.commit_blocking()
+        committed(self.backend, self.loop)
         for view, expected in self.views:
             assert dump(view) == expected
             view.close()
