@@ -24,6 +24,7 @@ from quorate.client.link import race
 from quorate.errors import reason_of
 from quorate.interfaces import Log
 from quorate.runtime.bind import enable_tcp_keepalive, listen_at
+from quorate.runtime.signals import wake_on_signals
 
 _CALLER: Final = "tcpproxy/userspace.go"
 _RARE: Final = 100  # if some records have a weight, those without get one connection in this many
@@ -121,6 +122,7 @@ class TcpProxy:
         """Serve on a listening socket. Never returns."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._failed)
+        wake_on_signals(loop)
         server = await loop.create_server(lambda: _Accepted(self), sock=sock)
         ready()
         self.log.info(_CALLER, "ready to proxy client requests", endpoints=[each.address for each in self.remotes])

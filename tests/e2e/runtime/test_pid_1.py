@@ -8,8 +8,10 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path
@@ -29,6 +31,19 @@ def silent() -> Iterator[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(60)
         yield server
+
+
+@contextmanager
+def as_pid_1(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command in its own PID namespace, and provide its parent process."""
+    with log.open("wb") as out:
+        env = environment({"PYTHONPATH": quorate_path()})
+        process = subprocess.Popen([*UNSHARE, *command], stdout=out, stderr=out, cwd=log.parent, env=env)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
 
 
 def member_flags(*more: str) -> list[str]:
@@ -65,17 +80,27 @@ def test_command_running_as_pid_1_exits_on_signal(
         "grpc-proxy": (proxy, "notified init daemon"),
         "etcdctl": ([f"--endpoints={other}", "--dial-timeout=60s", "watch", "k"], ""),
     }[phase]
-    command = [*UNSHARE, *(QUORATE_ETCDCTL if phase == "etcdctl" else quorate_command()), *words]
+    command = [*(QUORATE_ETCDCTL if phase == "etcdctl" else quorate_command()), *words]
     log = tmp_path / "log"
-    with log.open("wb") as out:
-        env = environment({"PYTHONPATH": quorate_path()})
-        process = subprocess.Popen(command, stdout=out, stderr=out, cwd=tmp_path, env=env)
-    try:
-        with socket.socket() if line else silent.accept()[0]:
-            until(lambda: line in log.read_text(), 60, log.read_text)
-            os.kill(int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()), number)
-            assert process.wait(30) == (128 + number if phase == "etcdctl" else 0)
-    finally:
-        process.kill()
-        process.wait()
+    with as_pid_1(command, log) as process, socket.socket() if line else silent.accept()[0]:
+        until(lambda: line in log.read_text(), 60, log.read_text)
+        psutil.Process(process.pid).children()[0].send_signal(number)
+        assert process.wait(30) == (128 + number if phase == "etcdctl" else 0)
     assert ("closed etcd server" in log.read_text()) == (phase == "ready")
+
+
+def test_gateway_exits_on_a_signal_that_does_not_interrupt_its_wait(tmp_path: Path, silent: socket.socket) -> None:
+    """A signal to another thread has the same effect as one that arrives just before the main thread sleeps."""
+    port = free_port()
+    flags = [f"--endpoints=127.0.0.1:{silent.getsockname()[1]}", f"--listen-addr=127.0.0.1:{port}", "--retry-delay=1h"]
+    log = tmp_path / "log"
+    with as_pid_1([*quorate_command(), "gateway", "start", *flags], log) as process:
+        until(lambda: "ready to proxy" in log.read_text(), 60, log.read_text)
+        # The first connection starts a thread, which resolves the endpoint.
+        with socket.create_connection(("127.0.0.1", port), 60) as client, silent.accept()[0] as server:
+            server.sendall(b"x")
+            assert client.recv(1) == b"x"
+            (gateway,) = psutil.Process(process.pid).children()
+            until(lambda: gateway.status() == psutil.STATUS_SLEEPING, 60)
+            os.kill(next(each.id for each in gateway.threads() if each.id != gateway.pid), signal.SIGTERM)
+            assert process.wait(30) == 0
