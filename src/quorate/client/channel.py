@@ -31,7 +31,7 @@ from typing import Any, TypeVar
 
 from quorate import errors
 from quorate.client import methods
-from quorate.client.errors import ClosedError, EtcdError, Unprocessed, deadline_error, public
+from quorate.client.errors import ClosedError, EtcdError, Unprocessed, deadline_error, public, with_reason
 from quorate.client.link import Link, Stream, connect, one_answer, race
 from quorate.client.method import Message, Method
 from quorate.client.policy import (
@@ -90,6 +90,7 @@ class Channel:
         self._password = password
         self._token: bytes | None = token.encode() or None  # b"": authentication is off
         self._login_s = 0.0
+        self._login_refusal = ""  # why a stream could not log in, until a login succeeds
         self._connect_timeout_s = connect_timeout_s
         self._limits = limits
         self._draining_limits = client_limits(
@@ -290,7 +291,7 @@ class Channel:
                         if link is not None:
                             self.leave(link)  # it did not respond to the login
                         # Not `maybe_applied`: an earlier attempt is retried only if it was a read or had no effect.
-                        raise self.unreachable() from None
+                        raise with_reason(deadline_error(self._dial_error), retry.reason) from None
                     sent_s = loop.time()
                     link.silence.sent(local, sent_s)
                     left_s = max(until_s - sent_s, 0.001)
@@ -306,14 +307,14 @@ class Channel:
                 elif step == FAIL or endpoint is not None:
                     if error.code in NO_RESPONSE and link.silence.since(local, sent_s):
                         self._unanswered(error, link, headers)
-                    raise public(error, not method.read)
+                    raise with_reason(public(error, not method.read), retry.reason)
                 else:
                     if step == FAIL_OVER:
                         self.leave(link)
                     if retry.failures > 1:
                         await _pause(retry.failures - 2)
                 if loop.time() >= until_s:
-                    raise public(error, False)
+                    raise with_reason(public(error, False), retry.reason)
         finally:
             if own is not None:
                 own.close()
@@ -325,8 +326,8 @@ class Channel:
             self.forget_token(headers)
 
     def unreachable(self) -> EtcdError:
-        """Return the error for a call that timed out before it reached a member."""
-        return deadline_error(self._dial_error)
+        """Return the error for a timeout of `link` or `stream`."""
+        return with_reason(deadline_error(self._dial_error), self._login_refusal)
 
     async def _reach(self, endpoint: str) -> Link:
         target = parse_targets([endpoint], self._tls is not None)[0]
@@ -351,7 +352,9 @@ class Channel:
             link = await self.link(True)
             try:
                 headers = await self._headers(link, True)
-            except Unprocessed:
+            except Unprocessed as refused:
+                if refused.error.code != errors.DEADLINE_EXCEEDED:
+                    self._login_refusal = refused.error.text
                 self.leave(link)
                 await _pause(attempt)
                 attempt += 1
@@ -417,6 +420,7 @@ class Channel:
             if error.text != errors.AUTH_NOT_ENABLED.text:
                 return public(error, False)
         self._token, self._token_from, self._login_s = token, link, time.monotonic()
+        self._login_refusal = ""
         return None
 
     async def close(self) -> None:

@@ -118,6 +118,13 @@ def deadline_error(dial_error: OSError | None = None) -> EtcdError:
     return DeadlineError(text, False)
 
 
+def with_reason(error: EtcdError, reason: str) -> EtcdError:
+    """If a call timed out during a retry, add why the earlier attempt failed. Return any other error unchanged."""
+    if not reason or error.code != errors.DEADLINE_EXCEEDED:
+        return error
+    return DeadlineError(f"{error.text}; an earlier attempt failed: {reason}", error.maybe_applied)
+
+
 class GreetingError(OSError):
     """The server accepted the connection but closed it before its HTTP/2 preface.
 

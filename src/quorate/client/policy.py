@@ -95,6 +95,7 @@ class Retry:
         self._has_user = has_user
         self._logins = 0
         self.failures = 0  # not counting stale tokens
+        self.reason = ""  # the text of the last such failure that was not a timeout
 
     def decide(self, failure: RpcError | Unprocessed, endpoint: Any, left_s: float = 0.0) -> tuple[RpcError, str]:
         """Return the error of a failed attempt, and the next step. `left_s` is the time until the call's deadline."""
@@ -103,6 +104,8 @@ class Retry:
             self._logins += 1
             return error, LOG_IN
         self.failures += 1
+        if error.code != errors.DEADLINE_EXCEEDED:
+            self.reason = error.text
         if (
             isinstance(failure, Unprocessed)
             or error.text in (errors.NOT_READY.text, errors.NOT_READY_GO.text)
