@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from quorate import errors
-from quorate.base.fsync import drop_cache
+from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.client.errors import EtcdError, SnapshotError, public
 from quorate.client.methods import SNAPSHOT
@@ -37,6 +37,7 @@ class SnapshotFile:
         self.path = os.path.realpath(path) if os.path.islink(path) and not self.direct else path
         self.part = path if self.direct else f"{self.path}.part"
         self.size = 0
+        self._kept = False
         self._tail = b""
         self._hash = hashlib.sha256()
         self._file = os.fdopen(os.open(self.part, os.O_WRONLY | os.O_CREAT, 0o600), "wb")
@@ -72,6 +73,7 @@ class SnapshotFile:
         self.check()
         self.sync()
         self.keep()
+        self.sync_name()
 
     def check(self) -> None:
         """Compare the digest. Raises SnapshotError."""
@@ -83,19 +85,29 @@ class SnapshotFile:
     def sync(self) -> None:
         """Make the file durable, which may take long. Raises OSError."""
         if not self.direct:
-            os.fsync(self._file.fileno())
+            full_sync(self._file.fileno())
 
     def keep(self) -> None:
         """Close the file and rename it to its final path. Raises OSError."""
         self._file.close()
         if not self.direct:
             os.replace(self.part, self.path)
+        self._kept = True  # `part` may be another writer's file from now on
+
+    def sync_name(self) -> None:
+        """Make the rename durable, unless the directory is unreadable or lacks fsync. Raises OSError."""
+        try:
+            if not self.direct:
+                sync_dir(os.path.dirname(self.path) or ".")
+        except OSError as error:
+            if not isinstance(error, PermissionError) and error.errno not in UNSUPPORTED:
+                raise
 
     def abandon(self) -> None:
         """Remove the partial file, if there still is one."""
         with suppress(OSError):  # the final flush fails on a full disk
             self._file.close()
-        if not self.direct:
+        if not self.direct and not self._kept:
             with suppress(FileNotFoundError):
                 os.unlink(self.part)
 
@@ -149,6 +161,7 @@ async def _attempt(channel: Channel, path: str, connect_s: float) -> int:
             file.check()
             await in_thread(file.sync)
             file.keep()
+            await in_thread(file.sync_name)
             return file.size
         finally:
             file.abandon()
