@@ -20,6 +20,8 @@ from quorate.interfaces import Loop
 WINDOW_NS: Final = 300 * SECOND
 SAMPLE_NS: Final = 30 * SECOND
 
+CpuLimits = dict[str, tuple[float, int]]  # by cgroup: its limit in cores, and its CPU time in ns (0 if unknown)
+
 
 class _Sample(NamedTuple):
     at_ns: int
@@ -31,12 +33,19 @@ class _Sample(NamedTuple):
 class Saturation:
     """The recent CPU use of one member. Create and call it on the loop's thread."""
 
-    def __init__(self, loop: Loop, thread_cpu_ns: Callable[[], int], turns: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        loop: Loop,
+        thread_cpu_ns: Callable[[], int],
+        turns: Callable[[], int],
+        limits: Callable[[], CpuLimits] | None = None,
+    ) -> None:
         """`thread_cpu_ns` is the calling thread's CPU clock. `turns` counts the iterations that did Raft work."""
         self._loop = loop
         self._thread_cpu_ns = thread_cpu_ns
         self._turns = turns
-        self._limit = 0.0  # in cores; 0 if there is none, and until the first timer has read it
+        self._read_limits = limits or (lambda: {"": (quota, 0)} if (quota := loop.cpu_quota()) else {})
+        self._limits: deque[tuple[int, CpuLimits]] = deque([(0, {})], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         self._samples = deque([self._sample()], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         loop.later(SAMPLE_NS, self._record)
 
@@ -50,17 +59,28 @@ class Saturation:
             "quorate_loop_cpu_seconds_total": now.loop_cpu_ns / SECOND,
             "quorate_loop_cpu_ratio": loop_ns / window_ns,
             "quorate_loop_turn_cpu_seconds": loop_ns / max(now.turns - first.turns, 1) / SECOND,
-            "quorate_cpu_limit_ratio": cores / self._limit if self._limit else 0.0,
+            "quorate_cpu_limit_ratio": self._limit_ratio(cores),
         }
+
+    def _limit_ratio(self, own_cores: float) -> float:
+        """Return the highest share of any limit. All processes under a limit count, such as the backup agent."""
+        now_ns, limits = self._limits[-1]
+        ratio = 0.0
+        for name, (limit, used_ns) in limits.items():
+            known = ((at_ns, each[name][1]) for at_ns, each in self._limits if name in each and each[name][1])
+            then_ns, before_ns = next(known, (now_ns, used_ns))
+            cores = (used_ns - before_ns) / max(now_ns - then_ns, WINDOW_NS)
+            ratio = max(ratio, max(cores, own_cores) / limit)
+        return ratio
 
     def _sample(self) -> _Sample:
         return _Sample(self._loop.monotonic_ns(), self._thread_cpu_ns(), self._loop.cpu_ns(), self._turns())
 
     def _record(self) -> None:
         self._samples.append(self._sample())
-        self._loop.read(self._loop.cpu_quota, self._limit_read)  # the limit of a running container can change
+        self._loop.read(self._read_limits, self._limits_read)  # the limit of a running container can change
         self._loop.later(SAMPLE_NS, self._record)
 
-    def _limit_read(self, limit: object, _error: BaseException | None) -> None:
-        if isinstance(limit, float):
-            self._limit = limit
+    def _limits_read(self, limits: object, _error: BaseException | None) -> None:
+        if isinstance(limits, dict):
+            self._limits.append((self._loop.monotonic_ns(), limits))

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from quorate.base.units import SECOND
-from quorate.http.saturation import Saturation
+from quorate.http.saturation import CpuLimits, Saturation
 from quorate.ops.doctor.checks import run_checks, saturation
 from quorate.ops.doctor.thresholds import CPU_SHARE, TURN_CPU_S
 from quorate.ops.probe.metrics import Metrics
@@ -27,13 +27,14 @@ class LoadedLoop(FakeLoop):
         self.limit = limit
         self.thread_ns = self.process_ns = 900 * SECOND  # a slow start
         self.turns = 0
-        self.saturation = Saturation(self, lambda: self.thread_ns, lambda: self.turns)
+        self.parents: CpuLimits = {}
+        self.saturation = Saturation(self, lambda: self.thread_ns, lambda: self.turns, self.limits)
 
     def cpu_ns(self) -> int:
         return self.process_ns
 
-    def cpu_quota(self) -> float:
-        return self.limit
+    def limits(self) -> CpuLimits:
+        return {"own": (self.limit, 0), **self.parents} if self.limit else {}
 
     def work(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
         done(job(), None)
@@ -102,6 +103,18 @@ def test_cpu_limit_counts_all_threads_and_follows_a_resize() -> None:
     assert f"90% {LIMIT}" in finding
     loop.limit = 2.0
     loop.load(31, 0.3, turns=4000, other_threads=0.15)
+    assert loop.findings() == []
+
+
+def test_cpu_limit_counts_the_other_processes_of_the_fullest_cgroup() -> None:
+    loop = LoadedLoop(1.0)
+    for second in range(600):
+        loop.parents = {"pod": (2.0, int((5000 + 1.8 * second) * SECOND))}
+        loop.load(1, 0.1)
+        assert second > 200 or loop.findings() == []
+    (finding,) = loop.findings()
+    assert f"90% {LIMIT}" in finding
+    loop.load(60, 0.1)
     assert loop.findings() == []
 
 

@@ -1,4 +1,4 @@
-"""Finds the files of this process's cgroup, and reads its CPU quota.
+"""Finds the files of this process's cgroup, and reads its CPU quota and use.
 
 Source: the kernel's admin-guide/cgroup-v2.rst and scheduler/sched-bwc.rst, cgroup_namespaces(7), proc_pid_mountinfo(5).
 """
@@ -14,15 +14,30 @@ from typing import Final
 _MOUNT: Final = re.compile(r"^\S+ \S+ \S+ (\S+) (\S+) .* - (cgroup2?) \S* (\S+)$", re.MULTILINE)
 _GROUP: Final = re.compile(r"^\d+:([^:\n]*):(.*)$", re.MULTILINE)
 _QUOTA: Final = re.compile(r"([1-9]\d*)\s+([1-9]\d*)\s*")  # and its period; without a limit, the quota is "max" or -1
+_USAGE: Final = re.compile(r"^usage_usec (\d+)$", re.MULTILINE)
 
 
 def cpu_quota(process: Path = Path("/proc/self")) -> float:
     """Return the lowest CPU quota of a process's cgroup and its ancestors, in CPUs; 0 if none can be read."""
-    texts = [
-        read(folder / "cpu.max") or f"{read(folder / 'cpu.cfs_quota_us')} {read(folder / 'cpu.cfs_period_us')}"
-        for folder in folders(process, "cpu")
-    ]
-    return min((int(found[1]) / int(found[2]) for found in map(_QUOTA.fullmatch, texts) if found), default=0.0)
+    return min(filter(None, map(_quota, folders(process, "cpu"))), default=0.0)
+
+
+def cpu_limits(process: Path = Path("/proc/self")) -> dict[str, tuple[float, int]]:
+    """Return the quota in CPUs and the CPU time in ns of a process's cgroup and its ancestors, if they have a quota."""
+    return {str(folder): (quota, _used_ns(folder)) for folder in folders(process, "cpu") if (quota := _quota(folder))}
+
+
+def _quota(folder: Path) -> float:
+    text = read(folder / "cpu.max") or f"{read(folder / 'cpu.cfs_quota_us')} {read(folder / 'cpu.cfs_period_us')}"
+    return int(found[1]) / int(found[2]) if (found := _QUOTA.fullmatch(text)) else 0.0
+
+
+def _used_ns(folder: Path) -> int:
+    """Return the CPU time of a cgroup with its descendants; 0 if unknown, as when version 1 mounts `cpuacct` apart."""
+    if found := _USAGE.search(read(folder / "cpu.stat")):
+        return int(found[1]) * 1000
+    text = read(folder / "cpuacct.usage").strip()
+    return int(text) if text.isdecimal() else 0
 
 
 def folders(process: Path, controller: str) -> Iterator[Path]:
