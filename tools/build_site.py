@@ -12,11 +12,14 @@ import re
 import shutil
 import subprocess
 import sys
+import tarfile
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PICTURES = (".png", ".svg", ".webp")
+MERMAID = "@mermaid-js/tiny@12.4.0"  # of the major version that Zensical would load from a CDN
 
 FENCE = re.compile(r" *(`{3,})")
 LIST_ITEM = re.compile(r"([-*]|\d+\.) +")
@@ -92,6 +95,31 @@ class Pages:
         return copy
 
 
+def fetch_mermaid(folder: Path) -> Path | None:
+    """Put Mermaid and its license into a new folder, and return the script. Return None if npm cannot provide it."""
+    with tempfile.TemporaryDirectory() as scratch:
+        command = ["npm", "pack", "--prefer-offline", "--fetch-retries=0", "--loglevel=error", MERMAID]
+        try:
+            subprocess.run(command, cwd=scratch, stdout=subprocess.DEVNULL, check=True)
+        except (OSError, subprocess.CalledProcessError) as error:
+            print(f"The site's diagrams will need the internet, because npm did not fetch Mermaid: {error}")
+            return None
+        folder.mkdir()
+        with tarfile.open(next(Path(scratch).glob("*.tgz"))) as package:
+            for name in ("LICENSE", "dist/mermaid.tiny.js"):
+                file = package.extractfile(f"package/{name}")
+                assert file is not None
+                (folder / Path(name).name).write_bytes(file.read())
+    return folder / "mermaid.tiny.js"
+
+
+def load_in_diagram_pages(script: Path, folder: Path) -> None:
+    """Make the pages with a diagram load Mermaid from `script`. Zensical then does not load it from a CDN."""
+    for page in folder.rglob("*.md"):
+        if "```mermaid\n" in (text := page.read_text()):
+            page.write_text(f'{text}\n<script src="{os.path.relpath(script, page.parent)}"></script>\n')
+
+
 def main() -> int:
     work, site, index = ROOT / "build/site-source", ROOT / "build/site", ROOT / "docs/README.md"
     for folder in (work, site):
@@ -108,6 +136,8 @@ def main() -> int:
     config = (ROOT / "tools/site/zensical.toml").read_text()
     (work / "zensical.toml").write_text(config.replace("nav = []", f"nav = [{', '.join(entries)}]"))
     shutil.copy(ROOT / "tools/site/style.css", pages.folder)
+    if script := fetch_mermaid(pages.folder / "mermaid"):
+        load_in_diagram_pages(script, pages.folder)
     if status := subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict"], cwd=work, check=False
     ).returncode:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tools.build_site import Pages, adapted_lines
+from tools.build_site import Pages, adapted_lines, fetch_mermaid, load_in_diagram_pages
 
 
 def adapted(*lines):
@@ -59,3 +59,18 @@ def test_a_link_to_a_folder_is_refused(repository):
     (repository / "README.md").write_text("[files](deploy)")
     with pytest.raises(SystemExit, match=r"README\.md links to deploy, which is not a file"):
         Pages(repository, repository / "site").add(repository / "docs/README.md")
+
+
+def test_only_pages_with_a_diagram_load_the_sites_own_mermaid(tmp_path):
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/diagram.md").write_text("```mermaid\nflowchart TD\n```\n")
+    (tmp_path / "plain.md").write_text("text\n")
+    load_in_diagram_pages(tmp_path / "m.js", tmp_path)
+    assert (tmp_path / "a/diagram.md").read_text().endswith('```\n\n<script src="../m.js"></script>\n')
+    assert (tmp_path / "plain.md").read_text() == "text\n"
+
+
+def test_build_without_npm_warns_that_diagrams_need_the_internet(tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert fetch_mermaid(tmp_path / "mermaid") is None
+    assert "diagrams will need the internet" in capsys.readouterr().out
