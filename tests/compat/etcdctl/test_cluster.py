@@ -221,6 +221,8 @@ def test_commands_with_auth_enabled_match_upstream(clients: ClientComparison) ->
         clients.run("--user=root:pw", "user", "add", "u:pw", code=0)
         clients.run("--user=u:pw", "get", "k", code=1)
         clients.run("--user=u:pw", "endpoint", "health")
+        clients.run("--user=u:bad", "endpoint", "health", "-w", "json", code=1)
+        clients.run("--user=u:bad", "endpoint", "status", code=2)
         clients.run("--user=u:pw", "txn", stdin="\nget k\n\n\n", code=1)
         clients.run("--user=root:pw", "member", "list")
     finally:

@@ -96,6 +96,12 @@ def test_nothing_is_defragmented_or_disarmed_while_a_member_is_down() -> None:
     assert not session.calls
 
 
+def test_member_that_is_down_is_named_even_if_there_is_nothing_to_do() -> None:
+    events: list[Event] = []
+    asyncio.run(Round(FakeSession("up up down"), NO_COMPACTION, events.append).run())
+    assert [(each.outcome, each.member) for each in events if each.action == "check"] == [("warning", "m3")]
+
+
 def test_live_keys_that_nearly_fill_the_quota_are_a_warning() -> None:
     session = full("up")
     session.set_sizes(1000, 900)

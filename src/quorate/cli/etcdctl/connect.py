@@ -109,11 +109,22 @@ def credentials(flags: FlagSet, side: str = "") -> tuple[str, str]:
     return user, password
 
 
-def open_session(flags: FlagSet, endpoints: list[str], log_name: str = "etcd-client", side: str = "") -> Session:
+class LoginError(ExitError):
+    """The endpoints did not respond to a login, or refused it."""
+
+
+def open_session(flags: FlagSet, endpoints: list[str], side: str = "") -> Session:
     """Make the session that the flags describe; with a user, log in. Raises ExitError."""
+    session = new_session(flags, endpoints, side=side)
+    log_in(flags, session, side)
+    return session
+
+
+def new_session(flags: FlagSet, endpoints: list[str], log_name: str = "etcd-client", side: str = "") -> Session:
+    """Check the flags, prompt for a missing password, and make a session without connecting. Raises ExitError."""
     tls, configured = tls_options(flags, side)
-    token = "" if side else flags.text("auth-jwt-token")
-    user, password = ("", "") if token else credentials(flags, side)
+    if not _token(flags, side):
+        credentials(flags, side)
     endpoints = [each for each in endpoints if each]
     if not endpoints:
         raise ExitError(BAD_CONNECTION, "etcdclient: no available endpoints")
@@ -122,7 +133,7 @@ def open_session(flags: FlagSet, endpoints: list[str], log_name: str = "etcd-cli
         text = f"gRPC message recv limit ({received} bytes) must be greater than send limit ({sent} bytes)"
         raise ExitError(BAD_CONNECTION, text)
     dial_s = flags.seconds("dial-timeout")
-    session = Session(
+    return Session(
         endpoints,
         tls,
         configured,
@@ -135,12 +146,19 @@ def open_session(flags: FlagSet, endpoints: list[str], log_name: str = "etcd-cli
         sent if sent > 0 else SEND_BYTES,
         log_name,
     )
-    if token:
+
+
+def _token(flags: FlagSet, side: str) -> str:
+    return "" if side else flags.text("auth-jwt-token")
+
+
+def log_in(flags: FlagSet, session: Session, side: str = "") -> None:
+    """Give a session from `new_session` its token, if the flags have credentials. Raises LoginError."""
+    if token := _token(flags, side):
         session.use_token(token)
-    if user:
+    elif user := flags.text(f"{side}user"):
         try:
-            session.log_in(user, password)
+            session.log_in(user, flags.text(f"{side}password"))
         except CallError as error:
             session.close()
-            raise ExitError(BAD_CONNECTION, error.text) from None
-    return session
+            raise LoginError(BAD_CONNECTION, error.text) from None

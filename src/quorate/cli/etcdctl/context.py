@@ -74,12 +74,12 @@ class Context(BaseContext):
             self._session = self.open(self.endpoints())
         return self._session
 
-    def open(self, endpoints: list[str], log_name: str = "etcd-client") -> Session:
+    def open(self, endpoints: list[str]) -> Session:
         """Return a new session."""
         from quorate.cli.etcdctl.connect import open_session
 
         self.prepare()
-        self._opened.append(open_session(self, endpoints, log_name))
+        self._opened.append(open_session(self, endpoints))
         return self._opened[-1]
 
     def prepare(self) -> None:

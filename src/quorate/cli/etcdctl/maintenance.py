@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import sys
-import time
 
-from quorate.base.gotext import format_duration
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.endpoint import selected_endpoints
-from quorate.cli.etcdctl.session import CallError
+from quorate.cli.etcdctl.endpoint import ask_each, selected_endpoints
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.proto import rpc_pb2 as pb
@@ -37,19 +34,13 @@ def defrag(context: Context) -> None:
         defrag_offline(context)
         return
     failures = 0
-    for endpoint in selected_endpoints(context):
-        session = context.open([endpoint])
-        started_ns = time.monotonic_ns()
-        try:
-            session.call(methods.DEFRAGMENT, pb.DefragmentRequest(), context.command_timeout_s)
-        except CallError as error:
-            took = format_duration(time.monotonic_ns() - started_ns)
+    endpoints = selected_endpoints(context)
+    for endpoint, _, error, took in ask_each(context, endpoints, methods.DEFRAGMENT, pb.DefragmentRequest()):
+        if error is None:
+            context.print(f"Finished defragmenting etcd member[{endpoint}]. took {took}\n")
+        else:
             sys.stderr.write(f"Failed to defragment etcd member[{endpoint}]. took {took}. ({error.text})\n")
             failures += 1
-        else:
-            took = format_duration(time.monotonic_ns() - started_ns)
-            context.print(f"Finished defragmenting etcd member[{endpoint}]. took {took}\n")
-        session.close()
     if failures:
         raise ExitError(ERROR)
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
+
 from quorate.base.gotext import quote
 from quorate.cli.etcdctl.context import Context
+from quorate.cli.etcdctl.endpoint import ask_each
 from quorate.cli.etcdctl.kv import serializable
 from quorate.cli.framework.flags import parse_uint64
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
@@ -89,12 +92,15 @@ def move_leader(context: Context) -> None:
         raise bad_args(str(error)) from None
     context.prepare()
     endpoints = context.endpoints()
-    limit_s = context.command_timeout_s
-    for endpoint in endpoints:
-        session = context.open([endpoint])
-        status = session.call(methods.STATUS, pb.StatusRequest(), limit_s)
-        if status.header.member_id == status.leader:
-            answer = session.call(methods.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target), limit_s)
+    failure = None
+    for endpoint, status, failed, _ in ask_each(context, endpoints, methods.STATUS, pb.StatusRequest()):
+        if failed is not None:
+            failure = failed
+            if len(endpoints) > 1:
+                sys.stderr.write(f"Failed to get the status of endpoint {endpoint} ({failed.text})\n")
+        elif status.header.member_id == status.leader:
+            request = pb.MoveLeaderRequest(targetID=target)
+            answer = context.open([endpoint]).call(methods.MOVE_LEADER, request, context.command_timeout_s)
             context.printer.show("move-leader", answer, status.leader, target)
             return
-    raise bad_args(f"no leader endpoint given at [{' '.join(endpoints)}]")
+    raise failure or bad_args(f"no leader endpoint given at [{' '.join(endpoints)}]")

@@ -73,6 +73,9 @@ class Round:
     async def run(self) -> None:
         """Raises RepairError or EtcdError."""
         await self._refuse_if_diverged()
+        for node in self._unhealthy():
+            if node.status is None:
+                self._report(Event("check", WARNING, f"{node.label} was not checked: {node.error}.", node.label))
         if self._options.compacts:
             await self._compact()
         await self._defragment_all()

@@ -93,9 +93,11 @@ class Cluster:
                 problems.append(dial_text(endpoint, error))
             except CallError as error:
                 reached = True
-                if error.code not in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
+                if error.text == errors.NOT_SUPPORTED_FOR_LEARNER.text:
+                    problems.append(f"client: etcd member {endpoint} is a learner")
+                elif error.code not in (errors.UNAVAILABLE, errors.DEADLINE_EXCEEDED):
                     raise FailedError(V2_TEXTS.get(error.text, error.text)) from None
-                if error.text == errors.NO_LEADER.text:
+                elif error.text == errors.NO_LEADER.text:
                     problems.append(f"client: etcd member {endpoint} has no leader")
                 else:
                     problems.append(f"client: endpoint {endpoint} exceeded header timeout")
