@@ -16,7 +16,13 @@ from quorate.base.gotext import quote
 
 MAX_DEPTH: Final = 10_000
 MAX_VALUES: Final = 250_000
-"""The limit on names and values in one top-level value. The largest transaction has fewer."""
+"""The limit on names and values in one top-level value, unless --max-txn-ops needs more."""
+
+VALUES_PER_TXN_OP: Final = 3 * 32
+"""What each unit of --max-txn-ops allows: a compare and an operation in both branches, each with all its fields."""
+
+VALUE_BYTES: Final = 200
+"""The approximate memory of a `Value`, without its text."""
 
 MAX_SCALARS: Final = 10_000
 """The limit on scalar entries in one list or object, because freeing more at once would block the event loop."""
@@ -52,7 +58,9 @@ class NeedMoreError(Exception):
 class Decoder:
     """Accepts input in chunks, and returns its top-level values one by one."""
 
-    def __init__(self, data: bytes = b"", ended: bool = False) -> None:
+    def __init__(self, data: bytes = b"", ended: bool = False, max_values: int = MAX_VALUES) -> None:
+        self._max_values = max_values
+        self._extra_values = 0  # how many more than MAX_VALUES the current value has
         self._data = bytearray(data)
         self._taken = 0  # bytes at the start of `_data` that belong to the last value
         self._ended = ended
@@ -68,7 +76,11 @@ class Decoder:
         """Drop the data. An unfinished value refers back to the decoder, which would wait for the garbage collector."""
         self._reading = None
         self._data = bytearray()
-        self._taken = 0
+        self._taken = self._extra_values = 0
+
+    def held_bytes(self) -> int:
+        """Return the memory to charge to a budget: the waiting input, and the parsed values beyond MAX_VALUES."""
+        return self.waiting_bytes() + self._extra_values * VALUE_BYTES
 
     def waiting_bytes(self) -> int:
         """Return the number of bytes that are not yet part of a returned value."""
@@ -82,7 +94,7 @@ class Decoder:
         reading = self._reading
         if reading is None:
             del self._data[: self._taken]
-            self._taken = 0
+            self._taken = self._extra_values = 0
             reading = self._read()
         self._reading = None
         try:
@@ -102,6 +114,12 @@ class Decoder:
         line = before.count(b"\n") + 1
         column = len(before[before.rfind(b"\n") + 1 :].decode(errors="replace")) + 1
         return f"line {line}:{column}"
+
+    def _count_extra(self, count: int) -> None:
+        if count > self._max_values:
+            text = f"more than {self._max_values} JSON names and values; the limit grows with --max-txn-ops"
+            raise JsonError(f"request is too large: {text}")
+        self._extra_values = count - MAX_VALUES
 
     def _read(self) -> Generator[None, None, Value]:
         """Read a value; yields when it needs more data."""
@@ -140,7 +158,7 @@ class Decoder:
                     end = _read_run(around[-1], data, at)
                     count += len(inside)
                     if count > MAX_VALUES:
-                        raise JsonError(f"request is too large: more than {MAX_VALUES} JSON names and values")
+                        self._count_extra(count)
                     if end > at:
                         if len(inside) > MAX_SCALARS:
                             raise JsonError(

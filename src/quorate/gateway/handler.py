@@ -18,7 +18,7 @@ from quorate.errors import RpcError
 from quorate.gateway import decode
 from quorate.gateway.call import CallSlots, GatewayCall, Shared, refuse
 from quorate.gateway.decode import WrongValueError
-from quorate.gateway.gojson import Decoder, JsonError, NeedMoreError
+from quorate.gateway.gojson import MAX_VALUES, VALUES_PER_TXN_OP, Decoder, JsonError, NeedMoreError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.routes import ROUTES, Route
@@ -51,6 +51,7 @@ class Gateway:
         loop: Loop,
         budgets: Budgets,
         max_message_bytes: int,
+        max_txn_ops: int,
         max_calls: int,
         handler_failed: Callable[[bytes, Exception], None] | None = None,
     ) -> None:
@@ -62,6 +63,7 @@ class Gateway:
         self.scheduler = loop.scheduler
         self._max_message_bytes = max_message_bytes
         self.body_bytes = max_message_bytes * BODY_FACTOR
+        self.max_values = max(MAX_VALUES, max_txn_ops * VALUES_PER_TXN_OP)
         self.reserve_bytes = max_message_bytes + RESERVE_BYTES  # a call may hold this much of an exhausted budget
 
     def is_mine(self, request: HttpRequest) -> bool:
@@ -159,7 +161,7 @@ class _Reading(Job):
         self._rest = bytearray(request.body)  # input not yet fed to the decoder
         request.body = b""
         self._whole = not streamed  # the body is complete
-        self._decoder = Decoder()
+        self._decoder = Decoder(max_values=gateway.max_values)
         self._charged = 0  # to the budget for requests
         self._begun = False
         self._work = self._read()
@@ -192,7 +194,7 @@ class _Reading(Job):
 
     def _charge(self) -> None:
         """Charge the budget for what has been received and is not a message yet."""
-        held = len(self._rest) + self._decoder.waiting_bytes()
+        held = len(self._rest) + self._decoder.held_bytes()
         self._gateway.stats.requests.used += held - self._charged
         self._charged = held
 

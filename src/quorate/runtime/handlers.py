@@ -50,6 +50,7 @@ class Handlers:
             loop,
             server.budgets,
             settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES,
+            settings.server.max_txn_ops,
             settings.max_concurrent_streams,
             self._gateway_failed,
         )

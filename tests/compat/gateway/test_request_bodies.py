@@ -11,9 +11,9 @@ from collections.abc import Callable
 import pytest
 
 from quorate.base.units import MILLISECOND
-from quorate.gateway import base64, decode
+from quorate.gateway import base64, decode, gojson, handler
 from quorate.gateway.handler import Gateway
-from quorate.proto.rpc_pb2 import TxnRequest, WatchRequest
+from quorate.proto.rpc_pb2 import Compare, RangeRequest, TxnRequest, WatchRequest
 from quorate.sched.budget import Budgets
 from quorate.wire.rpc import Router, ServerCall
 from quorate.wire.web import HttpRequest
@@ -41,7 +41,7 @@ class Request(HttpRequest):
 class FakeServices:
     """A gateway with fake Watch and Txn services, which record the messages that they receive."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_txn_ops: int = 128) -> None:
         self.loop = member_loop()
         self.received: list[bytes] = []
         self.half_closed = False
@@ -49,7 +49,7 @@ class FakeServices:
         router = Router()
         router.stream("/etcdserverpb.Watch/Watch", "bidi_stream", self._watch)
         router.unary("/etcdserverpb.KV/Txn", lambda call, message: self.received.append(message))
-        self.gateway = Gateway(router, self.loop, Budgets(), 2 << 20, 100)
+        self.gateway = Gateway(router, self.loop, Budgets(), 2 << 20, max_txn_ops, 100)
 
     def _watch(self, call: ServerCall) -> None:
         def take(message: bytes) -> None:
@@ -155,3 +155,22 @@ def test_service_is_notified_when_oversized_request_ends_stream() -> None:
     request.on_body(b'{}{"create_request":{"key":"' + b"A" * 4_000_000 + b'"}}')
     services.run_until_idle()
     assert services.ends == 1
+
+
+@pytest.mark.parametrize(
+    ("max_txn_ops", "budget", "is_served"), [(100, 1 << 30, True), (50, 1 << 30, False), (100, 500_000, False)]
+)
+def test_number_of_values_follows_max_txn_ops_within_the_memory_budget(
+    max_txn_ops: int, budget: int, is_served: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (gojson, handler):
+        monkeypatch.setattr(module, "MAX_VALUES", 100)
+    services = FakeServices(max_txn_ops)
+    requests = services.gateway.stats.requests
+    requests.limit, services.gateway.reserve_bytes = budget, 0
+    largest = [{"request_range": dict.fromkeys(RangeRequest.DESCRIPTOR.fields_by_name)}] * 100
+    compares = [dict.fromkeys(Compare.DESCRIPTOR.fields_by_name)] * 100
+    body = json.dumps({"compare": compares, "success": largest, "failure": largest}).encode()
+    services.run_until_idle(lambda: services.gateway.handle(Request(b"/v3/kv/txn", body), Reply(), []))
+    assert [len(TxnRequest.FromString(each).failure) for each in services.received] == [100] * is_served
+    assert requests.used == 0
