@@ -28,6 +28,7 @@ from quorate.storage.wal import has_segments
 from quorate.version import ETCD_VERSION, VERSION
 
 RECOMMENDED_REQUEST_BYTES: Final = 10 << 20
+_DOUBTFUL_HOURS: Final = 1000  # a retention of this size without a unit was probably meant as revisions
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
 _MCL_CURRENT: Final = 1
@@ -38,7 +39,7 @@ def bootstrap_options(settings: MemberSettings, disk: Disk, log: Log, security: 
     """Return the options for `boot`, and complete and log `settings.server`. Raises StartError or OSError."""
     config = settings.server
     if settings.compaction_retention != "0":
-        config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention)
+        config.auto_compaction_retention = _retention(config.auto_compaction_mode, settings.compaction_retention, log)
     config.client_cert_auth = settings.client_tls.client_cert_auth
     if settings.auto_membership and (settings.registry is not None or settings.srv_domain):
         raise StartError("--auto-membership needs a fixed --initial-cluster, and cannot be combined with discovery")
@@ -112,14 +113,32 @@ def _ignore(_error: Exception | None) -> None:
     """Do nothing, because the backend has already logged the result."""
 
 
-def _retention(mode: str, text: str) -> int:
-    """Return how much history auto compaction keeps: nanoseconds, or revisions in mode revision; 0 is off."""
+def _retention(mode: str, text: str, log: Log) -> int:
+    """Return how much history auto compaction keeps: nanoseconds, or revisions in mode revision; 0 is off.
+
+    The text is read as etcd reads it, with a warning if the result is probably not what was meant.
+    """
+
+    def warn(effect: str, advice: str) -> None:
+        log.warn(_EMBED, f"--auto-compaction-retention={text} {effect}", advice=advice)
+
     if re.fullmatch(r"\+?[0-9]+", text):
-        return int(text) if mode == COMPACTOR_REVISION else int(text) * HOUR
+        if mode == COMPACTOR_REVISION:
+            return int(text)
+        if int(text) >= _DOUBTFUL_HOURS:
+            advice = f"Set --auto-compaction-mode=revision if you mean revisions, or else write {text}h"
+            warn(f"means hours, so the first compaction is in {int(text) // 24} days", advice)
+        return int(text) * HOUR
     try:
-        return parse_duration(text or "0")
+        retention = parse_duration(text or "0")
     except ValueError as problem:
         raise StartError(f"error parsing CompactionRetention: {problem}") from None
+    if retention < 0:
+        warn("is negative, which turns auto compaction off", "Remove the minus sign")
+    elif retention and mode == COMPACTOR_REVISION:
+        advice = "Give a number of revisions without a unit, or set --auto-compaction-mode=periodic"
+        warn(f"means {retention} revisions in revision mode, which in effect turns auto compaction off", advice)
+    return retention
 
 
 def _initial_cluster(settings: MemberSettings, initialized: bool) -> dict[str, list[str]]:
