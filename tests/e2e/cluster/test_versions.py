@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.e2e.cluster.load import Load
-from tests.support.cluster import Cluster, cluster, peer_get
+from tests.support.cluster import NO_RECONFIG_CHECK, Cluster, cluster, peer_get
 from tests.support.oracle import Member, upstream_release
 from tests.support.waiting import until
 
@@ -122,3 +122,16 @@ def test_etcd_3_6_cannot_join_3_7_cluster_but_quorate_can_join_3_6_cluster() -> 
         made.agree()
         wait_for_version(made, "3.6.0")
         assert versions(quorate)["etcdserver"] == "3.7.4"
+
+
+def test_member_that_joins_a_mixed_cluster_during_a_downgrade_can_be_rolled_back() -> None:
+    with cluster(["3.7", "3.7", "quorate"], [NO_RECONFIG_CHECK]) as made:
+        wait_for_version(made, "3.7.0")
+        made.puts(made.members[0], ["a", "b"])
+        made.retry(made.members[0], "downgrade", "enable", "3.6")
+        wait_for_version(made, "3.6.0")
+        restart_as(made.members[1], "3.6")
+        joined = made.join("quorate")
+        wait_for_version(made, "3.6.0")
+        restart_as(joined, "3.6")
+        assert made.agree() == 3

@@ -20,7 +20,7 @@ from itertools import count
 from typing import Final
 
 from quorate.base.start_error import StartError
-from quorate.base.units import MILLISECOND, SECOND
+from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.membership.cluster import Cluster
 from quorate.membership.member import Member, decode_members, hex_id, parse_hex_id
@@ -32,9 +32,6 @@ EXISTING_LIMIT_NS: Final = 10 * SECOND
 RETRY_NS: Final = 1 * SECOND
 RETRIES_PER_WARNING: Final = 30
 RESOLVE_LIMIT_NS: Final = 30 * SECOND
-DOWNGRADE_LIMIT_NS: Final = 500 * MILLISECOND
-"""Short, because the request needs quorum. A single member that has just added this one has none until it starts."""
-
 
 _CALLER: Final = "etcdserver/cluster_util.go"
 _CLUSTER_ID: Final = "x-etcd-cluster-id"
@@ -268,13 +265,15 @@ def _describe(running: RunningCluster) -> str:
 
 
 def _check_versions(joined: Cluster, probe: PeerProbe, log: Log, local_name: str) -> None:
-    """Raise StartError unless at least one peer reports a cluster version, and all reported ones are supported."""
+    """Raise StartError unless at least one peer reports a cluster version, and all reported ones are supported.
+
+    During a downgrade, etcd demands a cluster version above its own, so no member can join. A member that restarts
+    has no such rule, and a new member lowers its storage version in the same way.
+    """
     others = [member for member in joined.member_list() if member.name != local_name]
     urls = [url for member in others for url in member.peer_urls]
     versions = probe.get(urls, "/version", EXISTING_LIMIT_NS)
     lowest, highest = MIN_CLUSTER_VERSION, SERVER_VERSION.minor_version()
-    if _downgrading(urls, probe):
-        lowest = highest = Version(highest.major, highest.minor + 1)
     fits = False
     for url, answer in zip(urls, versions, strict=True):
         version = _cluster_version(answer)
@@ -298,10 +297,3 @@ def _cluster_version(answer: Answer | None) -> Version | None:
         return parse_version(str(json.loads(answer.body)["etcdcluster"]))
     except (ValueError, KeyError, TypeError):
         return None
-
-
-def _downgrading(urls: list[str], probe: PeerProbe) -> bool:
-    for answer in probe.get(urls, "/downgrade/enabled", DOWNGRADE_LIMIT_NS):
-        if answer is not None and answer.status == 200:
-            return answer.body == b"true"
-    return False
