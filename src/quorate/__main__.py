@@ -2,9 +2,9 @@
 
 if __name__ == "__main__":
     try:
-        from quorate.cli.quorate.main import main
+        from quorate.cli import run_quorate
     except ModuleNotFoundError as error:
         if error.name != "quorate.cli":
             raise
         raise SystemExit("the package quorate-client has no commands; install the package quorate instead") from None
-    main()
+    run_quorate()

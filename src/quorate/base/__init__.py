@@ -6,5 +6,5 @@
 - Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
-- Logging: `throttle`.
+- Logging: `throttle`, `python_variables` (advice after a crash).
 """

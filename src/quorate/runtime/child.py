@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import Any, Final
 
+from quorate.base.python_variables import crash_advice
 from quorate.base.units import SECOND
 from quorate.interfaces import Log, Loop, Timer
 
@@ -92,6 +93,8 @@ class Child:
         if status is not None:
             self.stop_monitoring()
             self.release()
+            if status == 1 and (advice := crash_advice()):  # Python's status after an uncaught exception
+                self.log.warn(CALLER, f"the {self.name} failed", advice=advice)
             if self.exited(status):
                 self._restart()
 

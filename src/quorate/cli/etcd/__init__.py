@@ -5,9 +5,12 @@ values), `settings` (validation), `logger`, `help`. `discovery` finds the member
 the subcommands `gateway` and `grpc-proxy`.
 """
 
+from quorate.cli import explain_crashes
+
 
 def main() -> None:
     """Run the command. The import is late so that other commands can use this package's modules without loading it."""
+    explain_crashes()
     from quorate.cli.etcd import command
 
     command.main()

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Final
 
+from quorate.base.python_variables import crash_advice
 from quorate.base.units import SECOND
 from quorate.interfaces import Log, Moment
 from quorate.runtime.log.outputs import Output
@@ -152,6 +153,12 @@ def _time_text(time_ns: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S.", parts) + f"{rest // 1000:06d}{zone}"
 
 
+def crash_fields(error: BaseException) -> dict[str, str]:
+    """Return the fields of the log line for an unexpected exception."""
+    advice = {"advice": text} if (text := crash_advice()) else {}
+    return {"error": f"{type(error).__name__}: {error}", **advice, "stacktrace": stack_of(error)}
+
+
 def stack_of(error: BaseException) -> str:
     """Return the traceback of an error as the text of a stacktrace field."""
     return "".join(traceback.format_exception(error)).rstrip()
@@ -183,8 +190,7 @@ def install(log: ZapLog) -> None:
     def uncaught(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
         if issubclass(kind, KeyboardInterrupt):
             return
-        stack = "".join(traceback.format_exception(kind, error, trace)).rstrip()
-        log.fatal(caller, "uncaught exception", error=f"{kind.__name__}: {error}", stacktrace=stack)
+        log.fatal(caller, "uncaught exception", **crash_fields(error.with_traceback(trace)))
 
     def in_thread(args: threading.ExceptHookArgs) -> None:
         if args.exc_value is not None:
