@@ -219,6 +219,10 @@ class _Login(OnBehalf):
                 self._warn(refusal)
             self.call.fail(refusal)
             return
+        if not self._name and not self._password:
+            # No user has an empty name. This is how doctor and the console ask whether authentication is enabled.
+            self.call.fail(errors.AUTH_FAILED)
+            return
         self._revision = auth.revision
         self._tries += 1
         self._server.passwords.check(self._password, hashed, self.call, self.call.guarded(self._checked))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import re
@@ -12,11 +13,13 @@ from typing import Any
 
 import pytest
 
-from quorate.client import ops
+from quorate.client import aio, ops
 from quorate.client.blocking import BlockingClient as Client
 from quorate.client.errors import EtcdError
+from quorate.ops.probe.cluster import asks_for_users
 from quorate.testing import EmbeddedMember
 from tests.e2e.audit.support import ROOT, audit, blame, enable_auth, lines
+from tests.support.in_process import etcdctl
 from tests.support.oracle import Member, quorate_command, run
 from tests.support.waiting import until
 
@@ -93,6 +96,17 @@ def test_gateway_lock_and_election_calls_are_recorded_with_their_caller(audited:
     assert recorded(audited, method="Authenticate", user="bob", outcome="ok")["client"]
     text = Path(audited.owned, "audit.log").read_text()
     assert not any(secret in text for secret in ("-secret", "$2", b64("$2a")[:3], token.partition(".")[0]))
+
+
+def test_asking_whether_authentication_is_enabled_is_not_recorded_as_a_login(audited: Member) -> None:
+    async def ask() -> bool:
+        async with aio.Client(audited.endpoint, timeout_s=25) as anonymous:
+            return await asks_for_users(anonymous)
+
+    assert asyncio.run(ask())
+    assert etcdctl(audited, "--user=later:wrong", "--dial-timeout=25s", "get", "k").returncode
+    recorded(audited, method="Authenticate", user="later", outcome="denied")
+    assert all(line.get("user") for line in lines(audited) if line.get("method") == "Authenticate")
 
 
 def test_audit_log_records_logins_denied_requests_and_admin_operations(audited: Member) -> None:
