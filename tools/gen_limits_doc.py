@@ -21,7 +21,7 @@ from quorate.mvcc import prefix_usage  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.ops.backup import store  # noqa: E402
 from quorate.ops.backup.agent import settings, upkeep  # noqa: E402
-from quorate.ops.keys.space import COUNT_TIMEOUT_S  # noqa: E402
+from quorate.ops.keys.space import COUNT_TIMEOUT_S, SEARCH_BYTES, SEARCH_KEYS  # noqa: E402
 from quorate.ops.probe import auth, metrics  # noqa: E402
 from quorate.ops.repair import maintain  # noqa: E402
 from quorate.proto import LEVEL_NAME_MAX, TIMES_OF_MAX  # noqa: E402
@@ -304,7 +304,9 @@ def requests() -> list[str]:
         ("Waiting password checks", f"{password.JOBS_MAX:,}", "",
          f"A client with many waiting checks gets {TOO_MANY}.", HANDLED),
         ("Revisions in one `quorate.Insight/TimesOf` request", f"{TIMES_OF_MAX:,}", "", "`INVALID_ARGUMENT`"),
-        ("Names and values in one JSON request", f"{gojson.MAX_VALUES:,}", "", "The request is refused."),
+        ("Names and values in one JSON request", f"{gojson.MAX_VALUES:,}",
+         f"{gojson.VALUES_PER_TXN_OP} x `--max-txn-ops`, if that is more",
+         f"The request is refused. Each one above the default takes {gojson.VALUE_BYTES} bytes of `requests`."),
         ("Scalars in one JSON list or object", f"{gojson.MAX_SCALARS:,}", "", "The request is refused."),
     ]  # fmt: skip
     return ["## Requests", table(HEADING, *rows)]
@@ -563,7 +565,9 @@ def commands() -> list[str]:
             f"""`quorate du` waits up to {COUNT_TIMEOUT_S / 60:g} minutes for a member's counts. If a level has more
             than {prefix_usage.RESULT_LEVELS_MAX:,} children, or their names exceed
             {size(prefix_usage.RESULT_BYTES_MAX)}, the member reports only the total; use `quorate du PREFIX` to see a
-            part of it. A key whose prefix is longer than {LEVEL_NAME_MAX:,} bytes counts toward a shorter one.""",
+            part of it. A key whose prefix is longer than {LEVEL_NAME_MAX:,} bytes counts toward a shorter one.
+            On a Quorate member, the search for the largest keys ends after about {SEARCH_KEYS:,} keys or
+            {size(SEARCH_BYTES)}.""",
             f"""`quorate slow` shows the last {slow_calls.KEPT} slow requests of each member. Under overload a member
             keeps {slow_calls.KEPT_PER_SECOND} per second, plus any that took twice as long as those. Keys are cut after
             {size(traffic.KEY_BYTES_MAX)}. For a transaction, the first range is shown, or else the first key.""",

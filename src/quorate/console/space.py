@@ -54,6 +54,9 @@ class Report:
             "done": self.done,
             "at": self._begun_s,
             "total": self.usage.expected,
+            "largest_keys": [{"key": quote_key(key), "size": size} for key, size in self.usage.largest_keys()],
+            "searched": self.usage.searched,
+            "to_search": self.usage.keys_to_search(),
             **self._as_json(top, self.usage.parted(), top.whole * SHARE_MIN, DEPTH),
         }
 

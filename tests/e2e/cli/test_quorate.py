@@ -191,9 +191,11 @@ def test_certs_client_only_creates_no_server_or_peer_certificate(tmp_path: Path,
 def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: RunInProcess) -> None:
     with BlockingClient(url, timeout_s=30) as client:
         client.put("filler", "x" * 100_000)
-    rows = stdout_of(run_in_process("du", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS)).splitlines()
+    shown = stdout_of(run_in_process("du", f"--endpoints={url}", *LONG_TIMEOUT_FLAGS))
+    rows, keys = [table.splitlines() for table in shown.split("\n\n")]
     assert rows[-2].split()[:2] == ["100", "kB"]
     assert rows[-2].endswith("(other keys)")
+    assert keys[:3] == ["Largest of the other keys:", "  SIZE  KEY", "100 kB  filler"]
 
 
 @pytest.mark.long

@@ -97,6 +97,14 @@ def test_overview_shows_cluster_health(page: Browser) -> None:
     assert "1 member" in page.run(TEXT)
 
 
+def test_overview_names_what_was_not_checked(browser: Browser, member: Member) -> None:
+    absent = f"127.0.0.1:{free_port()}"
+    with console(f"{member.endpoint},{absent}") as served:
+        browser.open(served.next_address())
+        browser.until(f"document.body.innerText.includes('Not checked: endpoint {absent}')")
+        assert browser.run("document.querySelector('h1').innerText") == "No problems in what was checked"
+
+
 def test_charts_have_axes_and_hovering_does_not_shift_the_layout(page: Browser) -> None:
     navigate(page, "#/overview")
     database = "document.querySelector('svg[aria-label=\"Database in use\"]')"
@@ -649,6 +657,7 @@ def test_space_page_tile_areas_match_their_size_labels(page: Browser, client: Bl
     other = page.run("[...document.querySelector('tbody tr:last-child').cells].map(cell => cell.innerText)")
     # "(other keys)" counts only one key, because the key "/start" is counted under the prefix "/".
     assert (other[0], other[3], other[5]) == ("(other keys)", "120 kB", "1")
+    assert page.run("document.querySelectorAll('tbody')[1].innerText").split() == ["top", "120", "kB"]
 
 
 def test_space_page_splits_a_prefix_that_holds_nearly_all_data(page: Browser, client: BlockingClient) -> None:

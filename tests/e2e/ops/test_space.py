@@ -95,6 +95,27 @@ def test_deep_dominant_prefix_is_expanded_on_a_quorate_member(etcd: EmbeddedMemb
     asyncio.run(work())
 
 
+def test_largest_keys_outside_the_prefixes_are_named(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def shown(client: Client) -> list[str]:
+        usage = Usage(b"/flat/")
+        await measure(client, usage, 1)
+        return as_text(usage, list(usage.rows(1))).partition("\n\n")[2].splitlines()
+
+    async def work() -> None:
+        async with Client(etcd.endpoint) as client:
+            for number in range(20):
+                await client.put(f"/flat/{number:02}", "v" * 10 * number)
+            await client.put("/flat/15/nested", "v" * 1000)
+            assert (await shown(client))[2:] == [f"{10 * each + 8} B  /flat/{each}" for each in range(19, 14, -1)]
+            monkeypatch.setattr(space, "SEARCH_BYTES", 1)
+            assert (await shown(client))[0] == "Largest of the other keys (only 10 of 20 were read):"
+            await client.put("/flat/15/nested", "v" * 100_000)
+            monkeypatch.setattr(client, "range", None)  # keys that take little space are not read
+            assert await shown(client) == []
+
+    asyncio.run(work())
+
+
 def test_control_characters_in_key_names_are_not_printed() -> None:
     usage = Usage(b"")
     usage.add(b"/x/\n0 B\x1b[2J/y", 1)
@@ -149,6 +170,7 @@ def test_measured_usage_matches_the_written_data(kind: str) -> None:
             found = Usage(prefix)
             await measure(client, found, 2)
             assert live_usage(found) == live_usage(expected)
+            assert found.largest_keys() == expected.largest_keys()
             assert found.has_history == (kind == "quorate")
 
     async def work(member: Member) -> None:

@@ -74,7 +74,7 @@ class Space extends HTMLElement {
 			done && `as of ${clock(top.at)}`,
 			!top.below.length && keys > 0 && h("a", { href: link("keys", { in: top.name }) }, "Show keys"),
 		);
-		if (!top.below.length) return this.replaceChildren(this.head(), sum);
+		if (!top.below.length) return this.replaceChildren(this.head(), sum, ...largestKeys(top));
 		const map = h("div.map", { role: "img", "aria-label": "Treemap of the table below" });
 		this.replaceChildren(
 			this.head(),
@@ -85,6 +85,7 @@ class Space extends HTMLElement {
 				`Each area is the size of the keys and values under a prefix${history ? ", including their history" : ""}.`,
 			),
 			this.table(top),
+			...largestKeys(top),
 		);
 		const { width, height } = map.getBoundingClientRect();
 		const all = squarify(parts(top), 0, 0, width, height);
@@ -116,6 +117,19 @@ class Space extends HTMLElement {
 			table("numbers", rows, ["Prefix", "Total", "Share", "Current", "History", "Keys", "Largest value", ""]),
 		);
 	}
+}
+
+function largestKeys({ below, largest_keys, searched, to_search }) {
+	if (!largest_keys.length) return [];
+	const rows = largest_keys.map(({ key, size }) => [
+		h("a.key", { href: link("keys", { key }) }, readable(key)),
+		bytes(size),
+	]);
+	const part = searched < to_search ? ` (only ${count(searched)} of ${count(to_search)} were read)` : "";
+	return [
+		h("h2", below.length ? "Largest of the other keys" : "Largest keys", part),
+		h("div.wide", table("numbers", rows, ["Key", "Current"])),
+	];
 }
 
 const totalSize = ({ size, history }) => size + history;

@@ -2,14 +2,16 @@
 
 Quorate members keep these counts, including each level's history, and serve them through quorate.Insight. With upstream
 etcd, all keys are read page by page at one revision. History is then known only for the whole database, as the size in
-use minus the live keys.
+use minus the live keys. Members do not count single keys, so the largest keys outside the levels are always read.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Iterator
+from bisect import insort
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from quorate.client.aio import Client
@@ -17,13 +19,15 @@ from quorate.client.errors import EtcdError
 from quorate.client.ranges import prefix_end, span
 from quorate.errors import DEADLINE_EXCEEDED, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNIMPLEMENTED
 from quorate.ops.keys.paging import MOST, Pager, Ranges
-from quorate.proto import LEVEL_NAME_MAX, insight_pb2
+from quorate.proto import LEVEL_NAME_MAX, insight_pb2, rpc_pb2
 
 LEVELS_MAX = 100_000  # levels tracked separately; keys under further levels count toward their parent
 # In a database this small no page can be too large, so pages may have more keys.
 SMALL_BYTES, MOST_OF_SMALL = 100_000_000, 10_000
 DOMINANT_SHARE = 0.95  # a level with this share of all bytes is replaced by its children
 DOMINANT_LEVELS = 2  # the usual number of such levels: "/" and "/registry/" in Kubernetes
+NAMED_KEYS = 5  # how many of the keys outside the levels are named
+SEARCH_KEYS, SEARCH_BYTES = 100_000, 128 << 20  # the search for them ends after reading this much
 DEPTH_MAX = 2**31 - 1  # the largest depth that a request can carry
 COUNT_TIMEOUT_S = 600.0  # the member may have to read its whole database
 _NO_COUNTS = (UNIMPLEMENTED, RESOURCE_EXHAUSTED, PERMISSION_DENIED)  # upstream etcd, too deep, or not permitted
@@ -46,6 +50,15 @@ class Level:
         """Bytes including history."""
         return self.size + self.history
 
+    def without(self, parts: list[Level]) -> Level:
+        """Return the totals of the keys that are in none of these levels."""
+        return Level(
+            self.name,
+            self.keys - sum(each.keys for each in parts),
+            self.size - sum(each.size for each in parts),
+            self.history - sum(each.history for each in parts),
+        )
+
     def sorted(self) -> list[Level]:
         """Return the child levels, largest first."""
         return _sorted(self.below.values())
@@ -60,6 +73,8 @@ class Usage:
         self.expected = 0  # the total number of keys, once known
         self.has_history = False  # whether history is known per level
         self.in_use = 0  # size in use of the whole database; set if history is not known per level
+        self.searched = 0  # how many keys outside the levels were read
+        self._largest: list[tuple[int, bytes]] = []  # of those keys: the negative size, and the key
         self._levels = 1
         self._deepest = 0  # the most slashes in a level's name
 
@@ -71,6 +86,8 @@ class Usage:
             level.largest = max(level.largest, value_bytes)
             at = key.find(b"/", at, LEVEL_NAME_MAX) + 1
             if at == 0:
+                if level is self.top:
+                    self.rank(key, value_bytes)
                 return
             name = key[:at]
             if name not in level.below:
@@ -79,6 +96,21 @@ class Usage:
                 self._levels += 1
                 level.below[name] = Level(name)
             level = level.below[name]
+
+    def rank(self, key: bytes, value_bytes: int) -> None:
+        """Consider a key that is in no child level for `largest_keys`."""
+        self.searched += 1
+        insort(self._largest, (-len(key) - value_bytes, key))
+        del self._largest[NAMED_KEYS:]
+
+    def keys_to_search(self) -> int:
+        """Return how many keys are in no child level, or 0 if they take too little space to be named."""
+        own = self.top.without(list(self.top.below.values()))
+        return own.keys if own.whole >= (1 - DOMINANT_SHARE) * self.top.whole else 0
+
+    def largest_keys(self) -> list[tuple[bytes, int]]:
+        """Return the largest keys that are in no child level, each with the bytes of the key and its value."""
+        return [(key, -size) for size, key in self._largest] if self.keys_to_search() else []
 
     def rows(self, depth: int) -> Iterator[Level]:
         """Yield the levels down to `depth`, largest first, each followed by its children."""
@@ -150,13 +182,19 @@ async def measure(
         if not usage.has_history and error.code not in _NO_COUNTS:  # with history, only deeper levels are missing
             raise
     name = usage.top.name
+    most = MOST_OF_SMALL if 0 < status.dbSizeInUse <= SMALL_BYTES else MOST
     if usage.has_history and name[-1:] in (b"", b"/"):
+        with suppress(EtcdError):  # the totals are complete, and `searched` shows how far the search got
+            await _search(client, usage, most, gentle)
         return
     start, end = span(name, None, prefix=True)
     usage.expected = (await client.range(start, end, count_only=True, serializable=True)).count
     if usage.top.keys < usage.expected:
-        most = MOST_OF_SMALL if 0 < status.dbSizeInUse <= SMALL_BYTES else MOST
-        await _scan(client, usage, most, gentle, advance)
+        async for page in _pages(client, usage.gaps(), most, gentle):
+            for pair in page.kvs:
+                usage.add(pair.key, len(pair.value))
+            if advance is not None:
+                advance()
     if not name:
         usage.in_use = status.dbSizeInUse
 
@@ -173,12 +211,23 @@ async def _ask(client: Client, usage: Usage, depth: int) -> None:
         asked, received = min(2 * asked, DEPTH_MAX), len(levels)
 
 
-async def _scan(client: Client, usage: Usage, most: int, gentle: bool, advance: Callable[[], None] | None) -> None:
-    """Read and count the keys that no level covers yet, with at most `most` keys per page.
+async def _search(client: Client, usage: Usage, most: int, gentle: bool) -> None:
+    """Find the largest of the keys that the member has counted in no child level."""
+    wanted, read_bytes = min(usage.keys_to_search(), SEARCH_KEYS), 0
+    async for page in _pages(client, usage.gaps() if wanted else [], most, gentle):
+        for pair in page.kvs:
+            usage.rank(pair.key, len(pair.value))
+        read_bytes += page.ByteSize()
+        if usage.searched >= wanted or read_bytes >= SEARCH_BYTES:
+            return
+
+
+async def _pages(client: Client, ranges: Ranges, most: int, gentle: bool) -> AsyncIterator[rpc_pb2.RangeResponse]:
+    """Read ranges, with at most `most` keys per page.
 
     All pages are read at one revision. If it is compacted meanwhile, the scan continues at the current revision.
     """
-    pager = Pager(usage.gaps(), follow=True, most=most)
+    pager = Pager(ranges, follow=True, most=most)
     while pager.rest:
         begun_s = time.monotonic()
         try:
@@ -188,10 +237,7 @@ async def _scan(client: Client, usage: Usage, most: int, gentle: bool, advance: 
                 raise
             pager.limit = max(pager.limit // 10, 1)
             continue
-        for pair in page.kvs:
-            usage.add(pair.key, len(pair.value))
-        if advance is not None:
-            advance()
+        yield page
         if gentle and pager.rest:
             await asyncio.sleep(time.monotonic() - begun_s)
 

@@ -57,31 +57,35 @@ def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str
     rows = [("SIZE", "HISTORY", "SHARE", "KEYS", "LARGEST", "PREFIX")]
     for level in [*levels, *([top] if levels != [top] else [])]:
         share = f"{100 * level.whole / top.whole if top.whole else 0:.0f}%"
-        name = (hexed(level.name) if hexadecimal else level.name).decode(errors="backslashreplace")
-        name = "(all)" if level is top else clean(name)
+        name = "(all)" if level is top else _shown(level.name, hexadecimal)
         sizes = human_bytes(level.size), human_bytes(level.history)
         rows.append((*sizes, share, str(level.keys), human_bytes(level.largest), name))
-    if (other := _other_keys(usage)).whole:
+    if (other := top.without(usage.parted() or [top])).whole:
         sizes = human_bytes(other.size), human_bytes(other.history)
         rows.insert(-1, (*sizes, f"{100 * other.whole / top.whole:.0f}%", str(other.keys), "-", "(other keys)"))
     if usage.has_history:
-        return columns(rows, ">>>>><")
+        return columns(rows, ">>>>><") + _largest_keys(usage, hexadecimal)
     text = columns([(row[0], *row[2:]) for row in rows], ">>>><")
     if usage.in_use:
         overhead = human_bytes(max(usage.in_use - top.size, 0))
         text += f"history and storage overhead: {overhead} (database in use: {human_bytes(usage.in_use)})\n"
-    return text
+    return text + _largest_keys(usage, hexadecimal)
 
 
-def _other_keys(usage: Usage) -> Level:
-    """Return the totals of the keys that no listed prefix contains, such as keys without a slash."""
-    top, listed = usage.top, usage.parted() or [usage.top]
-    return Level(
-        b"",
-        top.keys - sum(each.keys for each in listed),
-        top.size - sum(each.size for each in listed),
-        top.history - sum(each.history for each in listed),
-    )
+def _shown(name: bytes, hexadecimal: bool) -> str:
+    return clean((hexed(name) if hexadecimal else name).decode(errors="backslashreplace"))
+
+
+def _largest_keys(usage: Usage, hexadecimal: bool) -> str:
+    """Format the largest keys that no listed prefix contains, such as keys without a slash."""
+    total = usage.keys_to_search()
+    if not total:
+        return ""
+    title = "Largest of the other keys" if usage.top.below else "Largest keys"
+    if usage.searched < total:
+        title += f" (only {usage.searched} of {total} were read)"
+    rows = [(human_bytes(size), _shown(key, hexadecimal)) for key, size in usage.largest_keys()]
+    return f"\n{title}:\n" + columns([("SIZE", "KEY"), *rows], "><")
 
 
 def as_json(usage: Usage, levels: list[Level]) -> str:
@@ -93,4 +97,6 @@ def as_json(usage: Usage, levels: list[Level]) -> str:
         return {"prefix": name, "keys": level.keys, "bytes": level.size, **history, "largestValue": level.largest}
 
     in_use = {"inUse": usage.in_use} if usage.in_use else {}
-    return json.dumps({**fields(usage.top), **in_use, "levels": [fields(level) for level in levels]}) + "\n"
+    keys = [{"key": key.decode(errors="backslashreplace"), "bytes": size} for key, size in usage.largest_keys()]
+    largest = {"largestKeys": keys, "unreadKeys": max(usage.keys_to_search() - usage.searched, 0)}
+    return json.dumps({**fields(usage.top), **in_use, "levels": [fields(level) for level in levels], **largest}) + "\n"

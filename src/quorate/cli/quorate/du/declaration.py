@@ -10,8 +10,8 @@ DU = Command(
     "Show which key prefixes use the most space",
     "du.command:run",
     [number("depth", 'number of "/"-separated levels to show below the prefix', 1)],
-    long="Show the size and the number of keys under each key prefix. If the members run upstream etcd, this reads "
-    "every key under the prefix.",
+    long="Show the size and the number of keys under each key prefix, and the largest keys outside those prefixes. "
+    "If the members run upstream etcd, this reads every key under the prefix.",
     example="""\
 # Show the whole keyspace
 quorate du
