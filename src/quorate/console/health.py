@@ -84,7 +84,7 @@ class Health:
         for member in state.members:
             member.growth = self._recorder.growth(member.endpoint)
         found = [asdict(finding) for finding in run_checks(state)]
-        return {"findings": found, "checks": len(CHECKS), "unknown": state.unknown, "leases": state.leases}
+        return {"findings": found, "checks": len(CHECKS), "unknown": state.not_checked(), "leases": state.leases}
 
     def _outline(self) -> object:
         """Return the members, their reachability and the leader. A change in these invalidates the cached findings."""

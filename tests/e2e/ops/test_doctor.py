@@ -122,6 +122,7 @@ def test_refused_clients_are_reported_for_a_while(clients: int, refused_ago_s: i
     ("inject", "outcome"),
     [
         (unresponsive(2, down=False), "1 warning"),
+        (lambda state: state.unknown.append("leases: permission denied"), "incomplete; see what was not checked above"),
         (at_member("metrics", None), "incomplete; see what was not checked above"),
         (at_member("error", "x509: certificate has expired or is not yet valid: current time B is after A"), "1 error"),
         (
@@ -365,6 +366,12 @@ def test_upgrade_advice_starts_with_the_latest_3_5_release() -> None:
     state.members[0].status.version = "3.6.17"
     (found,) = run_checks(state)
     assert found.advice.startswith("Finish the upgrade. Bring all 3.5 members to the latest 3.5 release before")
+
+
+def test_advice_for_a_lost_disk_depends_on_automatic_membership() -> None:
+    state = healthy()
+    unresponsive(2, down=True)(state)
+    assert "have --auto-membership, start it too" in run_checks(state)[0].advice
 
 
 def test_mixed_version_advice_considers_down_members_and_downgrades() -> None:

@@ -53,8 +53,9 @@ class Overview extends HTMLElement {
 		try {
 			const [found, warnings] = await Promise.all([get("findings", { again }), this.showAutopilot()]);
 			all = [...found.findings, ...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` }))];
-			title = verdict(all);
-			this.again.title = `${found.checks} checks; ${found.unknown.length ? `not checked: ${found.unknown.join("; ")}` : "none skipped"}`;
+			title = verdict(all, found.unknown);
+			all.push(...found.unknown.map((text) => ({ severity: "note", text: `Not checked: ${text}` })));
+			this.again.title = `${found.checks} checks`;
 		} catch (error) {
 			if (error.status === 403) title = "Permission denied";
 			all = [{ severity: "error", text: error.message }];
@@ -83,11 +84,12 @@ class Overview extends HTMLElement {
 	}
 }
 
-function verdict(findings) {
+function verdict(findings, unknown) {
 	const errors = findings.filter(({ severity }) => severity === "error").length;
 	const warnings = findings.length - errors;
 	const counts = [errors && plural(errors, "error"), warnings && plural(warnings, "warning")].filter(Boolean);
-	return counts.length ? `${counts.join(" and ")} found` : "No problems found";
+	if (counts.length) return `${counts.join(" and ")} found`;
+	return unknown.length ? "No problems in what was checked" : "No problems found";
 }
 
 function summary({ members, margin, leader, loading }) {

@@ -96,8 +96,9 @@ def members_down(state: ClusterState) -> Found:
         )
     elif spare >= 0:
         advice = (
-            f"If the member's data directory is intact, start it, or {CHECK_LOG}. If its data is lost, do not start "
-            "it: replace it as the runbook describes."
+            f"If the member's data directory is intact, start it, or {CHECK_LOG}. If its data is lost and the "
+            "members have --auto-membership, start it too: it rejoins by itself. Without that setting, replace it as "
+            "the runbook describes before you start it."
         )
     elif 2 * len(state.started_voters()) > voters:
         advice = QUORUM_ADVICE
@@ -458,7 +459,10 @@ def history(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         kept = member.status.header.revision - max(metrics.value(COMPACT_REVISION), 0)
         if kept > thresholds.HISTORY_REVISIONS:
-            advice = "Set --auto-compaction-retention, or run `quorate maintain`."
+            advice = (
+                "Run `quorate maintain`, or set --auto-compaction-retention. If it is set, check that it fits "
+                "--auto-compaction-mode, and that the members do not restart more often than the retention."
+            )
             yield WARNING, f"{kept:.0f} revisions have not been compacted", advice
             return
 

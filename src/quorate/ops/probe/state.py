@@ -146,13 +146,13 @@ class ClusterState:
         asked = {each.id for each in self.members}
         return [each for each in self.started() if not each.clientURLs and each.ID not in asked]
 
-    def is_complete(self) -> bool:
-        """Return whether the member list, and the status and metrics of every running member, could be read."""
-        return (
-            bool(self.listed())
-            and not self.unlisted()
-            and all(each.metrics and not each.error for each in self.members)
-        )
+    def not_checked(self) -> list[str]:
+        """Return what could not be checked, each with the reason."""
+        missing = [each for each in self.answering() if each.metrics is None and not each.is_proxy]
+        return [
+            *self.unknown,
+            *[f"metrics of {each.endpoint}: {each.metrics_text.strip('# ').strip()}" for each in missing],
+        ]
 
     def spare_voters(self) -> int:
         """Return how many more voters can fail before quorum is lost; see `quorum.spare_voters`."""

@@ -145,7 +145,7 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
         title = paint(finding.severity, color, sys.stdout), paint(finding.check, BOLD, sys.stdout)
         fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
         lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
-    lines += [f"not checked: {each}\n" for each in unknown(state)]
+    lines += [f"not checked: {each}\n" for each in state.not_checked()]
     names: dict[str, list[str]] = {}
     for name, version in versions(state):
         names.setdefault(version, []).append(name)
@@ -157,7 +157,7 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     )
     seen = f"{len(state.members)} {'member' if state.listed() else 'endpoint'}{'s' * (len(state.members) != 1)}"
     if not outcome:
-        outcome = "no problems found" if state.is_complete() else "incomplete; see what was not checked above"
+        outcome = "incomplete; see what was not checked above" if state.not_checked() else "no problems found"
     lines.append(f"{seen}, {len(CHECKS)} checks: {outcome}\n")
     return "".join(lines)
 
@@ -165,7 +165,7 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
 def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     running = [{"member": name, "version": version} for name, version in versions(state)]
-    return json.dumps({**report, "unknown": unknown(state), "versions": running}) + "\n"
+    return json.dumps({**report, "unknown": state.not_checked(), "versions": running}) + "\n"
 
 
 def versions(state: ClusterState) -> list[tuple[str, str]]:
@@ -180,15 +180,6 @@ def versions(state: ClusterState) -> list[tuple[str, str]]:
     return sorted(
         (names.get(each.id) or each.endpoint, server(each)) for each in state.answering() if not each.is_proxy
     )
-
-
-def unknown(state: ClusterState) -> list[str]:
-    """Return what could not be checked, each with the reason."""
-    missing = [each for each in state.answering() if each.metrics is None and not each.is_proxy]
-    return [
-        *state.unknown,
-        *[f"metrics of {each.endpoint}: {each.metrics_text.strip('# ').strip()}" for each in missing],
-    ]
 
 
 def _without_keys(state: ClusterState) -> ClusterState:

@@ -90,8 +90,9 @@ RUNBOOKS = {
               fix for quorum loss that cannot lose writes, so try it first, also for members that were added but never
               started.
               $ systemctl start --no-block etcd
-            - If the member's data is lost or corrupt and the cluster has quorum, follow "Replace a member". Never start
-              a member with an empty data directory under its old member ID.
+            - If the member's data is lost or corrupt and the cluster has quorum, follow "Replace a member". With
+              `--auto-membership`, that only means starting it without its data. Without that setting, never start a
+              member with an empty data directory under its old member ID.
             - If half of the voters or more are permanently lost, follow "Recover from quorum loss".
         """,
         procedures=(REPLACE_MEMBER, RECOVER_QUORUM, RESTORE_BACKUP, RESTORE_SNAPSHOT, RESUME_BACKUPS),
