@@ -61,6 +61,15 @@ LEADER_CHANGES: Final = (
         (Edit("wire/rpc.py", "        return self.ended\n", "        return False\n"),),
     ),
     Fault(
+        "abandoned-write-proposed",
+        "A write that has waited for a leader is first proposed after its call has ended.",
+        Seeds(1, _SCENARIO),
+        (
+            Edit(_PROPOSALS, "if pending.done.is_canceled():", "if False:"),
+            Edit(_PROPOSALS, "pending in lost] +", "pending in lost if not pending.done.is_canceled()] +"),
+        ),
+    ),
+    Fault(
         "leader-only-proposal-repeated",
         "A deposed leader sends its lost checkpoint or revocation to its successor.",
         _tests("own_decisions"),
@@ -78,15 +87,15 @@ LEADER_CHANGES: Final = (
         "held-proposals-dropped",
         "A leader whose transfer fails does not append the proposals that it has held.",
         _tests("transfer_fails"),
-        (Edit(_HELD, "return messages if leads else []", "return []"),),
+        (Edit(_HELD, "return messages if self._leads() else []", "return []"),),
     ),
     Fault(
         "held-proposals-outlive-the-term",
         "A former leader forwards the proposals that it has held.",
         _tests("die_with_the_term"),
         (
-            Edit(_HELD, "if leads and raft.lead_transferee != NONE:", "if raft.lead == NONE or raft.lead_transferee:"),
-            Edit(_HELD, "return messages if leads else []", "return messages"),
+            Edit(_HELD, "not self._leads() or", "self._raft.lead != NONE and"),
+            Edit(_HELD, "return messages if self._leads() else []", "return messages"),
         ),
     ),
     Fault(

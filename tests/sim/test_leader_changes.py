@@ -7,6 +7,7 @@ import pytest
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import NO_LEADER
 from quorate.proto import rpc_pb2 as pb
+from quorate.proto.v3lock_pb2 import LockRequest
 from quorate.server.shared.entry import LEASE_CHECKPOINT
 from quorate.sim.__main__ import Runner
 from quorate.sim.calls import Rpc
@@ -25,12 +26,13 @@ KEEP_ALIVE = b"/etcdserverpb.Lease/LeaseKeepAlive"
 class Cluster:
     """Three members and a client that never retries."""
 
-    def __init__(self, connections: bool = True) -> None:
+    def __init__(self, connections: bool = True, tick_ms: int = 100) -> None:
         plan = Plan(1, 3)
         plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND, 0
         plan.sync_ns, plan.job_ns, plan.pre_vote = MILLISECOND // 2, MILLISECOND // 10, True
         plan.catchup_entries, plan.snapshot_counts_vary, plan.value_bytes = 1, False, 0
-        self.world = start_without_faults(plan, connections)
+        plan.strict_reconfig = False
+        self.world = start_without_faults(plan, connections, tick_ms)
         self.network = self.world.network
         self.client = Client(self.world, "client", None)
         self.leader = leader_of(self.world)
@@ -57,6 +59,13 @@ class Cluster:
     def cut(self, node: Node, inward: bool = True, outward: bool = True) -> None:
         self.network.isolate(node.name, list(self.world.nodes), inward, outward)
 
+    def lose_leader(self, node: Node):
+        """Cut a follower off until it knows no leader, and return its server."""
+        server = node.member()[0]
+        self.cut(node)
+        self.world.wait(3 * SECOND, lambda: server.raft.leader == 0)
+        return server
+
     def stream(self, path: bytes, node: Node, request) -> tuple[Rpc, list[bytes]]:
         """Open a stream that requires a leader, and return it with its responses."""
         rpc, responses = self.client.rpc(path), []
@@ -79,7 +88,9 @@ class Cluster:
         self.pass_ms(1_000)
 
 
-@pytest.mark.parametrize(("event", "limit_ms"), [("move", 100), ("stop", 100), ("kill", 300), ("hang", 2_500)])
+@pytest.mark.parametrize(
+    ("event", "limit_ms"), [("move", 100), ("stop", 100), ("kill", 300), ("hang", 2_500), ("remove", 2_500)]
+)
 def test_no_request_fails_when_the_leader_changes(event, limit_ms):
     cluster = Cluster()
     leader, follower = cluster.leader, cluster.follower
@@ -90,6 +101,7 @@ def test_no_request_fails_when_the_leader_changes(event, limit_ms):
         "stop": lambda: leader.stop(lambda: None),
         "kill": leader.kill,
         "hang": leader.pause,
+        "remove": lambda: cluster.call(pb.MemberRemoveRequest(ID=leader.member_id), follower),
     }[event]
     cluster.world.clock.later(10 * MILLISECOND, begin)
     puts, others = [], []
@@ -183,6 +195,46 @@ def test_canceled_call_is_not_repeated():
     assert len(cluster.follower.member()[0].raft.proposals) == 0
 
 
+def test_write_that_is_abandoned_without_a_leader_does_not_overwrite_a_newer_one():
+    cluster = Cluster()
+    server = cluster.lose_leader(cluster.follower)
+    abandoned = cluster.client.call(pb.PutRequest(key=b"k", value=b"old"), cluster.follower, SECOND)
+    patient = cluster.client.call(pb.PutRequest(key=b"other"), cluster.follower, 15 * SECOND)
+    cluster.wait(abandoned)
+    cluster.wait(cluster.put(cluster.leader))
+    cluster.world.heal()
+    cluster.wait(patient)
+    assert (cluster.times_applied(abandoned), cluster.times_applied(patient)) == (0, 1)
+    assert (server.stats.proposals_failed_total, server.budgets.proposals.used) == (1, 0)
+
+
+@pytest.mark.parametrize(("timeout_s", "attempts"), [(1, 0), (15, 1)])
+def test_promotion_that_is_abandoned_without_a_leader_is_not_attempted(timeout_s, attempts):
+    cluster = Cluster()
+    cluster.lose_leader(cluster.follower)
+    cluster.client.call(pb.MemberPromoteRequest(ID=7), cluster.follower, timeout_s * SECOND)
+    cluster.pass_ms(1_100)
+    cluster.world.heal()
+    cluster.pass_ms(5_000)
+    assert sum(cluster.leader.member()[0].stats.learner_promote_failures.values()) == attempts
+
+
+@pytest.mark.parametrize("leader_hangs", [False, True])
+def test_canceled_lock_call_still_revokes_the_lease_that_it_was_granted(leader_hangs):
+    cluster = Cluster()
+    lessor = cluster.follower.member()[0].lessor
+    for _ in range(2):
+        waiter = cluster.client.rpc(b"/v3lockpb.Lock/Lock")
+        waiter.start(cluster.follower, LockRequest(name=b"lock").SerializeToString())
+        cluster.pass_ms(100)
+    leases = [each.request.ID for each in cluster.world.model.entries if isinstance(each.request, pb.LeaseGrantRequest)]
+    if leader_hangs:
+        cluster.leader.pause()
+    waiter.cancel()
+    cluster.pass_ms(4_000)
+    assert [lessor.exists(lease) for lease in leases] == [True, False]
+
+
 def test_deposed_leader_repeats_its_clients_writes_but_not_its_own_decisions():
     cluster = Cluster()
     cluster.cut(cluster.leader)
@@ -220,8 +272,19 @@ def test_held_proposals_die_with_the_term():
     assert cluster.times_applied(put) == 0
 
 
-def test_proposals_wait_for_a_stream_that_was_reset():
-    cluster = Cluster()
+def test_stopping_leader_tries_another_voter_after_a_long_election_timeout():
+    cluster = Cluster(tick_ms=600)
+    cluster.other.pause()
+    cluster.wait(cluster.put(cluster.leader))
+    cluster.move_leader(cluster.other)
+    cluster.leader.stop(lambda: None)
+    cluster.world.wait(15 * SECOND, lambda: not cluster.leader.alive)
+    assert cluster.follower.member()[0].raft.leading
+
+
+@pytest.mark.parametrize("tick_ms", [100, 500])
+def test_proposals_wait_for_a_stream_that_was_reset(tick_ms):
+    cluster = Cluster(tick_ms=tick_ms)
     reset_connections(cluster.follower, [cluster.leader.name])
     cluster.pass_ms(5)
     cluster.leader.pause()
@@ -322,3 +385,4 @@ def test_random_leader_changes_repeat_proposals_and_pass_all_checks():
     outcomes = [Runner(0, [], [], scenario="leader-changes")(seed) for seed in (1, 2, 3)]
     assert [outcome.text for outcome in outcomes if outcome.failed] == []
     assert sum(outcome.counts["repeated proposals"] for outcome in outcomes) > 0
+    assert sum(outcome.counts["abandoned proposals"] for outcome in outcomes) > 0

@@ -98,7 +98,8 @@ class ClusterService:
         self._server.members.update(request.ID, urls, self._after_change(call, request.ID, urls))
 
     def promote(self, call: ServerCall, request: pb.MemberPromoteRequest) -> None:
-        self._server.members.promote(request.ID, self._after_change(call, request.ID, []), token_of(call) or b"")
+        then = self._after_change(call, request.ID, [])
+        self._server.members.promote(request.ID, then, token_of(call) or b"", call.is_canceled)
 
     def member_list(self, call: ServerCall, request: pb.MemberListRequest) -> None:
         def listed() -> bytes:

@@ -158,6 +158,10 @@ class Detached(OnBehalf):
         super().__init__(call)
         self._then = then
 
+    def is_canceled(self) -> bool:
+        """Return False, because a cleanup must run although its call has ended."""
+        return False
+
     def complete(self, response: bytes) -> None:  # noqa: ARG002
         self._then()
 
@@ -182,11 +186,11 @@ class Ask(Step, Generic[M]):
         self.done = True
 
 
-class _Answer(Detached):
+class _Answer(OnBehalf):
     """Completes a request that a task waits for."""
 
     def __init__(self, task: Task, take: Callable[[bytes], None]) -> None:
-        super().__init__(task.call, task.resume)
+        super().__init__(task.call)
         self._take = take
         self._task = task
 

@@ -280,8 +280,8 @@ class Network(PeerOwner):
             peer.flush()
 
     def has_capacity(self, leader_id: int, then: Callable[[], None]) -> bool:
-        peer = self.peers.get(leader_id)
-        return peer is None or peer.has_capacity(then)
+        peer = self.peers.get(leader_id)  # None if the leader has been removed: proposals wait for its successor
+        return peer is not None and peer.has_capacity(then)
 
     def obeys_marks(self, leader_id: int) -> bool:
         peer = self.peers.get(leader_id)

@@ -8,7 +8,8 @@ so the proposer must call `has_capacity` first.
 
 A marked proposal travels only on a stream whose reader has announced the extensions. A stream ends with its process,
 whereas a POST could reach an older release that has replaced that process. After such a stream has ended, proposals
-wait for up to STREAM_WAIT_NS for another stream or leader, because an unmarked proposal could not be repeated.
+wait for another stream or leader, because an unmarked proposal could not be repeated. They are posted only if the
+member is still heard from after STREAM_WAIT_NS, so none goes to a dead leader, however long the election takes.
 
 A member is active from the first success (an established stream or a successful POST) until the next failure. A
 `remote` is a new member that contacts this one before its membership entry has arrived. It has no streams and only gets
@@ -118,7 +119,7 @@ class Peer(Owner):
         self._failure = ""  # the last failure that was logged
         self._other_cluster = ""  # the peer's cluster ID, once a mismatch has been logged
         self._waiting: Callable[[], None] | None = None  # called when there is capacity for proposals again
-        self._wait_until_ns = 0  # without a stream, proposals do not use the pipeline before this time
+        self._wait_until_ns = 0  # without a stream, proposals are posted only once `heard_ns` has reached this
         self.pipeline = Pipeline(loop, owner.dialer, identity, self)
         self.apps = StreamWriter(loop, identity, MSGAPP, self, owner.runs)
         self.messages = StreamWriter(loop, identity, MESSAGE, self, owner.runs)
@@ -194,7 +195,7 @@ class Peer(Owner):
         writer = self._stream(True)
         if writer is not None:
             return writer.accepts_proposals()
-        return self.pipeline.accepts_proposals() and self._loop.monotonic_ns() >= self._wait_until_ns
+        return self.pipeline.accepts_proposals() and self.heard_ns >= self._wait_until_ns
 
     def drained(self) -> None:
         """Notify the waiting proposer if there is capacity now."""

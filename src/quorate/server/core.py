@@ -114,7 +114,7 @@ class Server(RaftEvents):
         )
         slow = SlowLog(components.loop, components.log, config.warning_apply_ns, components.stats)
         responses = Responses(components, slow)
-        proposals = Proposals(ids, components.ticks, components.budgets.proposals)
+        proposals = Proposals(ids, components.ticks, components.budgets.proposals, components.stats)
         auth_applier = self.auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
         self.history = HistoryGuard(components)
@@ -279,7 +279,8 @@ class Server(RaftEvents):
         self.raft.stopping = True
         self._notes.pause()
         self._then_stopped = then
-        self._drain_until_ns = self.loop.monotonic_ns() + DRAIN_NS
+        # A transfer to a voter that hangs is aborted after one election timeout, and the next voter needs time too.
+        self._drain_until_ns = self.loop.monotonic_ns() + max(DRAIN_NS, 2 * self.config.election_ns)
         self._corruption.stop()
         self.autopilot.tick()  # stops its scans
         self.transfers.hand_over()

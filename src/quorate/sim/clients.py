@@ -3,8 +3,8 @@
     yield 5 * MILLISECOND   sleep
     yield op                wait until the call completes
 
-Values are unique, so a value identifies its write. A call that times out has an unknown outcome. Calls are never
-retried, because a retry would be another write.
+Values are unique, so a value identifies its write. A call that times out or is abandoned has an unknown outcome. Calls
+are never retried, because a retry would be another write.
 
 A client is root by its certificate, unless it is given another user. If a client with a password finds its token
 refused, it logs in again at any member, and all clients of that user continue with the new token.
@@ -37,6 +37,7 @@ Script = Generator["int | Op", None, None]
 
 _REST_NS = 200 * MILLISECOND
 _LOGIN_GAP_NS = 100 * MILLISECOND
+_ABANDON_NS = 200 * MILLISECOND
 PREFIX = b"k"
 PREFIX_END = b"l"
 LEASED = b"z"
@@ -158,6 +159,9 @@ class Client:
                 op.then()
 
         rpc.on_end = end
+        share = world.plan.abandoned_share
+        if share and not timeout_ns and self.rng.random() < share:
+            timeout_ns = self.rng.randrange(MILLISECOND, _ABANDON_NS)
         rpc.start(node, request.SerializeToString(deterministic=True), timeout_ns or world.plan.timeout_ns)
         return op
 

@@ -44,7 +44,12 @@ from quorate.sim.auth_model import CHANGES, Auth, Refused, require, within
 
 _NOSPACE = 1
 _FIELDS = {Compare.VERSION: "version", Compare.CREATE: "create_revision", Compare.MOD: "mod_revision"}
-_SORT_FIELDS = {RangeRequest.KEY: "key", RangeRequest.MOD: "mod_revision", RangeRequest.VALUE: "value"}
+_SORT_FIELDS = {
+    RangeRequest.KEY: "key",
+    RangeRequest.MOD: "mod_revision",
+    RangeRequest.VALUE: "value",
+    RangeRequest.CREATE: "create_revision",
+}
 _RESULTS = {Compare.EQUAL: eq, Compare.NOT_EQUAL: ne, Compare.GREATER: gt, Compare.LESS: lt}
 
 

@@ -7,6 +7,7 @@
 - Terms and commit indexes never decrease. A restart loses no term, vote or entry that the member had acknowledged.
 - Committed entries are durable on a quorum. This is sampled, because it requires reading the WALs.
 - Raft's configuration and the cluster's member list both match the applied entries.
+- A write is never committed if its call ended while the write was still waiting to be proposed.
 - Autopilot never defragments two members at once. Clients' own defragmentations may overlap with anything.
 
 The first member to apply an entry feeds it to the model and the membership. Each member's revisions, lease count and
@@ -33,6 +34,7 @@ from quorate.sim.state import difference, quick_difference
 from quorate.storage.wal import Wal, WalOptions
 from quorate.storage.wal_reader import valid_snapshots
 from quorate.storage.wal_record import WalSnapshot
+from quorate.wire.rpc import ServerCall
 
 _DURABLE_GAP_NS: Final = 2 * SECOND
 _THOROUGH_SHARE: Final = 0.05
@@ -83,6 +85,7 @@ class Observer:
         self.state_checks = 0
         self._durable_next_ns = 0
         self.snapshots_installed = 0
+        self.abandoned: set[bytes] = set()  # entries that were not proposed when their calls ended
         self._journals: list[Journal] = []  # of every process
         self._stats: list[ServerStats] = []
 
@@ -136,6 +139,9 @@ class Observer:
             return
         if server.autopilot.agent.defragmenting:
             self._check_defragmenting(node)
+        for pending in server.raft.proposals.unproposed():
+            if isinstance(pending.done, ServerCall) and pending.done.ended:
+                self.abandoned.add(pending.data)
         seen = self.seen(node)
         turns = server.stats.turns_total
         if turns == seen.turns:
@@ -271,6 +277,8 @@ class Observer:
         crc = zlib.crc32(entry.data or b"", entry.type)
         index = entry.index
         if index == len(self.committed):
+            if entry.data in self.abandoned:
+                raise Violation(f"entry {index} was proposed after its call had ended")
             self.committed.append((entry.term, crc))
             if entry.type != ENTRY_NORMAL:
                 self.membership.apply(index, entry.data or b"")

@@ -80,6 +80,7 @@ class Plan:
         self.watch_clients = rng.randrange(2, 5)
         self.think_ns = rng.choice((5, 20, 60)) * MILLISECOND
         self.timeout_ns = rng.choice((200 * MILLISECOND, 500 * MILLISECOND, 3 * SECOND, 10 * SECOND))
+        self.abandoned_share = 0.0  # of the calls, which their clients cancel long before that timeout
         self.keys = rng.choice((3, 8, 20))
         self.value_bytes = rng.choice((0, 0, 300, 3_000))
         self.compacting = rng.random() < 0.7
@@ -124,6 +125,7 @@ class Plan:
         self.snapshot_count, self.snapshot_counts_vary = rng.choice((10, 10, 30)), False
         self.catchup_entries = rng.choice((1, 5))
         self.timeout_ns = rng.choice((SECOND, 10 * SECOND, 10 * SECOND))
+        self.abandoned_share = 0.2
         self.kv_clients, self.lease_clients, self.watch_clients = 5, rng.randrange(2), 1
         self.think_ns = 60 * MILLISECOND
         self.admin, self.disk_check = [], ""

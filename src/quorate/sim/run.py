@@ -227,6 +227,7 @@ class Run(World):
             "renewals": sum(isinstance(op.request, LeaseKeepAliveRequest) for op in history.ops),
             "terms with a leader": len(observer.leaders),
             "repeated proposals": observer.repeated_proposals(),
+            "abandoned proposals": len(observer.abandoned),
             "starts": sum(node.starts for node in self.nodes.values()),
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,

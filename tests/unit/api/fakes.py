@@ -386,7 +386,7 @@ class FakeServer(Server):
         self.cluster_requests.append(("update", member_id, peer_urls))
         then(self.outcome)
 
-    def promote(self, member_id, then, token=b""):
+    def promote(self, member_id, then, token, is_canceled):
         self.cluster_requests.append(("promote", member_id))
         then(self.outcome)
 

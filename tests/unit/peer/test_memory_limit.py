@@ -84,6 +84,27 @@ def test_member_that_cannot_apply_pauses_replication_and_recovers(leads: bool) -
     assert cluster.leader() == leader
 
 
+def test_leader_that_cannot_apply_loses_no_write_and_lets_none_overtake_a_held_one() -> None:
+    cluster, leader, _ = limited_cluster()
+    server = cluster.servers[leader]
+    usual, server.applier._unsaved_max = server.applier._unsaved_max, -1
+    followers = [name for name in NAMES if name != leader]
+    answers = []
+    while not server.raft._held.messages:
+        assert len(answers) < 100
+        answers.append(cluster.put(followers[0], b"k", VALUE))
+        cluster.loop.advance(10 * MS)
+    for name in (followers[1], leader):  # these would fit
+        answers.append(cluster.put(name, b"k", name.encode()))
+        cluster.loop.advance(10 * MS)
+    answers += [cluster.put(name, b"more", VALUE) for name in NAMES for _ in range(30)]
+    cluster.loop.advance(SECOND)
+    server.applier._unsaved_max = usual
+    cluster.wait(*answers)
+    assert {answer.error for answer in answers} == {None}
+    assert KeyValue.FromString(server.store.current_record(b"k")).value == leader.encode()
+
+
 def test_bursts_through_all_members_at_once_wait_and_keep_their_order() -> None:
     cluster, _, _ = limited_cluster()
     keys = {name: [f"{name}/{number:02}".encode() for number in range(40)] for name in NAMES}

@@ -233,7 +233,11 @@ def test_proposals_wait_briefly_after_a_stream_with_marks_has_ended(extended: bo
     peer.attach(MESSAGE, stream, extended)
     stream.on_end()
     assert peer.has_capacity(lambda: woken.append(True)) != extended
+    peer.heard(1)
     network.fake_loop.advance(STREAM_WAIT_NS)
+    peer.tick(network.fake_loop.monotonic_ns())
+    assert not woken, "the peer may be dead"
+    peer.heard(1)
     peer.tick(network.fake_loop.monotonic_ns())
     assert bool(woken) == extended
     assert peer.has_capacity(lambda: None)

@@ -8,6 +8,8 @@ Invariant: a proposal is in `_pending` from `add` until it is applied, times out
 that Raft has not accepted yet, oldest first. `leading` holds those that only the leader of the current term may
 propose. Dicts keep insertion order, so the oldest proposal is first in `_pending`.
 
+A write whose call has ended is not passed to Raft, as in etcd. Its client may since have written a newer value.
+
 A proposal is repeated only with proof that its latest attempt is lost, so it is applied at most once:
 
 - The attempt can be in the log only with the term `Pending.term`. This member has appended it as the leader of that
@@ -39,6 +41,7 @@ from quorate.sched.thresholds import thresholds
 from quorate.server.audit.origin import Origin, Origins
 from quorate.server.kv.key_write import KeyWrite
 from quorate.server.shared.entry import PUT, TXN, RequestIds, entry_data, parse_entry
+from quorate.server.shared.stats import ServerStats
 from quorate.server.shared.timeouts import Ticks
 from quorate.wire.rpc import ServerCall
 
@@ -89,9 +92,10 @@ class _Waiting:
 class Proposals:
     """All proposals of this member."""
 
-    def __init__(self, ids: RequestIds, ticks: Ticks, budget: Budget) -> None:
+    def __init__(self, ids: RequestIds, ticks: Ticks, budget: Budget, stats: ServerStats) -> None:
         self.budget = budget  # holds the entries of all pending proposals
         self._ids = ids
+        self._stats = stats
         self._ticks = ticks
         self._suffix_bytes = ids.suffix_bytes
         self._pending: dict[bytes, Pending] = {}
@@ -114,31 +118,46 @@ class Proposals:
         `marked` says that this member is the leader, or that the leader obeys marks.
         """
         batch = self._batch()
+        entries: list[bytes] = []
+        wanted: list[Pending] = []
+        canceled: list[Pending] = []
+        for data in batch:
+            pending = self._pending.get(data[-self._suffix_bytes :])
+            if pending is None:
+                continue
+            if pending.done.is_canceled():
+                canceled.append(pending)
+            else:
+                wanted.append(pending)
+                entries.append(data)
         try:
-            node.propose(batch, marked)
+            node.propose(entries, marked)
         except ProposalDropped:
             return False
-        self.queue = [] if batch is self.queue else self.queue[len(batch) :]
+        self.queue = self.queue[len(batch) :]
         if marked:
             term = node.raft.term
-            for data in batch:
-                pending = self._pending.get(data[-self._suffix_bytes :])
-                if pending is not None:
-                    pending.term = term
-        return True
-
-    def repeat_lost(self, applied_term: int) -> int:
-        """Queue the proposals again that an applied entry of this term proves to be lost. Return their number."""
-        lost = [pending for pending in self._pending.values() if 0 < pending.term < applied_term]
-        canceled = [pending for pending in lost if pending.done.is_canceled()]
-        repeated = [pending.data for pending in lost if not pending.done.is_canceled()]
-        for pending in lost:
-            pending.term = 0
-        self.queue = repeated + self.queue
+            for pending in wanted:
+                pending.term = term
+        # Do this last, because it can add to the queue.
         for pending in canceled:
             if self.take(pending.data) is not None:
+                self._stats.proposals_failed_total += 1
                 pending.done.resolve(NEVER_PROPOSED)
-        return len(repeated)
+        return True
+
+    def unproposed(self) -> list[Pending]:
+        """Return the proposals that wait for Raft or for the window."""
+        suffixes = [data[-self._suffix_bytes :] for data in self.queue] + list(self._waiting)
+        return [self._pending[suffix] for suffix in suffixes if suffix in self._pending]
+
+    def repeat_lost(self, applied_term: int) -> None:
+        """Queue the proposals again that an applied entry of this term proves to be lost."""
+        lost = [pending for pending in self._pending.values() if 0 < pending.term < applied_term]
+        for pending in lost:
+            pending.term = 0
+        self.queue = [pending.data for pending in lost] + self.queue
+        self._stats.proposals_repeated_total += sum(not pending.done.is_canceled() for pending in lost)
 
     def snapshot_accepted(self) -> None:
         """Never repeat the proposals in flight, because the snapshot may contain them."""
@@ -257,15 +276,16 @@ class Proposals:
             self._admit()
         return pending
 
-    def expire(self, max_ticks: int, reason: Callable[[int], RpcError]) -> int:
-        """Fail proposals older than `max_ticks` and return their number. `reason` maps a start tick to the error."""
+    def expire(self, max_ticks: int, reason: Callable[[int], RpcError]) -> None:
+        """Fail proposals older than `max_ticks`. `reason` maps a start tick to the error."""
         old: list[bytes] = []
         for suffix, pending in self._pending.items():
             if self._ticks.now - pending.tick < max_ticks:
                 break
             old.append(suffix)
         if not old:
-            return 0
+            return
+        self._stats.proposals_failed_total += len(old)
         queued = {*self.queue, *self.leading}
         failed: list[tuple[Pending, RpcError]] = []
         for suffix in old:
@@ -284,7 +304,6 @@ class Proposals:
         # Do this last, because a callback may propose again immediately.
         for pending, error in failed:
             pending.done.resolve(error)
-        return len(old)
 
     def fail_all(self, error: RpcError) -> None:
         pendings = list(self._pending.values())

@@ -613,10 +613,10 @@ class _RaftLogger(Logger):
 
 
 def _max_uncommitted_bytes(config: ServerConfig) -> int:
-    """Return the size at which a leader drops proposals. Proposer._overloaded should refuse requests first.
+    """Return the size at which a leader drops proposals. Requests should be refused or held first.
 
     That takes twice the budget, because Raft accepts or drops a whole batch. Under a memory limit the budget is so
-    small that all members fill theirs at once, and a forwarded proposal that is dropped can only time out.
+    small that all members fill theirs at once.
     """
     budget = config.budgets().proposals.limit
     forwarded = PROPOSING_MEMBERS * config.buffer_bytes(budget) if config.memory_bytes else 0

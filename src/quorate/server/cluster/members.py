@@ -27,6 +27,7 @@ from quorate.membership.member import (
 from quorate.proto.membership_pb2 import Attributes, ClusterMemberAttrSetRequest
 from quorate.raft.types import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, ConfChange
 from quorate.server.apply.applier import Applier
+from quorate.server.apply.proposals import NEVER_PROPOSED
 from quorate.server.consensus.leader_requests import Counts, LeaderRequest, LeaderRequests
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
@@ -49,6 +50,10 @@ MEMBERSHIP_TEXTS: Final = {
 
 _CALLER: Final = "etcdserver/server.go"
 AddedCallback = Callable[[Member | None, RpcError | None], None]
+
+
+def _never() -> bool:
+    return False
 
 
 class Members:
@@ -159,7 +164,7 @@ class Members:
 
         The others use the old configuration until they know that the removal is committed. If an odd number of voters
         remains, they may need this member's vote to get there. It then waits until a majority of them has confirmed
-        the removal, for at most NEEDED_NS.
+        the removal, for at most NEEDED_NS, or six election timeouts if that is longer.
         """
         confirmed = self._transport.removal_reporters()
         if not confirmed and not self._applier.membership.removed:
@@ -168,28 +173,39 @@ class Members:
         self._out_since_ns = self._out_since_ns or now_ns
         others = [member.id for member in self._cluster.voters() if member.id != self._cluster.local_id]
         enough = len(others) % 2 == 0 or 2 * len(confirmed.intersection(others)) > len(others)
-        return enough or now_ns - self._out_since_ns >= NEEDED_NS
+        return enough or now_ns - self._out_since_ns >= max(NEEDED_NS, 6 * self._config.election_ns)
 
     def update(self, member_id: int, peer_urls: list[str], then: Callback) -> None:
         member = Member(member_id, list(peer_urls))
         self._change(ConfChange(0, UPDATE_NODE, member_id, member_json(member)), then)
 
-    def promote(self, member_id: int, then: Callback, token: bytes = b"") -> None:
+    def promote(
+        self, member_id: int, then: Callback, token: bytes = b"", is_canceled: Callable[[], bool] = _never
+    ) -> None:
         """Promote a learner that has caught up. Only the leader knows that, so followers forward the request."""
+
+        def propose() -> None:
+            if is_canceled():
+                then(NEVER_PROPOSED)
+            else:
+                self._promote(member_id, then)
 
         def here() -> None:
             # Wait until everything is applied, because the learner may have just been added.
             if self._raft.term_begun and self._applier.applied_index == self._raft.committed_index:
-                self._promote(member_id, then)
+                propose()
             else:
-                self._reads.when_current(lambda: self._promote(member_id, then), then)
+                self._reads.when_current(propose, then)
 
         def there(leader_id: int, limit_ns: int, counts: Counts) -> None:
             def answered(error: RpcError | None) -> None:
                 if counts(error is None or error in _FINAL):
                     then(error)
 
-            self._transport.promote_member(leader_id, member_id, token, limit_ns, answered)
+            if not is_canceled():
+                self._transport.promote_member(leader_id, member_id, token, limit_ns, answered)
+            elif counts(True):
+                then(NEVER_PROPOSED)
 
         self._leader_requests.ask(LeaderRequest(here, there, then))
 

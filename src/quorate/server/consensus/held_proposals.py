@@ -1,7 +1,12 @@
-"""Keeps the proposals that followers forward while this leader transfers leadership, which Raft would drop.
+"""Keeps the forwarded proposals that this leader's Raft would drop, because no sender could prove that they are lost.
 
-If the transfer succeeds, they die with the term, and their senders repeat the marked ones (`apply.proposals`). If it is
-aborted, the term goes on, and no sender could prove that they are lost. The leader then appends them after all.
+- During a leadership transfer. If it succeeds, they die with the term, and their senders repeat the marked ones
+  (`apply.proposals`). If it is aborted, the leader appends them after all.
+- While too many bytes wait to be applied. A follower's window opens when that follower applies, so followers can outrun
+  a leader whose database is slow. Holding their proposals keeps their windows closed.
+
+They are released all together, and the leader's own writes wait for that. So no write overtakes a held one, whose
+client may have given up, and each member gets its turn.
 """
 
 from __future__ import annotations
@@ -9,33 +14,45 @@ from __future__ import annotations
 from quorate.raft.core import LEADER, Raft
 from quorate.raft.log import entries_size
 from quorate.raft.types import NONE, Message
-from quorate.sched.limits import HELD_PROPOSAL_BYTES
 
 
 class HeldProposals:
-    """The forwarded proposals of one transfer."""
+    """The forwarded proposals that wait, oldest first."""
 
-    def __init__(self, raft: Raft) -> None:
+    def __init__(self, raft: Raft, own_bytes: int) -> None:
+        """`own_bytes` of Raft's limit on unapplied entries are left for this member's writes."""
         self.messages: list[Message] = []
         self._raft = raft
+        self._limit = raft.config.max_uncommitted_size - own_bytes  # of the unapplied bytes, and of the held ones
         self._term = 0  # in which the first of them arrived
         self._bytes = 0
 
     def hold(self, message: Message) -> bool:
-        """Keep a proposal if a transfer is in progress and the limit allows it. Return whether it was kept."""
-        if self._raft.lead_transferee == NONE or self._bytes >= HELD_PROPOSAL_BYTES:
-            return False
+        """Keep a proposal if it must wait and the limit allows it. Return whether it was kept."""
+        size = entries_size(message.entries)
         if not self.messages:
+            if self._can_append(size):
+                return False
             self._term = self._raft.term
+        elif self._bytes >= self._limit:
+            return False
         self.messages.append(message)
-        self._bytes += entries_size(message.entries)
+        self._bytes += size
         return True
 
+    def due(self) -> bool:
+        """Return whether it is time to call `release`."""
+        return bool(self.messages) and (not self._leads() or self._can_append(self._bytes))
+
     def release(self) -> list[Message]:
-        """Return the proposals to append now. Once the transfer has ended, none is held any longer."""
-        raft = self._raft
-        leads = raft.role == LEADER and raft.term == self._term
-        if leads and raft.lead_transferee != NONE:
-            return []
+        """Stop holding the proposals, and return those to append."""
         messages, self.messages, self._bytes = self.messages, [], 0
-        return messages if leads else []
+        return messages if self._leads() else []
+
+    def _leads(self) -> bool:
+        return self._raft.role == LEADER and self._raft.term == self._term
+
+    def _can_append(self, size: int) -> bool:
+        raft = self._raft
+        fits = raft.uncommitted_size == 0 or raft.uncommitted_size + size <= self._limit
+        return fits and raft.lead_transferee == NONE

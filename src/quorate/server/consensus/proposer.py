@@ -126,10 +126,12 @@ class Proposer:
     def _overloaded(self, kind: int) -> bool:
         """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts.
 
-        A leader refuses writes while Raft can still accept the ones that are already queued.
+        A leader refuses writes while Raft can still accept the ones that are already queued. Under a memory limit that
+        backlog is small enough to wait for.
         """
         budget, raft = self._proposals.budget, self._node.raft
-        if self._proposals.full() or raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size:
+        log_full = budget.pool is None and raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size
+        if log_full or self._proposals.full():
             budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
             return True
         urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request

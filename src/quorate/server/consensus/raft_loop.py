@@ -153,7 +153,7 @@ class RaftLoop(SnapshotEvents):
         self._led_since_tick = 0  # when the current leader was elected
         self._term_ns = 0  # when the term or the leader last changed
         self._applied_term = 0  # as of the last `_note_applied`
-        self._held = HeldProposals(components.node.raft)
+        self._held = HeldProposals(components.node.raft, proposals.budget.limit)
         self._tick_due = False  # Raft gets a tick in the next run; several ticks during one fsync count as one
         self.term = 0
         self.leader = 0  # 0: no known leader
@@ -229,9 +229,9 @@ class RaftLoop(SnapshotEvents):
             if not self._durable_log.save_snapshot(record, partial(self._record_done, record)):
                 return
             self._snapshots.recorded(record)
-        if self._held.messages:
+        if self._held.due():
             for message in self._held.release():
-                self.step(message)
+                self._step(message)
         self._propose()
         if self.reads.waiting():
             self._ask_reads()
@@ -248,7 +248,7 @@ class RaftLoop(SnapshotEvents):
             self._deferring = True
             self._loop.later(DEFER_NS, self._send_deferred)
         waits = self._dropped or self._proposing_paused or self.leader == 0
-        if self.proposals.queue and not waits and self._in_flight is None:
+        if self._in_flight is None and ((self.proposals.queue and not waits) or self._held.due()):
             self.schedule()
 
     def _send_deferred(self) -> None:
@@ -282,6 +282,7 @@ class RaftLoop(SnapshotEvents):
         leader = self._node.raft.lead
         forwards = leader != self._member_id
         backlogged = self.committed_index > self._applier.applied_index + thresholds().unapplied_entries
+        backlogged = backlogged or bool(self._held.messages)  # this member's writes must not overtake those
         # A transport without capacity schedules `run` once it has some.
         self._proposing_paused = backlogged or (forwards and not self._transport.has_capacity(leader, self.schedule))
         if self._proposing_paused:
@@ -563,7 +564,7 @@ class RaftLoop(SnapshotEvents):
         applier = self._applier
         if applier.applied_term != self._applied_term:
             self._applied_term = applier.applied_term
-            self._stats.proposals_repeated_total += self.proposals.repeat_lost(applier.applied_term)
+            self.proposals.repeat_lost(applier.applied_term)
         conf_state = self._membership.conf_state
         if conf_state is not self._conf_state:
             self._configure(conf_state)
@@ -600,7 +601,7 @@ class RaftLoop(SnapshotEvents):
     def pass_tick(self) -> None:
         self._ticks.now += 1
         self._tick_due = True
-        self._stats.proposals_failed_total += self.proposals.expire(self._timeout_ticks, self.late_error)
+        self.proposals.expire(self._timeout_ticks, self.late_error)
         if self.reads.waiting():
             self.reads.expire()
         self.run()
@@ -618,8 +619,10 @@ class RaftLoop(SnapshotEvents):
         window = self._window
         if window is not None and not window.admits(message, self._applier.applied_index, self.committed_index):
             return
-        if message.type == MSG_PROP and self._held.hold(message):
-            return
+        if message.type != MSG_PROP or not self._held.hold(message):
+            self._step(message)
+
+    def _step(self, message: Message) -> None:
         try:
             self._node.step(message)
         except (StepError, ProposalDropped) as refusal:
