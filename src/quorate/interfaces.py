@@ -260,7 +260,7 @@ class File:
         """Try to read parts (offset, length) into the page cache. This is advice, so it reports no errors."""
 
     def advise_random(self) -> None:
-        """From now on, let a page fault in a view read only its own page."""
+        """From now on, let a page fault in a view read only its own page, if the file is too large to stay cached."""
 
     def drop_cache(self) -> None:
         """Remove the file's durable pages from the page cache, because they will not be read soon."""

@@ -29,6 +29,7 @@ from quorate.base.fsync import UNSUPPORTED, drop_cache, full_sync, sync_dir
 from quorate.errors import storage_error
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 from quorate.runtime.mapping import Mapping
+from quorate.sched.memory_limit import CACHED_FILE, share
 
 INHERIT_S: Final = 10.0
 _RETRY_S: Final = 0.01
@@ -76,13 +77,14 @@ def _storage(method: Callable[P, R]) -> Callable[P, R]:
 class OsFile(File):
     """An open file descriptor. Every OSError of its methods names the file."""
 
-    def __init__(self, path: str, fd: int, lock_timeout_s: float = 0.0) -> None:
+    def __init__(self, path: str, fd: int, lock_timeout_s: float = 0.0, cacheable_bytes: int = 0) -> None:
         self.path = path
         self._fd = fd
         self._lock_timeout_s = lock_timeout_s
         self._locked = 0
         self._writebacks = 0
         self._mapping: Mapping | None = None
+        self._cacheable_bytes = cacheable_bytes
         self._random = False
         self._futile_reads = 0
         self._paused_until_s = 0.0
@@ -243,14 +245,18 @@ class OsFile(File):
         if self._mapping is None or self._mapping.length < size:
             writable = fcntl.fcntl(self._fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
             self._mapping = Mapping(self._fd, size, may_grow=writable)
-            if self._random:
-                self._mapping.advise_random()
+        if self._random and size > self._cacheable_bytes:
+            self._mapping.advise_random()
         return self._mapping.view(size)
 
     def advise_random(self) -> None:
+        """Keep the kernel's read-ahead until the file has outgrown the page cache.
+
+        What it reads of a small file stays cached, and saves later reads. Of a large one, it evicts pages in use.
+        """
         self._random = True
         if self._mapping is not None:
-            self._mapping.advise_random()
+            self.map()
 
     def cached(self, offset: int, length: int) -> bytes:
         """Report no misses while prefetching is paused, so that nobody asks for it."""
@@ -319,15 +325,19 @@ class OsFile(File):
 class OsDisk(Disk):
     """The operating system's file system. `lock_timeout_s` limits the wait for a file lock; 0 means no limit."""
 
-    def __init__(self, lock_timeout_s: float = 0.0) -> None:
+    def __init__(self, lock_timeout_s: float = 0.0, memory_bytes: int = 0) -> None:
+        """`memory_bytes` is the member's memory limit; 0 if it has none."""
         self._lock_timeout_s = lock_timeout_s
+        installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        self._cacheable_bytes = share(memory_bytes, CACHED_FILE, installed // CACHED_FILE)
 
     @_storage
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:
         flags = os.O_RDONLY if read_only else os.O_RDWR
         if create:
             flags |= os.O_CREAT
-        return OsFile(path, os.open(path, flags | getattr(os, "O_CLOEXEC", 0), mode), self._lock_timeout_s)
+        fd = os.open(path, flags | getattr(os, "O_CLOEXEC", 0), mode)
+        return OsFile(path, fd, self._lock_timeout_s, self._cacheable_bytes)
 
     @_storage
     def make_dirs(self, path: str, mode: int = 0o700) -> None:

@@ -22,9 +22,16 @@ _LIBC.mmap.restype = ctypes.c_void_p
 _LIBC.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
 _LIBC.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 _LIBC.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
-_MINCORE: Final = ctypes.PyDLL(None).mincore  # keeps the GIL, because it does not block
+_MINCORE: Final = ctypes.PyDLL(None, use_errno=True).mincore  # keeps the GIL, because it does not block
 _MINCORE.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p)
 _FAILED: Final = ctypes.c_void_p(-1).value
+
+
+def mincore_error() -> str:
+    """Return why this process cannot find out which pages are cached, such as a system call filter, or ""."""
+    result = ctypes.create_string_buffer(1)
+    page = ctypes.addressof(result) // mmap.PAGESIZE * mmap.PAGESIZE
+    return os.strerror(ctypes.get_errno()) if _MINCORE(page, 1, result) else ""
 
 
 class _Region:
@@ -68,6 +75,7 @@ class Mapping:
         except OSError:
             self._region = _Region(fd, size)
         self.length = self._region.length
+        self._random = False
         array = (ctypes.c_ubyte * self.length).from_address(self._region.address)
         weakref.finalize(array, self._region.unmap_soon).atexit = False
         self._view = memoryview(array).cast("B").toreadonly()
@@ -78,8 +86,10 @@ class Mapping:
         return self._view[:size]
 
     def advise_random(self) -> None:
-        """Turn off the kernel's read-ahead for page faults, as bbolt does. An error is ignored."""
-        _LIBC.madvise(self._region.address, self.length, mmap.MADV_RANDOM)
+        """Turn off the kernel's read-ahead for page faults, as bbolt does, unless scans cannot prefetch instead."""
+        if not self._random and not mincore_error():
+            self._random = True
+            _LIBC.madvise(self._region.address, self.length, mmap.MADV_RANDOM)
 
     def cached(self, offset: int, length: int) -> bytes:
         """Return the result of mincore(2) for a part of the largest view; empty if it fails."""

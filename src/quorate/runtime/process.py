@@ -24,9 +24,11 @@ from quorate.runtime.console import Console
 from quorate.runtime.disk import OsDisk
 from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.loop import MemberLoop, log_fatal, permission_advice
+from quorate.runtime.mapping import mincore_error
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
+from quorate.runtime.startup.heap import keep_free_heap
 from quorate.runtime.startup.memory import cgroup_limit, follow_limit
 from quorate.runtime.startup.probes import Probes
 from quorate.server.boot.join import DiscoveryFailedError
@@ -37,8 +39,6 @@ _SIGNAL_NAMES: Final = {signal.SIGTERM: "terminated", signal.SIGINT: "interrupt"
 # Run the cyclic garbage collector rarely. After startup it finds little: long-lived data forms no cycles, and reference
 # counting frees the objects of requests.
 _GC_THRESHOLDS: Final = (50_000, 20, 100)
-
-_HEAP_BLOCK_BYTES: Final = 2 << 20
 
 # macOS reports no hard limit, but refuses a soft limit above kern.maxfilesperproc. Its default soft limit is 256.
 _MACOS_DESCRIPTOR_LIMITS: Final = (245_760, 61_440, 24_576, 10_240)
@@ -52,7 +52,8 @@ class Process:
         self.settings = settings
         self.log = log
         self.loop = MemberLoop(log, config=settings.server)
-        self.member = Member(settings, log, self.loop, OsDisk(), probes)
+        self._disk = OsDisk(memory_bytes=settings.server.memory_bytes)
+        self.member = Member(settings, log, self.loop, self._disk, probes)
         self.member.on_ready = self._ready
         self.member.on_removed = self._removed
         self.status = 0
@@ -63,7 +64,8 @@ class Process:
         """Run until a signal, or until the member leaves its cluster; return the exit status."""
         exit_on_signals(self.log.flush)
         raise_descriptor_limit()
-        _keep_free_heap()
+        keep_free_heap(self.loop, self.settings.server.memory_bytes)
+        _warn_without_mincore(self.log)
         if not self._check_data_dir():
             return 1
         try:
@@ -147,7 +149,7 @@ class Process:
         if self.signal is not None:
             self.loop.stop()
             return
-        self.member = Member(self.settings, self.log, self.loop, OsDisk(), self._probes)
+        self.member = Member(self.settings, self.log, self.loop, self._disk, self._probes)
         try:
             self.member.start()
         except (StartError, ListenError, OSError) as error:
@@ -195,13 +197,11 @@ def raise_descriptor_limit() -> None:
             return
 
 
-def _keep_free_heap() -> None:
-    """Let glibc keep 4 MB of free heap, instead of returning it to the kernel after each large response.
-
-    glibc keeps twice the size of the largest block that was freed: see M_MMAP_THRESHOLD in mallopt(3). This saves 288
-    page faults per list page of 1.3 MB, which is 18% of its CPU time.
-    """
-    bytes(_HEAP_BLOCK_BYTES)
+def _warn_without_mincore(log: ZapLog) -> None:
+    if error := mincore_error():
+        text = "the system call mincore is not available, so reads of uncached data delay other requests"
+        advice = "allow mincore; with systemd, add the line SystemCallFilter=mincore to the unit"
+        log.warn(_MAIN, text, error=error, advice=advice)
 
 
 def serve(settings: MemberSettings, log: ZapLog, probes: Probes) -> int:

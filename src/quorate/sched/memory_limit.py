@@ -16,6 +16,8 @@ POOL: Final = 3  # leaves space for the key index, and for the guarantees of oth
 CLIENTS: Final = 4  # all memory budgets together
 RAFT_LOG: Final = 32  # entries between two snapshots; the log holds a few times as much while a member lags
 BUFFER: Final = 64  # each of: the value cache, the database batch, and the entries on their way to one follower
+FREE_HEAP: Final = 16  # that the C library keeps for a moment, instead of returning it to the kernel
+CACHED_FILE: Final = 4  # a database up to this size is expected to stay in the page cache
 
 SMALLEST_BYTES: Final = 128 * MIB  # a lower limit counts as this, so that each buffer holds one large request
 AGENT_BYTES: Final = 128 * MIB  # set aside for the backup agent and its test restore

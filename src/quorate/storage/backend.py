@@ -62,7 +62,7 @@ class Backend(BatchedDb):
     def search_free(self, reach: Reach) -> None:
         """Take the free pages from a traversal of the file, unless they are known. Raises CorruptError.
 
-        This ends the load, and with it the kernel's read-ahead. Later scans prefetch the pages that they need.
+        This ends the load, and for a large file the kernel's read-ahead. Later scans prefetch the pages that they need.
         """
         if self._db.freelist is None:
             self._db.search_free(reach, self._log)

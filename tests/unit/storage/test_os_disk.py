@@ -15,7 +15,9 @@ import pytest
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, LOCK_OFD, Disk, File
 from quorate.runtime import disk as os_disk
 from quorate.runtime.disk import OsDisk
+from quorate.sched.memory_limit import CACHED_FILE
 from tests.support.fakes.disk import PowerCut, SimDisk
+from tests.support.waiting import until
 
 
 @pytest.fixture(params=["os", "sim"])
@@ -329,11 +331,11 @@ SCATTERED = [(offset, 4096) for offset in range(4 << 20, 7 << 20, 64 << 10)]
 
 @pytest.fixture
 def cold_file() -> Iterator[File]:
-    """A mapped file of 8 MiB, of which nothing is in the page cache."""
+    """A mapped file of 8 MiB, of which nothing is in the page cache. With one more byte, it is too large for that."""
     if sys.platform != "linux":
         pytest.skip("only Linux can drop a file from the page cache")
     with tempfile.NamedTemporaryFile(dir="/var/tmp") as temporary:  # /tmp may be in memory
-        file = OsDisk().open(temporary.name)
+        file = OsDisk(memory_bytes=CACHED_FILE * (8 << 20)).open(temporary.name)
         file.write_at(bytes(8 << 20), 0)
         file.write_behind()
         file.sync()
@@ -352,10 +354,20 @@ def test_prefetch_reads_short_and_long_extents_into_the_page_cache(cold_file: Fi
     cold_file.prefetch(extents)  # the reader thread may still have a job for a replaced file
 
 
-def test_page_fault_reads_one_page_after_advise_random(cold_file: File) -> None:
+@pytest.mark.parametrize("case", ["small", "large", "grows later", "no mincore"])
+def test_page_fault_reads_one_page_only_if_the_file_is_large_and_scans_can_prefetch(cold_file, case, monkeypatch):
+    if case == "no mincore":
+        monkeypatch.setattr("quorate.runtime.mapping.mincore_error", lambda: "not permitted")
+    if case in ("large", "no mincore"):
+        cold_file.truncate(9 << 20)
     cold_file.advise_random()
+    if case == "grows later":
+        cold_file.truncate(9 << 20)
     assert cold_file.map()[4 << 20] == 0
-    assert cold_file.cached(0, 8 << 20).count(1) == 1
+    if case in ("large", "grows later"):
+        assert cold_file.cached(0, 8 << 20).count(1) == 1
+    else:
+        until(lambda: cold_file.cached(0, 8 << 20).count(1) > 1, 10)
 
 
 def fail(*_arguments: object) -> None:
