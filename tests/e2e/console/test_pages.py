@@ -102,7 +102,7 @@ def test_overview_names_what_was_not_checked(browser: Browser, member: Member) -
     with console(f"{member.endpoint},{absent}") as served:
         browser.open(served.next_address())
         browser.until(f"document.body.innerText.includes('Not checked: endpoint {absent}')")
-        assert browser.run("document.querySelector('h1').innerText") == "No problems in what was checked"
+        assert browser.run("document.querySelector('h1').innerText") == "Check incomplete"
 
 
 def test_charts_have_axes_and_hovering_does_not_shift_the_layout(page: Browser) -> None:

@@ -88,8 +88,7 @@ function verdict(findings, unknown) {
 	const errors = findings.filter(({ severity }) => severity === "error").length;
 	const warnings = findings.length - errors;
 	const counts = [errors && plural(errors, "error"), warnings && plural(warnings, "warning")].filter(Boolean);
-	if (counts.length) return `${counts.join(" and ")} found`;
-	return unknown.length ? "No problems in what was checked" : "No problems found";
+	return counts.length || !unknown.length ? `${counts.join(" and ") || "No problems"} found` : "Check incomplete";
 }
 
 function summary({ members, margin, leader, loading }) {
