@@ -58,7 +58,7 @@ FAMILIES = {
     ),
     "quorate_cpu_limit_ratio": (
         "gauge",
-        "The share of its cgroup's CPU limit that the member has used in the last 5 minutes, or 0 without a limit.",
+        "The share of its CPU limit that the member's cgroup has used in the last 5 minutes, or 0 without a limit.",
     ),
     "quorate_log_dropped_lines_total": (
         "counter",

@@ -38,13 +38,13 @@ class Saturation:
         loop: Loop,
         thread_cpu_ns: Callable[[], int],
         turns: Callable[[], int],
-        limits: Callable[[], CpuLimits] | None = None,
+        limits: Callable[[], CpuLimits],
     ) -> None:
         """`thread_cpu_ns` is the calling thread's CPU clock. `turns` counts the iterations that did Raft work."""
         self._loop = loop
         self._thread_cpu_ns = thread_cpu_ns
         self._turns = turns
-        self._read_limits = limits or (lambda: {"": (quota, 0)} if (quota := loop.cpu_quota()) else {})
+        self._read_limits = limits
         self._limits: deque[tuple[int, CpuLimits]] = deque([(0, {})], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         self._samples = deque([self._sample()], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         loop.later(SAMPLE_NS, self._record)

@@ -26,6 +26,7 @@ from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.startup.cgroup import cpu_limits
 from quorate.runtime.usage import PAUSES, descriptor_limit, go_memory_stats, process_usage
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES
 from quorate.server.core import Server
@@ -56,7 +57,7 @@ class Handlers:
         )
         self.health = Health(log, server)
         self._versions = Versions(server)
-        saturation = Saturation(loop, time.thread_time_ns, lambda: server.stats.turns_total)
+        saturation = Saturation(loop, time.thread_time_ns, lambda: server.stats.turns_total, cpu_limits)
         self.metrics = Metrics(
             server,
             router,
