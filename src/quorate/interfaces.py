@@ -209,6 +209,10 @@ class File:
         """Return the file's length in bytes."""
         raise NotImplementedError
 
+    def written_size(self) -> int:
+        """Return an offset after which the file has only zeros: the end of the written space if that is known."""
+        return self.size()
+
     def read_at(self, length: int, offset: int) -> bytes:
         """Return up to `length` bytes from `offset`; fewer only at the end of the file."""
         raise NotImplementedError

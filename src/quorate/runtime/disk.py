@@ -113,6 +113,17 @@ class OsFile(File):
     def size(self) -> int:
         return os.fstat(self._fd).st_size
 
+    def written_size(self) -> int:
+        end, size = 0, self.size()
+        try:
+            while end < size:
+                hole = os.lseek(self._fd, os.lseek(self._fd, end, os.SEEK_DATA), os.SEEK_HOLE)
+                end = hole if hole > end else size
+        except OSError as error:
+            if error.errno == errno.ENXIO:  # no more data; after any other error, the holes are unknown
+                return end
+        return size
+
     def read_at(self, length: int, offset: int) -> bytes:
         data = self._read(length, offset)
         if len(data) == length or not data:

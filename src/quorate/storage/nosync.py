@@ -32,6 +32,9 @@ class NoSyncFile(File):
     def size(self) -> int:
         return self._file.size()
 
+    def written_size(self) -> int:
+        return self._file.written_size()
+
     def read_at(self, length: int, offset: int) -> bytes:
         return self._file.read_at(length, offset)
 

@@ -27,7 +27,7 @@ from quorate.storage.wal import Wal, WalOptions, has_segments
 from quorate.storage.wal_reader import WalContents, valid_snapshots
 from quorate.storage.wal_record import Framer, WalSnapshot, decode_wal_snapshot, encode_wal_snapshot
 from tests.support.fakes.disk import PowerCut, SimDisk
-from tests.support.fakes.memory import MemoryDisk
+from tests.support.fakes.memory import MemoryDisk, MemoryFile
 from tests.unit.raft.group import encode_entry
 from tests.unit.storage.log_lines import Lines
 from tests.unit.storage.wal_files import LOG, META, entry, purge
@@ -890,3 +890,14 @@ def test_large_last_batch_with_a_hole_is_a_torn_tail(tmp_path: Path, skip: int) 
     wal, contents = Wal.open(OsDisk(), str(segment.parent), START, LOG, WalOptions(unsafe_no_fsync=True))
     wal.close()
     assert len(contents.entries) == 1
+
+
+def test_unwritten_end_of_a_segment_is_not_read() -> None:
+    class Unwritten(MemoryFile):
+        def written_size(self) -> int:
+            return 8
+
+        def read_at(self, length: int, offset: int) -> bytes:
+            raise AssertionError(f"read {length} bytes at {offset}")
+
+    assert not wal_tail.proves_corruption(Unwritten("segment", bytes(4096)), 8)
