@@ -280,8 +280,10 @@ def requests() -> list[str]:
          "The NOSPACE alarm is raised; see [how to recover](../recover/nospace.md).",
          "`etcd_mvcc_db_total_size_in_bytes`"),
         ("Pending writes", f"{limits.PROPOSALS_MAX:,}", "", TOO_MANY, "`etcd_server_proposals_pending`"),
-        ("Followers' writes that a leader holds during a leadership transfer", size(limits.HELD_PROPOSAL_BYTES), "",
-         "Further writes are dropped. If the transfer fails, they time out.", "`etcd_server_proposals_failed_total`"),
+        ("Followers' writes that a leader holds during a leadership transfer or an apply backlog",
+         "The budget `proposals`; under a memory limit, six times that", "",
+         "Further writes are dropped. Unless the leader changes, they time out.",
+         "`etcd_server_proposals_failed_total`"),
         ("Committed entries that are not applied yet", f"{limits.APPLY_BACKLOG:,}", "",
          f"{TOO_MANY}. With the feature gate `PriorityRequest`, lease revocations are accepted up to "
          f"{limits.PRIORITY_APPLY_BACKLOG:,}.",

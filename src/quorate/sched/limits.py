@@ -61,7 +61,6 @@ COMPRESSED_RESPONSE_BYTES: Final = 32 * MIB  # a longer response is not compress
 
 # Writes.
 DEFER_NS: Final = 4 * MILLISECOND  # a busy leader waits this long for one quorum to confirm a read
-HELD_PROPOSAL_BYTES: Final = 16 * MIB  # that a leader keeps for its followers during a leadership transfer
 PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
 APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
 PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate

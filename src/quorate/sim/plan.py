@@ -41,6 +41,8 @@ BUILD_STEPS: Final = 5  # small, so that most database commits take several time
 class Plan:
     """The decisions of one seed."""
 
+    abandoned_share: float = 0.0  # of the calls, which their clients cancel long before `timeout_ns`
+
     def __init__(self, seed: int, members: int = 0, duration_ns: int = 0) -> None:
         """`members` is the initial cluster size. With 0, the seed decides."""
         self.seed = seed
@@ -80,7 +82,6 @@ class Plan:
         self.watch_clients = rng.randrange(2, 5)
         self.think_ns = rng.choice((5, 20, 60)) * MILLISECOND
         self.timeout_ns = rng.choice((200 * MILLISECOND, 500 * MILLISECOND, 3 * SECOND, 10 * SECOND))
-        self.abandoned_share = 0.0  # of the calls, which their clients cancel long before that timeout
         self.keys = rng.choice((3, 8, 20))
         self.value_bytes = rng.choice((0, 0, 300, 3_000))
         self.compacting = rng.random() < 0.7
