@@ -1,7 +1,7 @@
 """Measure what etcd's Go client experiences when members restart, or the leader changes or fails.
 
-32 workers write and read, with a deadline of 15 s and no retry of their own. If the leader is killed, hangs or is
-starved, they use only the followers. Each event gets a new cluster with the settings of deploy/: default timeouts, and
+32 workers write and read, with a deadline of 15 s and no retry of their own. If the leader fails or is
+removed, they use only the followers. Each event gets a new cluster with the settings of deploy/: default timeouts, and
 for Quorate autopilot and automatic membership.
 
 Each write has its own key, and all keys are checked on every member. The exit status is 1 if a write was lost or
@@ -72,6 +72,8 @@ def measure(args: argparse.Namespace, load: Path, kind: str, event: str) -> bool
     deployment = Deployment(Path(tempfile.mkdtemp()), load, [kind] * args.members, args.tls, args.other)
     with contextlib.closing(deployment):
         try:
+            if event == "distant":
+                deployment.make_distant()
             deployment.start()
             rounds = run_event(deployment, event, args.rounds, show_progress)
         except FAILURES as error:

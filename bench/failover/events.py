@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from bench.failover.members import Deployment
 from bench.failover.results import Round
 from bench.kubernetes.processes import Generator, pid_of
+from quorate.proto.rpc_pb2 import MemberRemoveRequest
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
@@ -80,6 +81,20 @@ def kill(trial: Trial) -> None:
     trial.start(trial.leader)
 
 
+def distant(trial: Trial) -> None:
+    """Like kill, with timeouts of 300 ms and 3 s, and a proxy that keeps accepting connections to the dead leader."""
+    kill(trial)
+
+
+def remove(trial: Trial) -> None:
+    """Remove the leader with a plain MemberRemove, and replace it when its successor has served every worker."""
+    deployment = trial.deployment
+    trial.cluster.call(trial.followers[0], "Cluster/MemberRemove", MemberRemoveRequest(ID=deployment.ids[trial.leader]))
+    until(trial.leader_is_replaced, TIMEOUT_S, f"the removed leader was not replaced within {TIMEOUT_S} s")
+    trial.wait_until_served()
+    deployment.add_again(trial.leader, trial.followers[0])
+
+
 def hang(trial: Trial) -> None:
     """Stop the leader with SIGSTOP until its successor has served every worker."""
     pid = pid_of(trial.leader)
@@ -124,9 +139,11 @@ def starve(trial: Trial) -> None:
     trial.note = f"the leader was {outcome}; {rate:.0f} requests/s until then"
 
 
-EVENTS: dict[str, Callable[[Trial], None]] = {event.__name__: event for event in (restart, move, kill, hang, starve)}
+EVENTS: dict[str, Callable[[Trial], None]] = {
+    event.__name__: event for event in (restart, move, kill, distant, remove, hang, starve)
+}
 # A request to the member that fails has an unknown outcome, so in these events the clients use only the followers.
-FOLLOWERS_ONLY = ("kill", "hang", "starve")
+FOLLOWERS_ONLY = ("kill", "distant", "remove", "hang", "starve")
 
 
 def prefix_of(number: int) -> str:

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
 from unittest import mock
 
 from bench.kubernetes.processes import BenchmarkError, Generator
 from bench.settings import tuned
-from quorate.proto.rpc_pb2 import MoveLeaderRequest, RangeRequest
+from quorate.proto.rpc_pb2 import MemberAddRequest, MoveLeaderRequest, RangeRequest
+from tests.e2e.cluster.partition import Network
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsCluster
 from tests.support.cluster import Cluster
 from tests.support.oracle import Member
 
 FLAGS = ("--auto-compaction-retention=1h",)
+DISTANT_FLAGS = ("--heartbeat-interval=300", "--election-timeout=3000")
 
 
 class Deployment:
@@ -25,6 +28,7 @@ class Deployment:
 
     def __init__(self, folder: Path, load: Path, kinds: list[str], tls: bool, other: str | None) -> None:
         self.other = other
+        self._proxies: Network | None = None
         self.load_command = [str(load)]
         if other == "upstream":
             kinds = [other, *kinds[1:]]
@@ -42,6 +46,13 @@ class Deployment:
         for member in self.members:
             # If a process group with a stopped process becomes orphaned, all of its processes get SIGHUP.
             member.launcher = ["setsid"]
+
+    def make_distant(self) -> None:
+        """Before the start, give the members long timeouts, and put a proxy in front of each peer port."""
+        self._proxies = Network()
+        for member in self.members:
+            member.flags = [*member.flags, *DISTANT_FLAGS]
+            self._proxies.add_proxy(member)
 
     def start(self) -> None:
         if self.other:
@@ -61,8 +72,21 @@ class Deployment:
         with mock.patch.dict(os.environ, build):
             member.start(wait=False)
 
+    def add_again(self, member: Member, through: Member) -> None:
+        """Empty a removed member, and add it with a new ID."""
+        member.kill()
+        shutil.rmtree(member.data_dir)
+        added = self.cluster.call(through, "Cluster/MemberAdd", MemberAddRequest(peerURLs=[member.peer_url]))
+        self.ids[member] = added.member.ID
+        for other in self.cluster.running():  # the new member may ask any of them for the member list
+            other.wait_healthy()
+        member.initial_cluster_state = "existing"
+        self.launch(member)
+
     def close(self) -> None:
         self.cluster.close()
+        if self._proxies is not None:
+            self._proxies.close()
 
     def load(self, prefix: str, members: list[Member]) -> Generator:
         """Start clients that write keys with this prefix through these members."""
