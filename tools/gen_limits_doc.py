@@ -308,7 +308,7 @@ def requests() -> list[str]:
         ("Revisions in one `quorate.Insight/TimesOf` request", f"{TIMES_OF_MAX:,}", "", "`INVALID_ARGUMENT`"),
         ("Names and values in one JSON request", f"{gojson.MAX_VALUES:,}",
          f"{gojson.VALUES_PER_TXN_OP} x `--max-txn-ops`, if that is more",
-         f"The request is refused. Each one above the default takes {gojson.VALUE_BYTES} bytes of `requests`."),
+         f"The request is refused. Each one takes {gojson.VALUE_BYTES} bytes of `requests`."),
         ("Scalars in one JSON list or object", f"{gojson.MAX_SCALARS:,}", "", "The request is refused."),
     ]  # fmt: skip
     return ["## Requests", table(HEADING, *rows)]

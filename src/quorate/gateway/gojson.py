@@ -27,10 +27,12 @@ VALUE_BYTES: Final = 200
 MAX_SCALARS: Final = 10_000
 """The limit on scalar entries in one list or object, because freeing more at once would block the event loop."""
 
+_TOO_MANY: Final = "request is too large: more than {} JSON names and values; the limit grows with --max-txn-ops"
+
 SPACE: Final = b" \t\r\n"
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class Value:
     """A JSON value and its offset in the input.
 
@@ -60,7 +62,7 @@ class Decoder:
 
     def __init__(self, data: bytes = b"", ended: bool = False, max_values: int = MAX_VALUES) -> None:
         self._max_values = max_values
-        self._extra_values = 0  # how many more than MAX_VALUES the current value has
+        self.values = 0  # names and values parsed so far within the current top-level value
         self._data = bytearray(data)
         self._taken = 0  # bytes at the start of `_data` that belong to the last value
         self._ended = ended
@@ -76,11 +78,7 @@ class Decoder:
         """Drop the data. An unfinished value refers back to the decoder, which would wait for the garbage collector."""
         self._reading = None
         self._data = bytearray()
-        self._taken = self._extra_values = 0
-
-    def held_bytes(self) -> int:
-        """Return the memory to charge to a budget: the waiting input, and the parsed values beyond MAX_VALUES."""
-        return self.waiting_bytes() + self._extra_values * VALUE_BYTES
+        self._taken = self.values = 0
 
     def waiting_bytes(self) -> int:
         """Return the number of bytes that are not yet part of a returned value."""
@@ -94,7 +92,7 @@ class Decoder:
         reading = self._reading
         if reading is None:
             del self._data[: self._taken]
-            self._taken = self._extra_values = 0
+            self._taken = self.values = 0
             reading = self._read()
         self._reading = None
         try:
@@ -114,12 +112,6 @@ class Decoder:
         line = before.count(b"\n") + 1
         column = len(before[before.rfind(b"\n") + 1 :].decode(errors="replace")) + 1
         return f"line {line}:{column}"
-
-    def _count_extra(self, count: int) -> None:
-        if count > self._max_values:
-            text = f"more than {self._max_values} JSON names and values; the limit grows with --max-txn-ops"
-            raise JsonError(f"request is too large: {text}")
-        self._extra_values = count - MAX_VALUES
 
     def _read(self) -> Generator[None, None, Value]:
         """Read a value; yields when it needs more data."""
@@ -157,8 +149,9 @@ class Decoder:
                     count += 1 - len(inside)
                     end = _read_run(around[-1], data, at)
                     count += len(inside)
-                    if count > MAX_VALUES:
-                        self._count_extra(count)
+                    self.values = count
+                    if count > self._max_values:
+                        raise JsonError(_TOO_MANY.format(self._max_values))
                     if end > at:
                         if len(inside) > MAX_SCALARS:
                             raise JsonError(

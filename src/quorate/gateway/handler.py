@@ -18,7 +18,7 @@ from quorate.errors import RpcError
 from quorate.gateway import decode
 from quorate.gateway.call import CallSlots, GatewayCall, Shared, refuse
 from quorate.gateway.decode import WrongValueError
-from quorate.gateway.gojson import MAX_VALUES, VALUES_PER_TXN_OP, Decoder, JsonError, NeedMoreError
+from quorate.gateway.gojson import MAX_VALUES, VALUE_BYTES, VALUES_PER_TXN_OP, Decoder, JsonError, NeedMoreError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.routes import ROUTES, Route
@@ -194,9 +194,18 @@ class _Reading(Job):
 
     def _charge(self) -> None:
         """Charge the budget for what has been received and is not a message yet."""
-        held = len(self._rest) + self._decoder.held_bytes()
+        held = len(self._rest) + self._decoder.waiting_bytes() + self._decoder.values * VALUE_BYTES
         self._gateway.stats.requests.used += held - self._charged
         self._charged = held
+
+    def _exceeds_reserve(self) -> bool:
+        """Return whether this call holds too much of an exhausted budget.
+
+        Parsed values are many times larger than their text, so only one call at a time can have many of them.
+        """
+        budget, parsed = self._gateway.stats.requests, self._decoder.values * VALUE_BYTES
+        allowed = MAX_VALUES * VALUE_BYTES if budget.used - self._charged < budget.limit else RESERVE_BYTES
+        return parsed > allowed or self._charged - parsed > self._gateway.reserve_bytes
 
     def _pause(self, paused: bool) -> None:
         if self._paused != paused:
@@ -263,7 +272,7 @@ class _Reading(Job):
         """Feed the decoder the next chunk of input. Return DONE if it must wait for more. Raises RpcError."""
         decoder, budget = self._decoder, self._gateway.stats.requests
         self._charge()
-        if budget.exhausted() and self._charged > self._gateway.reserve_bytes:
+        if budget.exhausted() and self._exceeds_reserve():
             raise budget.reject()
         if self._rest:
             decoder.feed(self._rest[:PIECE_BYTES])

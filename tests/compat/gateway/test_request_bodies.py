@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from quorate.base.units import MILLISECOND
-from quorate.gateway import base64, decode, gojson, handler
+from quorate.gateway import base64, decode, handler
 from quorate.gateway.handler import Gateway
 from quorate.proto.rpc_pb2 import Compare, RangeRequest, TxnRequest, WatchRequest
 from quorate.sched.budget import Budgets
@@ -163,14 +163,28 @@ def test_service_is_notified_when_oversized_request_ends_stream() -> None:
 def test_number_of_values_follows_max_txn_ops_within_the_memory_budget(
     max_txn_ops: int, budget: int, is_served: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (gojson, handler):
-        monkeypatch.setattr(module, "MAX_VALUES", 100)
+    monkeypatch.setattr(handler, "MAX_VALUES", 100)
     services = FakeServices(max_txn_ops)
     requests = services.gateway.stats.requests
-    requests.limit, services.gateway.reserve_bytes = budget, 0
+    requests.limit = budget
     largest = [{"request_range": dict.fromkeys(RangeRequest.DESCRIPTOR.fields_by_name)}] * 100
     compares = [dict.fromkeys(Compare.DESCRIPTOR.fields_by_name)] * 100
     body = json.dumps({"compare": compares, "success": largest, "failure": largest}).encode()
     services.run_until_idle(lambda: services.gateway.handle(Request(b"/v3/kv/txn", body), Reply(), []))
     assert [len(TxnRequest.FromString(each).failure) for each in services.received] == [100] * is_served
     assert requests.used == 0
+
+
+def test_only_one_request_with_many_values_may_exceed_the_memory_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(handler, "STEP_NS", 0)  # the requests take turns
+    services = FakeServices()
+    requests = services.gateway.stats.requests
+    requests.limit = 500_000
+    body = json.dumps({"success": [{"request_put": {"key": "aw==", "value": "dg=="}}] * 3000}).encode()
+
+    def send() -> None:
+        for _ in range(3):
+            services.gateway.handle(Request(b"/v3/kv/txn", body), Reply(), [])
+
+    services.run_until_idle(send)
+    assert (len(services.received), requests.rejections, requests.used) == (1, 2, 0)
