@@ -54,6 +54,7 @@ class Report:
             "done": self.done,
             "at": self._begun_s,
             "total": self.usage.expected,
+            "rewritten": (found := self.usage.most_rewritten()) and {"key": quote_key(found[0]), "version": found[1]},
             "largest_keys": [{"key": quote_key(key), "size": size} for key, size in self.usage.largest_keys()],
             "searched": self.usage.searched,
             "to_search": self.usage.keys_to_search(),

@@ -95,6 +95,15 @@ def test_deep_dominant_prefix_is_expanded_on_a_quorate_member(etcd: EmbeddedMemb
     asyncio.run(work())
 
 
+@pytest.mark.parametrize(("history", "named"), [(99_000, True), (0, False), (900_000, False)])
+def test_key_is_named_if_its_versions_can_explain_the_history(history: int, named: bool) -> None:
+    usage = Usage(b"")
+    usage.add(b"large", 20_000)
+    usage.rank(b"hot", 1000, version=100)
+    usage.has_history, usage.top.history = True, history
+    assert as_text(usage, []).endswith("Likely cause of the history: hot, written 100 times\n") == named
+
+
 def test_largest_keys_outside_the_prefixes_are_named(etcd: EmbeddedMember, monkeypatch: pytest.MonkeyPatch) -> None:
     async def shown(client: Client) -> list[str]:
         usage = Usage(b"/flat/")

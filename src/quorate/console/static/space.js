@@ -119,16 +119,17 @@ class Space extends HTMLElement {
 	}
 }
 
-function largestKeys({ below, largest_keys, searched, to_search }) {
+function largestKeys({ below, largest_keys, rewritten, searched, to_search }) {
 	if (!largest_keys.length) return [];
-	const rows = largest_keys.map(({ key, size }) => [
-		h("a.key", { href: link("keys", { key }) }, readable(key)),
-		bytes(size),
-	]);
+	const named = (key) => h("a.key.wrapped", { href: link("keys", { key }) }, readable(key));
+	const rows = largest_keys.map(({ key, size }) => [named(key), bytes(size)]);
+	const cause = ({ key, version }) =>
+		h("p.note", "Likely cause of the history: ", named(key), `, written ${count(version)} times`);
 	const part = searched < to_search ? ` (only ${count(searched)} of ${count(to_search)} were read)` : "";
 	return [
 		h("h2", below.length ? "Largest of the other keys" : "Largest keys", part),
 		h("div.wide", table("numbers", rows, ["Key", "Current"])),
+		rewritten ? cause(rewritten) : "",
 	];
 }
 

@@ -75,6 +75,7 @@ class Usage:
         self.in_use = 0  # size in use of the whole database; set if history is not known per level
         self.searched = 0  # how many keys outside the levels were read
         self._largest: list[tuple[int, bytes]] = []  # of those keys: the negative size, and the key
+        self._rewritten = (0, b"", 0)  # of those keys: the estimated bytes of old versions, the key, its version
         self._levels = 1
         self._deepest = 0  # the most slashes in a level's name
 
@@ -97,8 +98,9 @@ class Usage:
                 level.below[name] = Level(name)
             level = level.below[name]
 
-    def rank(self, key: bytes, value_bytes: int) -> None:
-        """Consider a key that is in no child level for `largest_keys`."""
+    def rank(self, key: bytes, value_bytes: int, version: int = 1) -> None:
+        """Consider a key that is in no child level for `largest_keys` and `most_rewritten`."""
+        self._rewritten = max(self._rewritten, ((len(key) + value_bytes) * (version - 1), key, version))
         self.searched += 1
         insort(self._largest, (-len(key) - value_bytes, key))
         del self._largest[NAMED_KEYS:]
@@ -111,6 +113,11 @@ class Usage:
     def largest_keys(self) -> list[tuple[bytes, int]]:
         """Return the largest keys that are in no child level, each with the bytes of the key and its value."""
         return [(key, -size) for size, key in self._largest] if self.keys_to_search() else []
+
+    def most_rewritten(self) -> tuple[bytes, int] | None:
+        """If the keys in no child level are mostly history, return a key that can explain it, and its version."""
+        own, (size, key, version) = self.top.without(list(self.top.below.values())), self._rewritten
+        return (key, version) if own.size < own.history <= 2 * size else None
 
     def rows(self, depth: int) -> Iterator[Level]:
         """Yield the levels down to `depth`, largest first, each followed by its children."""
@@ -216,7 +223,7 @@ async def _search(client: Client, usage: Usage, most: int, gentle: bool) -> None
     wanted, read_bytes = min(usage.keys_to_search(), SEARCH_KEYS), 0
     async for page in _pages(client, usage.gaps() if wanted else [], most, gentle):
         for pair in page.kvs:
-            usage.rank(pair.key, len(pair.value))
+            usage.rank(pair.key, len(pair.value), pair.version)
         read_bytes += page.ByteSize()
         if usage.searched >= wanted or read_bytes >= SEARCH_BYTES:
             return

@@ -85,7 +85,10 @@ def _largest_keys(usage: Usage, hexadecimal: bool) -> str:
     if usage.searched < total:
         title += f" (only {usage.searched} of {total} were read)"
     rows = [(human_bytes(size), _shown(key, hexadecimal)) for key, size in usage.largest_keys()]
-    return f"\n{title}:\n" + columns([("SIZE", "KEY"), *rows], "><")
+    text = f"\n{title}:\n" + columns([("SIZE", "KEY"), *rows], "><")
+    if rewritten := usage.most_rewritten():
+        text += f"Likely cause of the history: {_shown(rewritten[0], hexadecimal)}, written {rewritten[1]} times\n"
+    return text
 
 
 def as_json(usage: Usage, levels: list[Level]) -> str:
@@ -99,4 +102,6 @@ def as_json(usage: Usage, levels: list[Level]) -> str:
     in_use = {"inUse": usage.in_use} if usage.in_use else {}
     keys = [{"key": key.decode(errors="backslashreplace"), "bytes": size} for key, size in usage.largest_keys()]
     largest = {"largestKeys": keys, "unreadKeys": max(usage.keys_to_search() - usage.searched, 0)}
+    if rewritten := usage.most_rewritten():
+        largest["mostRewritten"] = {"key": rewritten[0].decode(errors="backslashreplace"), "version": rewritten[1]}
     return json.dumps({**fields(usage.top), **in_use, "levels": [fields(level) for level in levels], **largest}) + "\n"
