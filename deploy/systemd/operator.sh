@@ -25,6 +25,7 @@ read_environment_file() (
     LC_ALL=C file=$1 state=start line=1 first=1 previous='' eol=$'\r\n' blank=$' \t'
     warn() { echo "warning: $file:$first: $1" >&2; }
     finish() {
+        [[ $state != plain || $previous != [\"\'] ]] || doubt=${doubt:-"ends with a quote, but has no opening quote"}
         state=start
         if [[ ! $name =~ ^([A-Za-z_][A-Za-z0-9_]*)[$blank]*$ ]]; then
             warn 'ignored, because the name is invalid; remove any "export", byte order mark or no-break space'
@@ -32,7 +33,9 @@ read_environment_file() (
         fi
         name=${BASH_REMATCH[1]}
         [[ $value != *[$'\x80'-$'\xff']* ]] || warn "$name is not ASCII; check for curly quotes and no-break spaces"
-        [[ $value != \$[A-Za-z_]* && $value != *\$[{\(]* ]] || warn "$name has a \$, which systemd does not expand"
+        [[ $value != \$[A-Za-z_]* && $value != *\$[{\(]* && $value != *[/_.-]\$[A-Z]* ]] ||
+            warn "$name has a \$, which systemd does not expand"
+        [[ $value != \~/* ]] || warn "$name has a ~, which systemd does not expand"
         [ -z "$doubt" ] || warn "$name $doubt"
         printf '%s=%s\0' "$name" "$value"
     }
@@ -63,6 +66,8 @@ read_environment_file() (
                 doubt="includes the comment after it, as in systemd; move the comment to its own line"
             elif [[ $state == open && -n $value ]]; then
                 doubt="includes text after its closing quote; check the quotes"
+            elif [[ $char == = && ($value =~ [$blank][A-Z_]+$ || $line != "$first" && $value =~ _[A-Z]+$) ]]; then
+                doubt="seems to include another setting; put each on its own line, without a final backslash"
             fi
             state=plain value+=$spaces$char spaces=''
             ;;
