@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from bench.soak import __main__ as soak
 from bench.soak.growth import Sample, growths, table
 
 REQUESTS = 10_000_000
@@ -68,3 +69,14 @@ def test_table_shows_the_rise_and_its_limit() -> None:
         "| m1 | anonymous MB | 37.6 | 52.6 | 15.0 | 5.0 | GROWS |",
         "| m1 | descriptors | 40.0 | 40.0 | 0.0 | 10.0 | level |",
     ]
+
+
+@pytest.mark.parametrize(
+    ("words", "resource", "status"), [([], "memory", 1), (["--short"], "memory", 0), (["--short"], "descriptors", 1)]
+)
+def test_short_form_judges_everything_except_memory(
+    words: list[str], resource: str, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(soak, "run", lambda *_: samples(**{resource: lambda n: 10 * n}))
+    monkeypatch.setattr("sys.argv", ["soak", *words])
+    assert soak.main() == status

@@ -154,6 +154,8 @@ PROGRAMS = {
 @functools.cache
 def imported_by(path):
     """Return the files of the project's modules that a file imports, also inside its functions."""
+    if path == "src/quorate/cli/__init__.py":  # each entry point imports only its own program, which PROGRAMS names
+        return set()
     statement = r"(?m)^ *(?:from|import) ((?:quorate|tests|bench)[\w.]*)(?: import (\([^)]*|.*))?"
     files = set()
     for module, names in re.findall(statement, (ROOT / path).read_text()):
