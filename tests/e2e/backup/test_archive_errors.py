@@ -365,8 +365,8 @@ def test_second_agent_keeps_archive_restorable_while_first_is_paused(tmp_path):
         backing_up(path, member.endpoint) as paused,
         backing_up(path, member.endpoint) as other,
     ):
-        # Each agent writes its own head file to the archive, so two head files mean that both agents are running.
-        other.wait(lambda history: len(history.heads) == 2)
+        # Each agent writes its own heads to the archive, so two writers mean that both agents are running.
+        other.wait(lambda history: len({head.writer for head in history.heads}) == 2)
         pause(paused.process.pid)
         other.settle()
         time_us = now_us() + TOLERANCE_US + 1
