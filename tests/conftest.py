@@ -33,6 +33,7 @@ LONG = (
 FIRST = (
     "e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/backup/test_restore.py",
     "e2e/cluster/test_auto_membership.py", "e2e/cluster/test_histories.py", "e2e/proxy/test_go_client.py",
+    "mutation/test_edits.py",
 )  # fmt: skip
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
@@ -65,7 +66,7 @@ def member(request: pytest.FixtureRequest) -> Iterator[Member]:
 
     The module may set MEMBER_FLAGS.
     """
-    with running(request.param, flags=getattr(request.module, "MEMBER_FLAGS", None)) as member:
+    with running(request.param, flags=["--bcrypt-cost=4", *getattr(request.module, "MEMBER_FLAGS", ())]) as member:
         yield member
 
 
@@ -107,10 +108,14 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         print(f"\nFAILED {report.nodeid}", flush=True)
 
 
+def pytest_sessionstart() -> None:
+    """Make garbage collection rare, already while the tests are collected."""
+    gc.set_threshold(20_000)
+
+
 def pytest_collection_finish() -> None:
     """Exclude the thousands of collected tests and modules from garbage collection, to keep collections fast."""
     gc.freeze()
-    gc.set_threshold(20_000)
 
 
 def _upstream_variants(items: list[pytest.Item]) -> list[pytest.Item]:

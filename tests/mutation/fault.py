@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import compileall
+import os
 import shlex
 import shutil
 from dataclasses import dataclass, replace
@@ -97,8 +98,9 @@ class Fault:
 
     def inject(self, source: Path, copy: Path) -> None:
         """Copy the source, and apply the mutation to the copy."""
-        shutil.copytree(source, copy)
+        shutil.copytree(source, copy, copy_function=os.link)
         for path, text in self.edited().items():
+            (copy / "quorate" / path).unlink()  # writing through the link would change the original
             (copy / "quorate" / path).write_text(text)
 
 

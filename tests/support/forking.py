@@ -35,7 +35,7 @@ SOURCE = str(ROOT / "src")
 PRELOADED = {
     "etcd": (
         "cli.etcd.command", "cli.etcd.flags", "cli.etcd.logger", "cli.etcd.settings", "cli.etcd.configfile",
-        "cli.framework.program", "runtime.process", "runtime.tls.contexts",
+        "cli.framework.program", "runtime.process", "runtime.tls.contexts", "auto_membership.startup",
     ),
     "etcdctl": tuple(f"cli.etcdctl.{name}" for name in (
         "main", "auth", "connect", "endpoint", "kv", "lease", "lock", "maintenance", "member", "offline",
@@ -50,6 +50,9 @@ PRELOADED = {
         "cli.quorate.main",
         *(f"cli.quorate.{name}.command" for name in ("backup", "doctor", "member", "recover", "restore", "undo")),
     ),
+    # These subcommands have servers of their own, because their many imports would slow down the forks of all others.
+    "etcdctl console": ("cli.etcdctl.main", "cli.quorate.console.command"),
+    "quorate run": ("cli.quorate.main", "cli.quorate.backup.command", "cli.quorate.backup.agent"),
 }  # fmt: skip
 # Members take turns among several servers, so that those of one cluster have different hash seeds.
 _member_servers = itertools.cycle(range(3))
@@ -127,6 +130,7 @@ def _server(program: str, path: str, _number: int) -> socket.socket:
 
 def start_forked(program: str, words: list[str], env: dict[str, str], cwd: str, *streams: IO[Any] | int) -> Run:
     """Start one of the programs in PRELOADED. `streams` are its stdin, stdout and stderr."""
+    program = next((f"{program} {word}" for word in words if f"{program} {word}" in PRELOADED), program)
     server = _server(program, env.get("PYTHONPATH", SOURCE), next(_member_servers) if program == "etcd" else 0)
     connection, remote = socket.socketpair()
     with remote:
@@ -140,10 +144,12 @@ def start_forked(program: str, words: list[str], env: dict[str, str], cwd: str, 
 
 
 def serve(program: str, client: socket.socket) -> None:
+    gc.disable()
     for name in PRELOADED[program]:
         import_module(f"quorate.{name}")
     # Freeze existing objects, so that garbage collection in a forked child does not copy shared memory pages.
     gc.freeze()
+    gc.enable()
     # Maps each child's pidfd to its pid and the file descriptor of its client connection.
     children: dict[int, tuple[int, int]] = {}
     while True:
@@ -184,7 +190,7 @@ def run_request(program: str, connection: int, streams: list[int]) -> NoReturn:
         os.environ.clear()
         os.environ.update(request["env"])
         time.tzset()
-        sys.argv = [program, *request["words"]]
+        sys.argv = [program.split(maxsplit=1)[0], *request["words"]]
         import_module(f"quorate.{PRELOADED[program][0]}").main()
     except SystemExit as stop:
         sys.stdout.flush()

@@ -320,7 +320,7 @@ class ServerComparison(Comparison):
 
     @classmethod
     def with_flags(cls, *flags: str) -> Self:
-        return cls(*(SingleMember(kind, flags=[*flags]) for kind in ("upstream", "quorate")))
+        return cls(*(SingleMember(kind, flags=["--bcrypt-cost=4", *flags]) for kind in ("upstream", "quorate")))
 
     def view(self, setup: Setup, outcome: Outcome) -> Outcome:
         """Return the part of an outcome to compare, which excludes column widths and etcdctl's own log lines."""

@@ -23,7 +23,8 @@ from quorate.proto.auth_pb2 import Role, User
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
-from tests.support import in_process
+from tests.support import in_process, oracle
+from tests.support.forking import Run, start_forked
 from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
@@ -70,13 +71,18 @@ class AgentProcess:
     def __init__(self, archive: Path, endpoints: str, *flags: str, default_intervals: bool = False) -> None:
         self.archive = archive
         self._env = environment(short_intervals() | (DEFAULT_TICK if default_intervals else {}))
+        self._can_fork = oracle.use_fork_server and not default_intervals  # a fork server has imported the intervals
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
         self._log = archive.parent / f"agent-{id(self)}.log"
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Run | None = None
 
     def start(self) -> AgentProcess:
-        with self._log.open("ab") as log:
-            self.process = subprocess.Popen(self._command, stdout=log, stderr=log, env=self._env)
+        with self._log.open("ab") as log, open(os.devnull) as stdin:
+            if self._can_fork and self._command[: len(QUORATE)] == list(QUORATE):
+                words = self._command[len(QUORATE) :]
+                self.process = start_forked("quorate", words, self._env, os.getcwd(), stdin, log, log)
+            else:
+                self.process = subprocess.Popen(self._command, stdout=log, stderr=log, env=self._env)
         return self
 
     @property

@@ -16,9 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
-import botocore.session
 import pytest
-from moto.server import create_backend_app
 from werkzeug.serving import WSGIRequestHandler, make_server
 from werkzeug.wrappers import Request, Response
 
@@ -54,6 +52,8 @@ class S3:
     @property
     def client(self) -> Any:
         """A botocore client, to inspect the bucket independently of the code under test."""
+        import botocore.session
+
         self._client = self._client or botocore.session.Session().create_client(
             "s3", "us-east-1", endpoint_url=self.endpoint, aws_access_key_id=KEY_ID, aws_secret_access_key=SECRET
         )
@@ -103,6 +103,8 @@ class FaultyS3(S3):
     """A mock S3 server (moto) that passes every request through the `fault` hook. It accepts any credentials."""
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
+        from moto.server import create_backend_app  # imported late, because every worker collects this module
+
         self.fault: Fault | None = None
         self.requests: list[Request] = []
         self._moto = create_backend_app("s3")

@@ -22,7 +22,8 @@ from typing import Any
 
 import pytest
 
-EXECUTABLES = ("chromium", "chromium-browser", "google-chrome", "chrome")
+# The headless shell has the same engine, and needs less CPU time because it has no user interface.
+EXECUTABLES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome", "chrome")
 # Chromium features to disable, because they start extra processes or slow down each page load. Chromium ignores feature
 # names that it does not know.
 COSTLY_FEATURES = (

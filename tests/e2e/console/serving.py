@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import re
 import signal
-import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from urllib.parse import urlsplit
 
-from tests.support.oracle import QUORATE_ETCDCTL, Member, environment
+from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_process
 from tests.support.waiting import until
 
 ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "space")
@@ -23,23 +24,21 @@ ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "spa
 class Console:
     """A running console process, with the cookie and the session key that authenticate requests to it."""
 
-    def __init__(self, process: subprocess.Popen[str]) -> None:
-        self._process = process
+    def __init__(self, stdout: IO[str]) -> None:
+        self._stdout = stdout
         self.address = self.next_address()
         self.port = urlsplit(self.address).port or 0
         self.cookie = self.key = ""
 
     def next_address(self) -> str:
         """Return the next one-time sign-in URL that the console prints."""
-        assert self._process.stdout is not None
-        line = self._process.stdout.readline().strip()
+        line = self._stdout.readline().strip()
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+/\?token=[\w-]{32}", line), line
         return line
 
     def stop_reading(self) -> None:
         """Close the pipe that the console prints into."""
-        assert self._process.stdout is not None
-        self._process.stdout.close()
+        self._stdout.close()
 
     def enter(self) -> None:
         """Open the one-time sign-in URL, and store the cookie and the session key for later requests."""
@@ -85,9 +84,12 @@ class Console:
 def console(endpoint: str, *flags: str) -> Iterator[Console]:
     """Run `etcdctl console` during a with block, and start a session."""
     command = [*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
-    with subprocess.Popen([*command, *flags], stdout=subprocess.PIPE, text=True, env=environment()) as process:
+    read, write = os.pipe()
+    with open(read) as stdout:
+        with open(write, "w") as pipe:
+            process = start_process([*command, *flags], environment(), Path.cwd(), pipe, sys.__stderr__)
         try:
-            served = Console(process)
+            served = Console(stdout)
             served.enter()
             yield served
         finally:

@@ -451,7 +451,7 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
     env = environment() | {"BROWSER": f"{browser} %s", "HOME": str(tmp_path)}
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env) as process:
         try:
-            served = Console(process)
+            served = Console(process.stdout)
             until(seen.exists)
             url = seen.read_text().strip()
             page = Path(urlsplit(url).path)

@@ -46,6 +46,7 @@ def test_only_a_failure_that_the_mutation_causes_is_a_detection(
     monkeypatch.setattr(fault, "SOURCE", tmp_path)
     outcome = check_mutation(Fault("bug", "", finder, (Edit("bugs.py", unmutated, mutated),)), tmp_path)
     assert (outcome.found, outcome.by) == expected
+    assert (tmp_path / "quorate/bugs.py").read_text() == f"FAILING = {unmutated}"
 
 
 def test_short_form_selects_the_mutations_of_changed_source_and_tests():

@@ -91,6 +91,7 @@ def started(files, **more):
     for path, data in files.items():
         disk.make_dirs(path.rpartition("/")[0])
         disk.open(path, create=True).write_at(data, 0)
+        disk.node(path).unsynced.clear()  # no test cuts the power, and simulating the fsync of each sector is slow
     node = Node(disk, **more).start()
     node.loop.advance(SECOND)
     return node

@@ -6,7 +6,8 @@ The intervals have no command-line flags, so tests put this directory on the age
 import os
 import sys
 
-if "quorate.ops.backup.agent.sidecar" in sys.orig_argv or sys.orig_argv[3:5] == ["backup", "run"]:
+# The second name is the argument of the agents' fork server.
+if {"quorate.ops.backup.agent.sidecar", "quorate run"} & set(sys.orig_argv) or sys.orig_argv[3:5] == ["backup", "run"]:
     from quorate.ops.backup.agent import settings
 
     # Set TICK_S before the agent's other modules are imported, because they copy its value on import.
