@@ -2,7 +2,7 @@
 
 python tools/test.py            `make test`: the quick tests. Everything runs from the source tree, interpreted.
 python tools/test.py --long     `make check`: the long tests and all that start a member, with compiled members.
-                                Then the tests in COMPILED, which import the compiled modules themselves.
+                                Also the tests in COMPILED, which import the compiled modules themselves.
 
 If the arguments name paths, all tests there run, whether they are quick or long.
 """
@@ -13,14 +13,17 @@ import argparse
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-COMPILED = (
-    "tests/sim",
-    *(f"tests/unit/{package}" for package in ("server", "storage", "mvcc", "raft", "wire", "lease", "auth")),
-)
+# These tests have only simulated clocks, so it does not matter how long they wait for a core.
+SIMULATED = ("tests/sim", *(f"tests/unit/{package}" for package in ("server", "mvcc", "raft", "wire", "lease", "auth")))
+STORAGE = "tests/unit/storage"
+COMPILED = (*SIMULATED, STORAGE)
+LONG = ("-m", "long or process", *(f"--ignore={path}" for path in COMPILED))
 CORES = os.cpu_count() or 1
+LONG_WORKERS = CORES + 4  # these tests often wait for timeouts, so one worker per core would leave the cores idle
 NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
 # pytest's options whose value can look like a path under tests/
@@ -30,6 +33,7 @@ OPTIONS_WITH_VALUE = ("-k", "-m", "--ignore", "--ignore-glob", "--deselect", "--
 def main() -> int:
     arguments = sys.argv[1:]
     paths = named_paths(arguments)
+    os.environ["PYTHONHASHSEED"] = "random"
     if arguments[:1] != ["--long"]:
         os.environ.pop("QUORATE_ETCD", None)
         os.environ["PYTHONPATH"] = str(ROOT / "src")  # also for the installed commands
@@ -39,11 +43,26 @@ def main() -> int:
     if paths:
         options = IMPORT_INSTALLED if all(each.startswith(COMPILED) for each in paths) else ()
         return pytest(CORES + 1, *options, *arguments)
-    # These tests often wait for timeouts, so one worker per core would leave the cores idle.
-    first = pytest(CORES + 4, "-m", "long or process", *(f"--ignore={path}" for path in COMPILED), *arguments)
+    if not arguments:  # with options such as --pdb or --junitxml, two runs cannot overlap
+        return check_everything()
+    first = pytest(LONG_WORKERS, *LONG, *arguments)
     print("Running the core packages' tests with the compiled modules:", flush=True)
     second = pytest(CORES, *IMPORT_INSTALLED, *COMPILED, *arguments)
     return max({first, second} - {NO_TESTS}, key=abs, default=NO_TESTS)
+
+
+def check_everything() -> int:
+    """Run all of `make check`. The simulations run at the lowest priority, while the other tests wait."""
+    options = ("-o", "faulthandler_timeout=1200", *IMPORT_INSTALLED, *SIMULATED)
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        command = ["nice", "-n", "19", *pytest_command(CORES, *options)]
+        with subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output) as simulations:
+            long = pytest(LONG_WORKERS, *LONG)
+            print("Running the core packages' tests with the compiled modules:", flush=True)
+            storage = pytest(CORES, *IMPORT_INSTALLED, STORAGE)
+        output.seek(0)
+        print(output.read(), end="")
+    return long or storage or simulations.returncode
 
 
 def named_paths(arguments: list[str]) -> list[str]:
@@ -55,10 +74,13 @@ def named_paths(arguments: list[str]) -> list[str]:
     return [each for each in paths if each.partition("/")[0] == "tests"]
 
 
+def pytest_command(workers: int, *arguments: str) -> list[str]:
+    return [sys.executable, "-m", "pytest", f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", *arguments]
+
+
 def pytest(workers: int, *arguments: str) -> int:
     """Run pytest, and return its exit status."""
-    command = [sys.executable, "-m", "pytest", f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", *arguments]
-    return subprocess.run(command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "random"}, check=False).returncode
+    return subprocess.call(pytest_command(workers, *arguments), cwd=ROOT)
 
 
 if __name__ == "__main__":

@@ -33,3 +33,15 @@ def test_no_module_imports_from_a_test_module() -> None:
 )
 def test_runner_does_not_take_the_value_of_an_option_for_a_path(line: str, paths: list[str]) -> None:
     assert runpy.run_path(str(ROOT / "tools/test.py"))["named_paths"](line.split()) == paths
+
+
+@pytest.mark.parametrize("failing", ["nothing", "long or process", "tests/unit/storage", "tests/sim"])
+def test_check_runs_every_part_once_and_fails_if_any_part_fails(
+    failing: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    runner = runpy.run_path(str(ROOT / "tools/test.py"))["main"].__globals__
+    script = 'printf "%s\\n" "$@"; exit $0'
+    runner["pytest_command"] = lambda _, *words: ["sh", "-c", script, str(int(failing in words)), *words]
+    assert runner["check_everything"]() == (failing != "nothing")
+    printed = capfd.readouterr().out.splitlines()
+    assert {printed.count(part) for part in ("long or process", *runner["COMPILED"])} == {1}
