@@ -24,6 +24,7 @@ from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
 
+HALF_CLOSE_GRACE_NS: Final = 100_000_000
 PORTION_BYTES: Final = 32 << 10  # bytes of a response that are converted to JSON at once
 STEP_BYTES: Final = 16 << 10
 
@@ -137,11 +138,21 @@ class GatewayCall(ServerCall):
         self._then: Callable[[], None] | None = None  # ends the stream when its lines are written
         self._kept: list[Callable[[], None]] = []
         self._kept_bytes = 0
+        self._created_ns = shared.clock()
+        self._eof = False
         reply.on_end = self.lost
         reply.on_half_close = self._half_closed
         reply.on_drain = self._drained
 
     # Called by the service
+
+    def is_canceled(self) -> bool:
+        """Return whether a write must no longer be proposed.
+
+        A client that has given up looks like one that has closed only its sending side, as `nc -N` does. etcd cancels
+        both. Here a write that need not wait is still served.
+        """
+        return self.ended or (self._eof and self._shared.clock() - self._created_ns > HALF_CLOSE_GRACE_NS)
 
     def metadata(self, name: bytes) -> bytes | None:
         return self._metadata.get(name)
@@ -349,6 +360,7 @@ class GatewayCall(ServerCall):
 
     def _half_closed(self) -> None:
         """Treat a half-close as a disconnect, like etcd, if the service has set `on_end` because it may wait long."""
+        self._eof = True
         if self.on_end is not None:
             self.abort(grpc.CANCELED)
 

@@ -157,7 +157,7 @@ class PeerWeb(HttpHandler):
         if refused is not None:
             then(refused)
         elif server.raft.leading:
-            server.members.promote(int(text), then, is_canceled=lambda: reply.ended)
+            server.members.promote(int(text), then)
         else:
             then(errors.NOT_LEADER)  # a request is forwarded only once, to prevent loops
 

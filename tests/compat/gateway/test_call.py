@@ -19,6 +19,7 @@ from quorate.gateway.routes import ROUTES, Route
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import (
     LeaseTimeToLiveRequest,
+    PutRequest,
     RangeRequest,
     RangeResponse,
     RequestOp,
@@ -32,6 +33,7 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.sched.budget import Budgets
 from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.entry import PUT
 from quorate.wire.rpc import Method, ServerCall
 from tests.compat.gateway.reply import Reply
 from tests.support.fakes.loop import MS, SECOND, FakeLoop, member_loop
@@ -47,6 +49,19 @@ def call_of(
     method = Method(route.rpc_path, "unary", None, None)
     shared = Shared(loop, Budgets(), slots or CallSlots(1), lambda path, error: failures.append(error))
     return GatewayCall(route, method, reply, [], {}, peer, shared), reply, failures
+
+
+@pytest.mark.parametrize(("closes", "waited_ms", "applied"), [(True, 0, True), (True, 200, False), (False, 200, True)])
+def test_write_that_has_waited_is_dropped_if_its_client_has_closed_the_connection(closes, waited_ms, applied) -> None:
+    node = Node().start()
+    call, reply, _ = call_of(ROUTES["/v3/kv/put"], node.loop)
+    node.loop.advance(waited_ms * MS)
+    request = PutRequest(key=b"k")
+    node.server.proposer.submit(PUT, request, request.SerializeToString(), call)
+    if closes:
+        reply.on_half_close()
+    node.loop.run_until(lambda: call.ended)
+    assert (reply.written[0] == 200) == (node.server.store.current_record(b"k") is not None) == applied
 
 
 def deep_response(levels: int) -> bytes:

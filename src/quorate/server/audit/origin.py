@@ -37,7 +37,7 @@ class OnBehalf(Completion):
         self.call.on_exception(error)
 
     def is_canceled(self) -> bool:
-        return self.call.ended
+        return self.call.is_canceled()
 
     def metadata(self, name: bytes) -> bytes | None:
         return self.call.metadata(name)
