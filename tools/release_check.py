@@ -7,7 +7,7 @@ and the checkout must not change while a stage runs. To work meanwhile, run the 
 Only a change of a stage's inputs outdates its pass. The searches for faults (crash, sim, soak, mutation, differential)
 run at full length once for each release. After a narrow fix, only their short forms are repeated. A fix is narrow if
 the version and the dependencies are those of the full run, and at most 200 lines of the stage's inputs have been added
-or removed since. A stage that has failed runs again with the same seed.
+or removed since. A stage that has failed runs again with the same seed, and the failure's output is kept.
 
 A test that skips fails its stage, as in CI. `.ci/install release` installs the programs that the stages need.
 """
@@ -15,11 +15,13 @@ A test that skips fails its stage, as in CI. `.ci/install release` installs the 
 from __future__ import annotations
 
 import argparse
+import fcntl
 import json
 import os
 import random
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import time
@@ -42,7 +44,8 @@ def source_without(packages: str) -> str:
 
 # Inputs are git pathspecs, separated by spaces. test_release_check.py checks them against the stages' imports.
 BUILD = "Makefile pyproject.toml requirements.lock setup.py tools/backend.py tools/compiled.py tools/install.py"
-WHEEL = "packaging LICENSE NOTICE MANIFEST.in tools/train.py tools/smoke.py"
+BUILD += " tools/requirements.py"
+WHEEL = "packaging README.md LICENSE NOTICE MANIFEST.in tools/train.py tools/smoke.py"
 COMMANDS = f"{source_without('sim console compat')} packaging/etcdctl"
 MEMBER = source_without("sim console compat cli/benchmark cli/quorate ops/doctor ops/keys ops/repair")
 HARNESS = "tests/conftest.py tests/support tests/upstream tests/e2e/tls/certs.py tests/e2e/tls/members.py"
@@ -76,7 +79,7 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
             f"tests/e2e/cluster {NO_TESTS}",
             ["upgrade-check"],
         ),
-        "slow": Stage(f"src {WHEEL} tests bench tools deploy docs README.md", ["slow"]),
+        "slow": Stage(f"src {WHEEL} tests bench tools deploy docs", ["slow"]),
         "kubernetes": Stage(
             f"{COMMANDS} {HARNESS} tests/compat/kubernetes tests/e2e/backup {NO_TESTS}", ["kubernetes"]
         ),
@@ -101,7 +104,7 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
         ),
         "containers": Stage(
             f"{source_without('sim')} {WHEEL} {HARNESS} .containerignore deploy docs/deploy tests/containers "
-            f"tests/compat/kubernetes tests/e2e/backup tests/e2e/deploy {NO_TESTS}",
+            f"docs/recover/helm-recovery.md tests/compat/kubernetes tests/e2e/backup tests/e2e/deploy {NO_TESTS}",
             ["containers WHEEL=1"],
         ),
         "install": Stage(f"src {WHEEL}", ["install-check"]),
@@ -196,7 +199,9 @@ def run_stage(stage: str, full: bool, verbose: bool) -> None:
             if subprocess.call(words, cwd=ROOT, env=env, stdin=subprocess.DEVNULL, stdout=target, stderr=target):
                 outcome = FAILED
                 break
-    if clean_commit() != commit:
+    if outcome == FAILED:
+        shutil.copy(log, RESULTS / f"{stage}-failed-{time.strftime('%Y%m%d-%H%M%S')}.log")
+    elif clean_commit() != commit:
         sys.exit(f"The checkout changed while the stage {stage} ran, so its result is discarded.")
     result = Result(outcome, commit, time.monotonic() - started, seed, full_commit)
     path.with_suffix(".new").write_text(json.dumps(asdict(result)))
@@ -237,9 +242,11 @@ def main(words: list[str]) -> int:
     names = options.stages or known
     RESULTS.mkdir(parents=True, exist_ok=True)
     try:
-        for name in names:
-            if not options.table and verdict(name, options) != PASSED:
-                run_stage(name, options.full, options.verbose)
+        for name in [] if options.table else names:
+            with (RESULTS / f"{name}.lock").open("w") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # or another check's pass could replace this one's failure
+                if verdict(name, options) != PASSED:
+                    run_stage(name, options.full, options.verbose)
     except KeyboardInterrupt:
         print("\nInterrupted. Run the same command to resume.")
     return 0 if report(names, options) else 1

@@ -23,6 +23,7 @@ crash:
 \ttest ! -e broken
 mutation:
 \ttouch src/edited.py
+\ttest ! -e broken
 """
 
 
@@ -95,6 +96,13 @@ def test_stage_during_which_the_checkout_changed_has_no_result(repository):
     assert repository.check("mutation")[0] == 1
     (repository.folder / "src/edited.py").unlink()
     assert repository.check("mutation", "--table")[1] == {"mutation": "not run"}
+
+
+def test_failure_and_its_output_are_kept_even_if_the_stage_leaves_a_file_behind(repository):
+    (repository.folder / "broken").touch()
+    assert repository.check("mutation")[:2] == (1, {"mutation": "FAILED"})
+    (kept,) = repository.folder.glob("cache/**/mutation-failed-*.log")
+    assert "$ make mutation" in kept.read_text()
 
 
 def test_options_of_the_targets_do_not_reach_a_stage(repository):
