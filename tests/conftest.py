@@ -15,11 +15,9 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-import quorate.testing.member
 from quorate.client import BlockingClient
 from tests.support import oracle
 from tests.support.oracle import Member, running
-from tests.support.ports import free_port
 
 # These suites are too slow for `make test` and get the `long` marker, as does every test that starts upstream etcd.
 LONG = (
@@ -39,9 +37,6 @@ FIRST = (
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
 
 oracle.use_fork_server = sys.platform == "linux"
-
-# An embedded member does not reserve the ports that it picks, so it could get one twice, or take another test's.
-quorate.testing.member.free_port = free_port
 
 # Disable grpcio's fork handler, because it can abort a child process that is started with `preexec_fn`. No test needs
 # the handler, since none uses grpcio in a forked child.
