@@ -256,9 +256,10 @@ class OsFile(File):
         if self._mapping is None or self._mapping.length < size:
             writable = fcntl.fcntl(self._fd, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
             self._mapping = Mapping(self._fd, size, may_grow=writable)
-        if self._random and size > self._cacheable_bytes:
-            self._mapping.advise_random()
-        return self._mapping.view(size)
+        view = self._mapping.view(size)
+        if self._random:
+            self._mapping.advise_random(self._cacheable_bytes)
+        return view
 
     def advise_random(self) -> None:
         """Keep the kernel's read-ahead until the file has outgrown the page cache.
@@ -267,7 +268,7 @@ class OsFile(File):
         """
         self._random = True
         if self._mapping is not None:
-            self.map()
+            self._mapping.advise_random(self._cacheable_bytes)
 
     def cached(self, offset: int, length: int) -> bytes:
         """Report no misses while prefetching is paused, so that nobody asks for it."""

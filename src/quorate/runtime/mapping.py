@@ -85,9 +85,9 @@ class Mapping:
         self._region.used = max(self._region.used, size)
         return self._view[:size]
 
-    def advise_random(self) -> None:
-        """Turn off the kernel's read-ahead for page faults, as bbolt does, unless scans cannot prefetch instead."""
-        if not self._random and not mincore_error():
+    def advise_random(self, above_bytes: int) -> None:
+        """Turn off the kernel's read-ahead for page faults if a view is larger than this, and scans can prefetch."""
+        if not self._random and self._region.used > above_bytes and not mincore_error():
             self._random = True
             _LIBC.madvise(self._region.address, self.length, mmap.MADV_RANDOM)
 

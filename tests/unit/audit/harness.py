@@ -21,6 +21,7 @@ from tests.support.node import Node
 
 class Call(ServerCall):
     def __init__(self, address: str = "192.0.2.7:4000", cert: str | None = None) -> None:
+        self.ended = False
         self.address, self.cert = address, cert
         self.answer: bytes | RpcError | None = None
 

@@ -360,10 +360,12 @@ def test_page_fault_reads_one_page_only_if_the_file_is_large_and_scans_can_prefe
         monkeypatch.setattr("quorate.runtime.mapping.mincore_error", lambda: "not permitted")
     if case in ("large", "no mincore"):
         cold_file.truncate(9 << 20)
+    view = cold_file.map()
     cold_file.advise_random()
     if case == "grows later":
         cold_file.truncate(9 << 20)
-    assert cold_file.map()[4 << 20] == 0
+        view = cold_file.map()
+    assert view[4 << 20] == 0
     if case in ("large", "grows later"):
         assert cold_file.cached(0, 8 << 20).count(1) == 1
     else:
