@@ -97,7 +97,7 @@ def members_down(state: ClusterState) -> Found:
     elif spare >= 0:
         advice = (
             f"If the member's data directory is intact, start it, or {CHECK_LOG}. If its data is lost and the "
-            "members have --auto-membership, start it too: it rejoins by itself. Without that setting, replace it as "
+            "members have --auto-membership, start it too: it will rejoin. Without that setting, replace it as "
             "the runbook describes before you start it."
         )
     elif 2 * len(state.started_voters()) > voters:

@@ -16,7 +16,7 @@ from quorate.interfaces import Loop
 from quorate.sched.limits import KIB, MIB
 from quorate.sched.memory_limit import FREE_HEAP, share
 
-KEPT_BYTES: Final = 64 * MIB  # the most that glibc chooses by itself
+KEPT_BYTES: Final = 64 * MIB  # the most that glibc would choose
 TRIM_NS: Final = SECOND
 
 _IDLE_BYTES: Final = 2 * MIB
