@@ -45,6 +45,7 @@ _SYNC_FILE_RANGE: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_
 _WAIT_BEFORE_AND_WRITE: Final = 3
 _WRITEBACKS_PER_SYNC: Final = 16  # some file systems ignore sync_file_range, and it does not empty the disk's cache
 _SHORT_EXTENT: Final = 256 << 10
+_READ_AHEAD_BYTES: Final = 32 << 10  # the shortest extent of a file that stays cached: a list needs the rest soon
 _QUEUE_DEPTH: Final = 32  # extents that a prefetch requests at once; a page fault may have to wait behind them
 _FUTILE_READS: Final = 4  # consecutive reads that cache nothing, after which prefetching pauses
 _PAUSE_S: Final = 60.0
@@ -277,6 +278,9 @@ class OsFile(File):
 
     def prefetch(self, extents: list[tuple[int, int]]) -> None:
         """Request short extents ahead, so that the disk reads them in parallel. Then read what has not arrived."""
+        mapping = self._mapping
+        if mapping is not None and not mapping.random:
+            extents = [(offset, max(length, _READ_AHEAD_BYTES)) for offset, length in extents]
         for extent in extents[:_QUEUE_DEPTH]:
             self._request(*extent)
         for ahead, extent in enumerate(extents, _QUEUE_DEPTH):

@@ -75,7 +75,7 @@ class Mapping:
         except OSError:
             self._region = _Region(fd, size)
         self.length = self._region.length
-        self._random = False
+        self.random = False  # the kernel's read-ahead is off
         array = (ctypes.c_ubyte * self.length).from_address(self._region.address)
         weakref.finalize(array, self._region.unmap_soon).atexit = False
         self._view = memoryview(array).cast("B").toreadonly()
@@ -87,8 +87,8 @@ class Mapping:
 
     def advise_random(self, above_bytes: int) -> None:
         """Turn off the kernel's read-ahead for page faults if a view is larger than this, and scans can prefetch."""
-        if not self._random and self._region.used > above_bytes and not mincore_error():
-            self._random = True
+        if not self.random and self._region.used > above_bytes and not mincore_error():
+            self.random = True
             _LIBC.madvise(self._region.address, self.length, mmap.MADV_RANDOM)
 
     def cached(self, offset: int, length: int) -> bytes:

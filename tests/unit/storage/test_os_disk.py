@@ -372,6 +372,15 @@ def test_page_fault_reads_one_page_only_if_the_file_is_large_and_scans_can_prefe
         until(lambda: cold_file.cached(0, 8 << 20).count(1) > 1, 10)
 
 
+@pytest.mark.parametrize("size_mib", [8, 9])
+def test_prefetch_reads_ahead_only_in_a_file_that_stays_cached(cold_file: File, size_mib: int) -> None:
+    cold_file.truncate(size_mib << 20)
+    cold_file.map()
+    cold_file.advise_random()
+    cold_file.prefetch([(4 << 20, 4096)])
+    assert (0 not in cold_file.cached(4 << 20, 32 << 10)) == (size_mib == 8)
+
+
 def fail(*_arguments: object) -> None:
     raise OSError(errno.EIO, "injected")
 

@@ -40,7 +40,10 @@ class Residency:
                 found = self.file.cached(start, BLOCK_BYTES)
                 block = self._blocks[number] = found if 0 in found else b""
             if block and 0 in block[max(offset - start, 0) // _MEMORY_PAGE : (last - start) // _MEMORY_PAGE + 1]:
-                return self._reused and 0 not in self.file.cached(offset, length)
+                if not self._reused or 0 in self.file.cached(offset, length):
+                    return False
+                del self._blocks[number]  # it is outdated, probably for other pages too
+                return True
         return True
 
 
