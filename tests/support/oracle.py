@@ -200,7 +200,7 @@ class Member:
             f"--listen-client-urls={self.url}",
             *([f"--listen-client-http-urls={self.http_url}"] if self.http_listen_port else []),
             f"--advertise-client-urls={self.url}",
-            f"--listen-peer-urls={f'http://127.0.0.1:{self.peer_listen_port}' if self.peer_listen_port else peer}",
+            f"--listen-peer-urls={peer.replace(f':{self.peer_port}', f':{self.peer_listen_port or self.peer_port}')}",
             f"--initial-advertise-peer-urls={peer}",
             *(self.discovery or [f"--initial-cluster={self.initial_cluster or f'{self.name}={peer}'}"]),
             *([f"--initial-cluster-state={self.initial_cluster_state}"] if self.initial_cluster_state else []),
