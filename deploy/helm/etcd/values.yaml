@@ -193,6 +193,8 @@ hostAliases: []
 shareProcessNamespace: false
 terminationGracePeriodSeconds: 30
 updateStrategy: {}
+# A rolling update waits this long after each pod, so that DNS caches have its new address before the next member stops.
+minReadySeconds: 35
 podLabels: {}
 podAnnotations: {}
 commonLabels: {}

@@ -38,7 +38,7 @@ Add each new value here, or the notes of an install will say that it has no effe
 "": affinity args autoCompactionMode autoCompactionRetention automountServiceAccountToken clusterDomain command
   commonAnnotations commonLabels configuration containerPorts containerSecurityContext enabled existingConfigmap extraDeploy
   extraEnvVars extraEnvVarsCM extraEnvVarsSecret extraVolumeClaimTemplates extraVolumeMounts extraVolumes fullnameOverride global
-  hostAliases initContainers lifecycleHooks livenessProbe logLevel nameOverride namespaceOverride nodeAffinityPreset nodeSelector
+  hostAliases initContainers lifecycleHooks livenessProbe logLevel minReadySeconds nameOverride namespaceOverride nodeAffinityPreset nodeSelector
   persistentVolumeClaimRetentionPolicy podAnnotations podAntiAffinityPreset podLabels podSecurityContext priorityClassName
   readinessProbe replicaCount resources runtimeClassName schedulerName shareProcessNamespace sidecars startupProbe
   terminationGracePeriodSeconds tolerations topologySpreadConstraints updateStrategy usePasswordFiles

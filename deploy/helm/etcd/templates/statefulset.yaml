@@ -22,6 +22,8 @@ spec:
   serviceName: {{ $name }}-headless
   # No member is ready until a quorum of them runs.
   podManagementPolicy: Parallel
+  {{- /* The default is repeated here, because --reuse-values keeps the defaults of the release's old chart. */}}
+  minReadySeconds: {{ if $diagnostic }}0{{ else }}{{ include "quorate.text" .Values.minReadySeconds | default 35 }}{{ end }}
   {{- with include "quorate.expand" (list . .Values.updateStrategy) }}
   updateStrategy: {{- nindent 4 . }}
   {{- end }}
