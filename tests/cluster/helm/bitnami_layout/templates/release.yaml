@@ -49,7 +49,7 @@ spec:
         - {name: token, secret: {secretName: etcd-jwt-token}}
       containers:
         - name: etcd
-          image: upstream-etcd
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag }}
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           ports: [{name: client, containerPort: 2379}, {name: peer, containerPort: 2380}, {name: probe, containerPort: 9090}]
           readinessProbe: {httpGet: {path: /health, port: probe}, periodSeconds: 2, timeoutSeconds: 5}

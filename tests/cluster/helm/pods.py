@@ -1,0 +1,62 @@
+"""Follows the pods of a namespace, and remembers those that are gone."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.cluster.bootstrap import api
+
+POLL_S = 0.5
+
+
+class Pod:
+    def __init__(self, manifest):
+        metadata, spec, status = (manifest[part] for part in ("metadata", "spec", "status"))
+        (container,) = status.get("containerStatuses", [{}])
+        conditions = {each["type"]: each["status"] for each in status.get("conditions", [])}
+        self.name = metadata["name"]
+        self.uid = metadata["uid"]
+        self.node = spec.get("nodeName")
+        self.image = spec["containers"][0]["image"]
+        self.address = status.get("podIP")
+        self.ready = conditions.get("Ready") == "True" and "deletionTimestamp" not in metadata
+        self.container = container.get("containerID", "").removeprefix("containerd://")
+        self.restarts = container.get("restartCount", 0)
+
+
+class Pods:
+    def __init__(self, namespace):
+        self.current = {}  # by name
+        self.history = {}  # by UID, the oldest first
+        self._path = f"/api/v1/namespaces/{namespace}/pods"
+        self._lock = threading.Lock()
+        self._closing = threading.Event()
+        self._task = ThreadPoolExecutor(1).submit(self._follow)
+
+    def close(self):
+        self._closing.set()
+        self._task.result()
+
+    def _follow(self):
+        while not self._closing.wait(POLL_S):
+            self.refresh()
+
+    def refresh(self):
+        with self._lock:
+            pods = [Pod(manifest) for manifest in api(self._path)["items"]]
+            # New dictionaries, because other threads iterate over the old ones.
+            self.current = {pod.name: pod for pod in pods}
+            self.history = self.history | {pod.uid: pod for pod in pods}
+
+    def forget_deleted(self):
+        with self._lock:
+            self.history = {}
+        self.refresh()
+
+    def readiness(self):
+        return [pod.ready for pod in self.current.values()]
+
+    def images(self):
+        return {pod.image for pod in self.current.values()}
+
+    def restarted(self):
+        return [pod.name for pod in self.history.values() if pod.restarts and "upstream" not in pod.image]
