@@ -116,7 +116,7 @@ class Decoder:
     def _read(self) -> Generator[None, None, Value]:
         """Read a value; yields when it needs more data."""
         data = self._data
-        at = start = count = 0
+        at = start = 0
         around: list[Value] = []  # the enclosing lists and objects
         state = _VALUE
         while True:
@@ -146,11 +146,10 @@ class Decoder:
                 state = following
                 if state in _RUNS:
                     inside = around[-1].inside
-                    count += 1 - len(inside)
+                    before = len(inside)
                     end = _read_run(around[-1], data, at)
-                    count += len(inside)
-                    self.values = count
-                    if count > self._max_values:
+                    self.values += 1 + len(inside) - before
+                    if self.values > self._max_values:
                         raise JsonError(_TOO_MANY.format(self._max_values))
                     if end > at:
                         if len(inside) > MAX_SCALARS:

@@ -12,6 +12,7 @@ import mmap
 import os
 import resource
 import weakref
+from functools import cache
 from typing import Final
 
 RESERVED_BYTES: Final = 16 << 30  # of address space: etcd reserves 10 GiB. A larger file gets twice its size
@@ -27,6 +28,7 @@ _MINCORE.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p)
 _FAILED: Final = ctypes.c_void_p(-1).value
 
 
+@cache
 def mincore_error() -> str:
     """Return why this process cannot find out which pages are cached, such as a system call filter, or ""."""
     result = ctypes.create_string_buffer(1)

@@ -59,6 +59,10 @@ class Level:
             self.history - sum(each.history for each in parts),
         )
 
+    def own(self) -> Level:
+        """Return the totals of the keys that are in no child level."""
+        return self.without(list(self.below.values()))
+
     def sorted(self) -> list[Level]:
         """Return the child levels, largest first."""
         return _sorted(self.below.values())
@@ -107,7 +111,7 @@ class Usage:
 
     def keys_to_search(self) -> int:
         """Return how many keys are in no child level, or 0 if they take too little space to be named."""
-        own = self.top.without(list(self.top.below.values()))
+        own = self.top.own()
         return own.keys if own.whole >= (1 - DOMINANT_SHARE) * self.top.whole else 0
 
     def largest_keys(self) -> list[tuple[bytes, int]]:
@@ -116,7 +120,7 @@ class Usage:
 
     def most_rewritten(self) -> tuple[bytes, int] | None:
         """If the keys in no child level are mostly history, return a key that can explain it, and its version."""
-        own, (size, key, version) = self.top.without(list(self.top.below.values())), self._rewritten
+        own, (size, key, version) = self.top.own(), self._rewritten
         return (key, version) if own.size < own.history <= 2 * size else None
 
     def rows(self, depth: int) -> Iterator[Level]:

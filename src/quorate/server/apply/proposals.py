@@ -180,7 +180,7 @@ class Proposals:
         """Return the next batch from the front of the queue. It is empty only if the queue is."""
         queue = self.queue
         if self.budget.used <= thresholds().proposed_bytes:
-            return queue if len(queue) <= thresholds().proposed_entries else queue[: thresholds().proposed_entries]
+            return queue[: thresholds().proposed_entries]
         count = size = 0
         for data in queue:
             size += len(data)
