@@ -313,7 +313,7 @@ class Disk:
         raise NotImplementedError
 
     def mode(self, path: str) -> int:
-        """Return the permission bits."""
+        """Return the permission bits, without the setuid, setgid and sticky bits."""
         raise NotImplementedError
 
     def free_space(self, path: str) -> int:

@@ -378,7 +378,7 @@ class OsDisk(Disk):
 
     @_storage
     def mode(self, path: str) -> int:
-        return os.stat(path).st_mode & 0o7777
+        return os.stat(path).st_mode & 0o777
 
     @_storage
     def free_space(self, path: str) -> int:

@@ -62,6 +62,11 @@ def test_file_supports_read_write_allocate_truncate_and_close(disk_and_root: tup
         file.size()
 
 
+def test_mode_omits_the_setgid_bit_of_a_volume_with_fsgroup(tmp_path):
+    tmp_path.chmod(0o2700)
+    assert OsDisk().mode(str(tmp_path)) == 0o700
+
+
 def test_files_and_directories_can_be_listed_renamed_and_removed(disk_and_root: tuple[Disk, str]) -> None:
     disk, root = disk_and_root
     disk.make_dirs(f"{root}/a/b/c")
