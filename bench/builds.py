@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import os
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -9,8 +10,21 @@ from pathlib import Path
 from unittest import mock
 
 from bench.kubernetes import rows
+from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError
 from bench.kubernetes.results import describe_python
+
+
+def argument_parser(name: str, description: str | None, rounds: int, scale: float) -> argparse.ArgumentParser:
+    """Return a parser for a benchmark, with OLD, and with these defaults for --rounds and --scale."""
+    parser = argparse.ArgumentParser(
+        prog=f"python -m bench.{name}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("old", metavar="OLD", help="the etcd command of the first build")
+    add("--rounds", type=positive, default=rounds, metavar="N", help=f"rounds of each row (default: {rounds})")
+    add("--scale", type=factor, default=scale, help=f"multiplies the number of operations (default: {scale:g})")
+    return parser
 
 
 def etcd_command(text: str) -> Path:

@@ -21,9 +21,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.builds import common_python, etcd_command, select_loads, using
+from bench.builds import argument_parser, common_python, etcd_command, select_loads, using
 from bench.kubernetes import rows
-from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import IDLE_WINDOW_S, BenchmarkError, Testbed, exit_status, pid_of, start_all, workspace
 from tests.support.oracle import Member
 from tests.support.waiting import until
@@ -136,14 +135,9 @@ def compare(old: Build, new: Build, args: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m bench.instructions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    parser = argument_parser("instructions", __doc__, rounds=3, scale=0.1)
     add = parser.add_argument
-    add("old", metavar="OLD", help="the etcd command of the first build")
     add("more", nargs="*", metavar="NEW ROW", help="that of the second build, and rows or parts of their names")
-    add("--rounds", type=positive, default=3, metavar="N", help="rounds of each row (default: 3)")
-    add("--scale", type=factor, default=0.1, help="multiplies the number of operations (default: 0.1)")
     add("--audit", action="store_true", help="compare OLD with itself with an audit log; takes no NEW")
     args = parser.parse_intermixed_args()
     if not args.audit and not args.more:

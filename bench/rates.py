@@ -18,9 +18,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from bench.builds import common_python, etcd_command, select_loads, using
+from bench.builds import argument_parser, common_python, etcd_command, select_loads, using
 from bench.kubernetes import rows
-from bench.kubernetes.__main__ import factor, positive
+from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, is_leader, workspace
 from tests.support.oracle import Member
 
@@ -89,15 +89,10 @@ def compare(builds: dict[str, Path], args: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m bench.rates", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    parser = argument_parser("rates", __doc__, rounds=5, scale=1.0)
     add = parser.add_argument
-    add("old", metavar="OLD", help="the etcd command of the first build")
     add("new", metavar="NEW", help="the etcd command of the second build")
     add("rows", nargs="*", metavar="ROW", help="rows, or parts of their names (default: all)")
-    add("--rounds", type=positive, default=5, metavar="N", help="rounds of each row (default: 5)")
-    add("--scale", type=factor, default=1.0, help="multiplies the number of operations")
     add("--keys", type=positive, default=27_000, metavar="N", help="pods in each cluster (default: 27,000)")
     args = parser.parse_intermixed_args()
     if args.keys < rows.CREATE_IN_FLIGHT:
