@@ -113,6 +113,9 @@ def reported_progress(state: ClusterState) -> Progress | None:
 def continuous_backup(state: ClusterState) -> Found:
     """A continuous backup that has stopped, has gaps, or is not verified."""
     archive, history, progress = state.archive, own_history(state), reported_progress(state)
+    if archive and archive.error:
+        advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
+        yield WARNING, f"cannot read the backup archive: {archive.error}", advice
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
         yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
@@ -126,10 +129,7 @@ def continuous_backup(state: ClusterState) -> Found:
         yield from _agent(history)
         for each in archive.histories:
             yield from _content(each)
-    elif archive and archive.error:
-        advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
-        yield WARNING, f"cannot read the backup archive: {archive.error}", advice
-    elif archive:
+    elif archive and not archive.error:
         others = ", ".join(sorted({each["cluster_id"] for each in archive.histories}))
         text = f"the archive {archive.url} has no backup of this cluster ({_cluster_id(state)}), only of {others}"
         yield WARNING, text, f"Check --backup-url and --endpoints. {READ_LOG}"
