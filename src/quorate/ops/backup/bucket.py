@@ -1,4 +1,4 @@
-"""Translates a bucket's URL and the environment into obstore's settings, and obstore's errors into one line.
+"""Translates a bucket's URL and variables into obstore's settings, and obstore's errors into one line.
 
 obstore reads the credentials from the environment itself. It ignores the variables for its HTTP client, such as
 AWS_ALLOW_HTTP, once it is given timeouts, and it does not know AWS_CA_BUNDLE. No text made here holds a secret.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import html
 import os
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from http import HTTPStatus
@@ -16,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from quorate.errors import reason_of
+from quorate.ops.backup.credentials import credentials_config, environment
 from quorate.ops.backup.errors import ArchiveError
 
 
@@ -43,6 +45,7 @@ OPTIONS: Final = {
         "account": _Option("account_name", ("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT")),
     },
 }
+_FILE_OPTION: Final = "credentials-file"
 _URL: Final = re.compile(r"(\w+)://([\w.-]+)(?:/([^?]*))?(?:\?(.*))?", re.ASCII)
 _ENDPOINT: Final = re.compile(r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?(/[\w./~%-]*)?", re.ASCII)
 _AWS_CREDENTIALS: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
@@ -105,13 +108,15 @@ class Bucket:
     scheme: str
     name: str
     prefix: str
+    credentials_file: str = ""
     config: dict[str, Any] = field(default_factory=dict, repr=False)
     client_options: dict[str, Any] = field(default_factory=dict, repr=False)
 
 
-def parse_bucket(url: str) -> Bucket:
+def parse_bucket(url: str, from_file: dict[str, str] | None = None) -> Bucket:
     """Parse a URL whose scheme is in OPTIONS. As in the providers' commands, the prefix is not percent-decoded.
 
+    If the URL names a credentials file, `from_file` has its variables. Without them, only the URL is checked.
     Raises ArchiveError, whose text does not quote the URL, because a rejected URL may hold a secret.
     """
     scheme = url.partition(":")[0].lower()
@@ -125,25 +130,35 @@ def parse_bucket(url: str) -> Bucket:
     if bucket.prefix and ({"", ".", ".."} & set(bucket.prefix.split("/")) or not bucket.prefix.isprintable()):
         raise ArchiveError("invalid archive URL: the prefix must not contain //, /./, /../ or control characters")
     given = _parse_query(scheme, found[4] or "")
+    bucket.credentials_file = given.get(_FILE_OPTION, "")
+    sources: list[Mapping[str, str]] = [] if bucket.credentials_file else [os.environ]
+    if from_file is not None:
+        sources = [from_file, os.environ]
+        bucket.config |= credentials_config(scheme, bucket.credentials_file, from_file)
+        _add_ca(bucket, "SSL_CERT_FILE", [from_file])
     for name, option in OPTIONS[scheme].items():
-        source, value = (f"?{name}=", given[name]) if name in given else _from_environment(option)
+        source, value = (f"?{name}=", given[name]) if name in given else _look_up(sources, *option.variables)
         if name == "endpoint" and source:
-            bucket.client_options["allow_http"] = _check_endpoint(source, value)
+            bucket.client_options["allow_http"] = _check_endpoint(source, value, sources)
         elif source and not re.fullmatch(option.pattern, value, re.ASCII):
             problem = f"expected {option.expected}" if value else "it is empty"
             raise ArchiveError(f"invalid {name} in {source}: {problem}")
         if source:
             bucket.config[option.key] = value
     if scheme == "s3":
-        _add_aws_variables(bucket)
+        if not bucket.credentials_file:
+            _add_aws_credentials(bucket)
+        _add_ca(bucket, "AWS_CA_BUNDLE", sources)
         _complete_s3_options(bucket, given)
     return bucket
 
 
 def _complete_s3_options(bucket: Bucket, given: dict[str, str]) -> None:
     config, options = bucket.config, OPTIONS["s3"]
-    if "sse-kms-key-id" in given and config.setdefault(options["sse"].key, "aws:kms") == "AES256":
-        raise ArchiveError("the option sse-kms-key-id in the archive URL needs sse=aws:kms, not sse=AES256")
+    if "sse-kms-key-id" in given:
+        config[options["sse"].key] = given.get("sse", "aws:kms")
+        if given.get("sse") == "AES256":
+            raise ArchiveError("the option sse-kms-key-id in the archive URL needs sse=aws:kms, not sse=AES256")
     if given.get("virtual-hosted") == "true" and (endpoint := config.get(options["endpoint"].key)):
         scheme, _, host = endpoint.rstrip("/").partition("://")
         # obstore expects the bucket's name in the endpoint. An IP address has no subdomains.
@@ -154,39 +169,42 @@ def _complete_s3_options(bucket: Bucket, given: dict[str, str]) -> None:
 
 def _parse_query(scheme: str, query: str) -> dict[str, str]:
     given: dict[str, str] = {}
+    known = [*OPTIONS[scheme], _FILE_OPTION]
     for name, value in parse_qsl(query, keep_blank_values=True):
-        if name not in OPTIONS[scheme]:
+        if name not in known:
             shown = f" {name!r}" if value and re.fullmatch(r"[A-Za-z_-]{1,30}", name) else ""
             raise ArchiveError(
-                f"unknown option{shown} in the archive URL; known: {', '.join(OPTIONS[scheme])}; "
-                "pass credentials in environment variables"
+                f"unknown option{shown} in the archive URL; known: {', '.join(known)}; "
+                "pass credentials in environment variables or a file"
             )
         if name in given:
             raise ArchiveError(f"the option {name!r} is given twice in the archive URL")
+        if name == _FILE_OPTION and not (value.startswith("/") and value.isprintable() and "?" not in value):
+            raise ArchiveError(f"invalid {name} in the archive URL: expected an absolute path; join options with &")
         given[name] = value
     return given
 
 
-def _from_environment(option: _Option) -> tuple[str, str]:
+def _look_up(sources: list[Mapping[str, str]], *names: str) -> tuple[str, str]:
     """Return the first variable that has a value, or else one that is empty, which obstore would use as it is."""
-    found = [(name, os.environ[name].strip()) for name in option.variables if name in os.environ]
+    found = [(name, variables[name].strip()) for variables in sources for name in names if name in variables]
     return min(found, key=lambda each: not each[1], default=("", ""))
 
 
-def _check_endpoint(source: str, endpoint: str) -> bool:
+def _check_endpoint(source: str, endpoint: str, sources: list[Mapping[str, str]]) -> bool:
     """Return whether an endpoint is reached without TLS. Raises ArchiveError."""
     found = _ENDPOINT.fullmatch(endpoint)
     if found is None or int(found[2] or 0) > 65535:
         problem = "expected http://HOST:PORT or https://HOST:PORT, without credentials" if endpoint else "it is empty"
         raise ArchiveError(f"invalid endpoint in {source}: {problem}")
     is_plaintext = endpoint.startswith("http://")
-    is_forbidden = os.environ.get("AWS_ALLOW_HTTP", "").strip().lower() in ("false", "0", "no", "off")
+    is_forbidden = _look_up(sources, "AWS_ALLOW_HTTP")[1].lower() in ("false", "0", "no", "off")
     if is_plaintext and is_forbidden and source.startswith("AWS_"):
         raise ArchiveError(f"{source} starts with http://, which AWS_ALLOW_HTTP forbids")
     return is_plaintext
 
 
-def _add_aws_variables(bucket: Bucket) -> None:
+def _add_aws_credentials(bucket: Bucket) -> None:
     # A value from a file or a Kubernetes secret often ends with a newline, on which obstore panics.
     for name in _AWS_CREDENTIALS:
         if name in os.environ:
@@ -195,14 +213,17 @@ def _add_aws_variables(bucket: Bucket) -> None:
                 raise ArchiveError(f"{name} contains a line break or another control character")
             if not value and name != "AWS_SESSION_TOKEN":
                 raise ArchiveError(f"{name} is empty; set it, or unset it to use the machine's role")
-    if path := os.environ.get("AWS_CA_BUNDLE"):
+
+
+def _add_ca(bucket: Bucket, name: str, sources: list[Mapping[str, str]]) -> None:
+    if path := _look_up(sources, name)[1]:
         try:
             with open(path, "rb") as file:
                 bucket.client_options["root_certificate"] = content = file.read()
         except OSError as error:
-            raise ArchiveError(f"failed to read AWS_CA_BUNDLE {path[:200]!r}: {reason_of(error)}") from None
+            raise ArchiveError(f"failed to read {name} {path[:200]!r}: {reason_of(error)}") from None
         if b"-----BEGIN CERTIFICATE-----" not in content:
-            raise ArchiveError(f"AWS_CA_BUNDLE {path!r} has no certificate in PEM format")
+            raise ArchiveError(f"{name} {path!r} has no certificate in PEM format")
 
 
 def is_missing_object(error: BaseException) -> bool:
@@ -210,9 +231,9 @@ def is_missing_object(error: BaseException) -> bool:
     return isinstance(error, FileNotFoundError) and not re.search("<Code>(NoSuchBucket|ContainerNotFound)<", str(error))
 
 
-def cause_of(error: BaseException) -> str:
+def cause_of(error: BaseException, from_file: dict[str, str] | None = None) -> str:
     """Shorten an error of obstore, whose text has the server's response and a dump of Rust values."""
-    whole = _without_secrets(str(error))
+    whole = _without_secrets(str(error), from_file or {})
     text, _, details = whole.partition("\n\nDebug source:")
     if code := re.search(r"<Code>(\w+)</Code>", text):  # the other elements can repeat the request's credentials
         message = re.search(r"<Message>([^<\n]+)", text)
@@ -229,8 +250,8 @@ def cause_of(error: BaseException) -> str:
     return "; ".join([text.rstrip(":") or type(error).__name__, *hints[:1]])
 
 
-def _without_secrets(text: str) -> str:
-    for name, value in os.environ.items():
+def _without_secrets(text: str, from_file: dict[str, str]) -> str:
+    for name, value in (*from_file.items(), *environment().items()):
         # The content of a Google key file is easily put where its path belongs.
         is_secret = _SECRET_VARIABLE.fullmatch(name) or "private_key" in value
         if is_secret and len(value := value.strip()) >= _SECRET_LENGTH_MIN:

@@ -54,6 +54,12 @@ def parse_recipients(texts: Sequence[str]) -> list[str]:
     return sorted(found)
 
 
+def text_lines(content: bytes) -> list[str]:
+    """Return the lines of a text file in UTF-8 or UTF-16, with any line endings."""
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes this
+    return content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").splitlines()
+
+
 def read_identities(path: str) -> list[str]:
     """Return the secret keys in a file that `age-keygen` wrote. Raises ArchiveError, whose text quotes no key."""
     try:
@@ -65,9 +71,8 @@ def read_identities(path: str) -> list[str]:
         raise ArchiveError(f"failed to read the identity file {path}: {reason_of(error)}") from None
     if len(content) > IDENTITY_BYTES_MAX:
         raise ArchiveError(f"{path} is not an identity file: it is larger than {IDENTITY_BYTES_MAX} bytes")
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes this
     age, found = _age(), []
-    for number, line in enumerate(content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").splitlines(), 1):
+    for number, line in enumerate(text_lines(content), 1):
         if word := line.partition("#")[0].strip():
             try:
                 found.append(str(age.x25519.Identity.from_str(word)))

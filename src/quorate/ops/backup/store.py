@@ -24,6 +24,7 @@ from quorate.base.units import human_bytes
 from quorate.errors import reason_of
 from quorate.interfaces import DISK_FULL
 from quorate.ops.backup.bucket import OPTIONS, Refusal, cause_of, is_missing_object, parse_bucket
+from quorate.ops.backup.credentials import client_environment, read_variables
 from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
 
 CHUNK_BYTES: Final = 1 << 20
@@ -310,14 +311,21 @@ class BucketStore(Store):
         self._clients: dict[tuple[object, ...], Any] = {}
         self._lock = threading.Lock()
         self._needed: set[Refusal] = set()  # the refusals whose workaround has succeeded
-        with self._accessing("open", ""):
-            self._store = self._client(False)
+        self._from_file: dict[str, str] | None = None
+        if not self._bucket.credentials_file:  # the file may appear later
+            with self._accessing("open", ""):
+                self._client()
 
-    def _client(self, is_large: bool, **config: str) -> Any:
+    def _client(self, is_large: bool = False, **config: str) -> Any:
         """Return the client for large uploads or for all other requests, with additional settings."""
         with self._lock:
+            path = self._bucket.credentials_file
+            if path and (variables := read_variables(path)) != self._from_file:
+                self._bucket = parse_bucket(self.url, variables)
+                self._from_file, self._clients = variables, {}
             if (key := (is_large, *config)) not in self._clients:
-                self._clients[key] = self._open(is_large, config)
+                with client_environment(bool(path)):
+                    self._clients[key] = self._open(is_large, config)
             return self._clients[key]
 
     def _open(self, is_large: bool, config: dict[str, str]) -> Any:
@@ -349,7 +357,7 @@ class BucketStore(Store):
             if action == "read" and is_missing_object(error):
                 raise MissingError(name) from None
             where = f"{name} in {self.url}" if name else self.url
-            text = f"failed to {action} {where}: {cause_of(error)}"
+            text = f"failed to {action} {where}: {cause_of(error, self._from_file)}"
             if Refusal.LOCKED.matches(error):
                 raise LockedError(text) from None
             if Refusal.FULL.matches(error):
@@ -420,7 +428,7 @@ class BucketStore(Store):
                 raise EOFError(f"the download ended after {done} of {size} bytes")
 
     def _start_download(self, name: str, options: object) -> tuple[dict[str, Any], bytes, Iterator[bytes]]:
-        response = self._store.get(name, options=options)
+        response = self._client().get(name, options=options)
         chunks = map(bytes, response.stream(DOWNLOAD_CHUNK_BYTES))
         return response.meta, next(chunks, b""), chunks
 
@@ -432,7 +440,9 @@ class BucketStore(Store):
             nonlocal pages, offset, previous
             if pages is None:
                 offset, previous = max(offset, previous), ""
-                pages = self._store.list(folder, offset=offset if offset[start:] else None, chunk_size=self.page_size)
+                pages = self._client().list(
+                    folder, offset=offset if offset[start:] else None, chunk_size=self.page_size
+                )
             try:
                 return next(pages, None)
             except Exception:
@@ -455,7 +465,7 @@ class BucketStore(Store):
 
     def folders(self) -> list[str]:
         with self._accessing("list", ""):
-            return list(_retried(self._store.list_with_delimiter)["common_prefixes"])
+            return list(_retried(self._client().list_with_delimiter)["common_prefixes"])
 
     def delete(self, names: Sequence[str]) -> None:
         def delete(**config: str) -> None:

@@ -7,7 +7,8 @@ from quorate.cli.framework.flags import number, text
 REPORTS_HELP = "It needs Quorate members, and the root role if authentication is enabled."
 URL_HELP = """\
 URL is a directory, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Credentials come from the \
-provider's environment variables, such as AWS_ACCESS_KEY_ID. For an S3-compatible server, add ?endpoint=URL."""
+provider's environment variables, such as AWS_ACCESS_KEY_ID, or from NAME=value lines in ?credentials-file=PATH. \
+For an S3-compatible server, add ?endpoint=URL."""
 
 IDENTITY_FLAG = text("identity", "file with the secret key of an encrypted archive")
 HISTORY_FLAG = text("history", "name or number of the archive's history to use, if there are several")
