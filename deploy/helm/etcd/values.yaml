@@ -1,5 +1,6 @@
 # See docs/deploy/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
 # Unknown values are accepted, because parent charts keep their own values in this section. The notes of an install name them.
+# values.schema.json has each value's type. Quote text that looks like a number: YAML reads 3.10 as 3.1, and 0123 as 83.
 
 image:
   registry: ""
@@ -98,14 +99,14 @@ backup:
   url: ""  # turns on continuous backup, such as s3://BUCKET/PREFIX; each release needs its own
   existingSecret: ""  # its keys become variables, such as AWS_ACCESS_KEY_ID
   restoreIfEmpty: true  # restore the backup when all volumes are empty
-  keep: ""  # retention policy
-  recipient: ""  # public key that encrypts the backups
+  keep: ""  # retention policy, as a string or a list of rules
+  recipient: ""  # public key that encrypts the backups, or a list of keys
   identitySecret: ""  # has the secret key as backup.key; it must exist only when the cluster is restored
 
 audit:
   enabled: false  # writes /var/lib/etcd/audit.log on each member's volume
   maxBytes: 256Mi
-  rules: ""
+  rules: ""  # a string, or a list of rules
 
 autopilot:
   enabled: true
@@ -114,7 +115,7 @@ autoCompactionRetention: ""
 logLevel: info
 
 # Any other setting, as ETCD_* variables. extraEnvVars overrides the chart's own variables.
-extraEnvVars: []
+extraEnvVars: []  # such as [{name: ETCD_QUOTA_BACKEND_BYTES, value: "8589934592"}]
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 extraVolumes: []
@@ -153,7 +154,7 @@ service:
   extraPorts: []
   # The fields clusterIP, externalIPs, externalTrafficPolicy, loadBalancerClass, loadBalancerIP, sessionAffinity and
   # sessionAffinityConfig are passed on too.
-  loadBalancerSourceRanges: []
+  loadBalancerSourceRanges: []  # only for the type LoadBalancer, like loadBalancerClass
 
 networkPolicy:
   enabled: true
@@ -191,9 +192,10 @@ runtimeClassName: ""
 schedulerName: ""
 hostAliases: []
 shareProcessNamespace: false
-terminationGracePeriodSeconds: 30
+terminationGracePeriodSeconds: 30  # the number 0 also means 30
 updateStrategy: {}
 # A rolling update waits this long after each pod, so that DNS caches have its new address before the next member stops.
+# Kubernetes before 1.34 ignores it. There, set readinessProbe.initialDelaySeconds to the same number.
 minReadySeconds: 35
 podLabels: {}
 podAnnotations: {}

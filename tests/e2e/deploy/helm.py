@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -28,3 +29,38 @@ def render(values="", chart=CHART, flags=()):
     image = "--set=image.repository=quorate,etcd.image.repository=quorate"
     objects = filter(None, yaml.safe_load_all(helm("template", "app", chart, "-n", "ns", image, *flags, values=values)))
     return {(each["kind"], each["metadata"]["name"]): each for each in objects}
+
+
+def built_in(objects):
+    """Return the objects that need no custom resource definition."""
+    custom = ("cert-manager.io/", "monitoring.coreos.com/")
+    return [each for each in objects.values() if not each["apiVersion"].startswith(custom)]
+
+
+def spec(objects, kind):
+    return objects[kind, "app-etcd"]["spec"]
+
+
+def pod(objects):
+    return spec(objects, "StatefulSet")["template"]["spec"]
+
+
+def variables(values):
+    (container,) = pod(render(values))["containers"]
+    found = {each["name"]: each.get("value") for each in container["env"]}
+    assert len(found) == len(container["env"])
+    return found
+
+
+def evaluate(expression, values=""):
+    """Return the result of a template expression, which a copy of the chart puts into an object."""
+    with tempfile.TemporaryDirectory() as folder:
+        chart = shutil.copytree(CHART, Path(folder, "etcd"))
+        template = "{kind: Result, metadata: {name: app-etcd}, spec: {{ " + expression + " | toJson }}}"
+        (chart / "templates/result.yaml").write_text(template)
+        return spec(render(values, chart, ["--set=etcd=false"]), "Result")
+
+
+def notes(values):
+    """Return the notes of an install, which `helm template` does not print."""
+    return evaluate('include "etcd/templates/NOTES.txt" .', values)

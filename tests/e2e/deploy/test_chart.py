@@ -1,4 +1,4 @@
-"""Lint and render the Helm chart. tests/containers/chart runs it."""
+"""Lint and render the Helm chart. tests/cluster/helm runs it."""
 
 import json
 import re
@@ -9,75 +9,18 @@ import pytest
 import yaml
 
 from quorate.version import IMAGE_TAG, VERSION
-from tests.e2e.deploy.helm import CHART, helm, render
+from tests.e2e.deploy.chart_values import EVERYTHING, PARENTS, VARIANTS
+from tests.e2e.deploy.helm import CHART, built_in, helm, notes, pod, render, spec, variables
 from tests.support.oracle import ROOT
 
 pytestmark = pytest.mark.long
 
-EVERYTHING = """
-tls: {certManager: {enabled: true, extraDnsNames: [etcd.example.com]}}
-auth: {rbac: {create: true}, client: {enableAuthentication: true}, token: {privateKey: {existingSecret: jwt}}}
-backup: {url: "s3://b/a?endpoint=http://s3", existingSecret: s3, recipient: age1x, identitySecret: key, keep: "all:2d"}
-audit: {enabled: true, rules: 'skip prefix="/a: #b"'}
-metrics: {serviceMonitor: {enabled: true, labels: {release: prometheus}}}
-networkPolicy: {allowExternal: false, extraIngress: [{ports: [{port: 2379}]}]}
-image: {pullSecrets: [one, {name: two}]}
-extraEnvVarsCM: settings
-extraVolumes: [{name: archive, persistentVolumeClaim: {claimName: archive}}]
-extraVolumeMounts: [{name: archive, mountPath: /archive}]
-"""
-# The kinds of values that each parent chart passes, including its own.
-PARENTS = {
-    "milvus": """
-        name: etcd
-        pdb: {create: false}
-        service: {type: ClusterIP, port: 2379, peerPort: 2380}
-        auth: {rbac: {enabled: false, create: false}, token: {enabled: false}}
-        persistence: {storageClass: null, accessMode: ReadWriteOnce, size: 10Gi}
-        readinessProbe: {enabled: true, periodSeconds: 20, timeoutSeconds: 10}
-        autoCompactionMode: revision
-        autoCompactionRetention: "1000"
-        extraEnvVars: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]""",
-    "apisix": """
-        prefix: /apisix
-        auth: {rbac: {create: true, rootPassword: secret}, tls: {enabled: false, verify: true}}
-        containerSecurityContext: {enabled: false}
-        autoCompactionRetention: 1h""",
-    "mayastor": """
-        podLabels: {app: etcd}
-        client: {secureTransport: false}
-        persistence: {storageClass: local, reclaimPolicy: Delete}
-        autoCompactionRetention: 100
-        volumePermissions: {enabled: true}
-        podAntiAffinityPreset: hard
-        tolerations: [{operator: Exists}]
-        priorityClassName: high
-        service: {type: NodePort, nodePorts: {clientPort: 31379, peerPort: ""}}""",
-}
-VARIANTS = {
-    "defaults": "",
-    "everything": EVERYTHING,
-    "ephemeral": "persistence: {enabled: false}",
-    "OpenShift": "{podSecurityContext: {enabled: false}, diagnosticMode: {enabled: true}}",
-    "automatic TLS": "auth: {peer: &auto {secureTransport: true, useAutoTLS: true}, client: *auto}",
-    "empty values": "{image: {pullSecrets: }, commonLabels: , podLabels: , resources: , extraEnvVars: }",
-    **PARENTS,
-}
 
-
-def variables(values):
-    (container,) = render(values)["StatefulSet", "app-etcd"]["spec"]["template"]["spec"]["containers"]
-    found = {each["name"]: each.get("value") for each in container["env"]}
-    assert len(found) == len(container["env"])
-    return found
-
-
-@pytest.mark.parametrize("name", VARIANTS)
-def test_chart_passes_lint_and_the_schemas_of_kubernetes(name):
+@pytest.mark.parametrize("name", ["everything", "bitnami", "quoted"])
+def test_chart_passes_lint_and_the_schemas_of_the_oldest_supported_kubernetes(name):
     helm("lint", "--strict", CHART, "--set=image.repository=quorate", values=VARIANTS[name])
-    for each in render(VARIANTS[name]).values():
-        if not each["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/")):
-            kubernetes_validate.validate(each, "1.27", strict=True)  # the oldest supported version
+    for each in built_in(render(VARIANTS[name], flags=["--kube-version=1.27.0"])):
+        kubernetes_validate.validate(each, "1.27", strict=True)
 
 
 def test_versions_are_those_of_the_package():
@@ -92,7 +35,7 @@ def test_messages_name_sections_that_exist():
     assert [(heading, page) for heading, page in cited if f"# {heading}\n" not in (ROOT / page).read_text()] == []
 
 
-@pytest.mark.parametrize("name", ["everything", "automatic TLS", "milvus"])
+@pytest.mark.parametrize("name", ["everything", "ephemeral", "milvus"])
 def test_every_variable_is_a_documented_setting(name):
     page = (ROOT / "docs/reference/configuration.md").read_text()
     flags = [key[5:].lower().replace("_", "-") for key in variables(VARIANTS[name]) if key.startswith("ETCD_")]
@@ -125,6 +68,36 @@ def test_a_load_balancer_keeps_its_source_ranges():
     assert objects["Service", "app-etcd"]["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
 
 
+def test_another_type_of_service_omits_the_fields_of_a_load_balancer_and_the_notes_say_so():
+    assert spec(render(VARIANTS["ephemeral"]), "Service").keys() == {"type", "selector", "ports"}
+    assert "service.loadBalancerClass, service.loadBalancerSourceRanges." in notes(VARIANTS["ephemeral"])
+
+
+@pytest.mark.parametrize(
+    ("values", "seconds"),
+    [("", 35), ("minReadySeconds: null", 35), ("minReadySeconds: 0", 0), ("diagnosticMode: {enabled: true}", 0)],
+)
+def test_a_rolling_update_waits_for_dns_caches_even_if_the_value_is_missing(values, seconds):
+    assert spec(render(values), "StatefulSet")["minReadySeconds"] == seconds
+
+
+@pytest.mark.parametrize(
+    ("version", "policy"),
+    [("1.32.9", None), ("1.33.0-gke.1", [{"resourceName": "memory", "restartPolicy": "RestartContainer"}])],
+)
+def test_a_new_memory_limit_restarts_the_member_where_pods_can_be_resized(version, policy):
+    assert pod(render(flags=[f"--kube-version={version}"]))["containers"][0].get("resizePolicy") == policy
+
+
+@pytest.mark.parametrize(
+    ("values", "warnings"),
+    [("", ["open-to-all"]), ("auth: {rbac: {create: true}}", ["open-peers"]), (EVERYTHING, [])],
+    ids=["open", "password", "tls"],
+)
+def test_the_notes_announce_the_warnings_of_doctor(values, warnings):
+    assert re.findall(r"warning (\S+), and\sexits with code 1", notes(values)) == warnings
+
+
 def test_only_members_may_reach_the_peer_port():
     objects = render()
     rules = objects["NetworkPolicy", "app-etcd"]["spec"]["ingress"]
@@ -132,10 +105,21 @@ def test_only_members_may_reach_the_peer_port():
     assert [rule["from"] for rule in rules if {"port": 2380} in rule["ports"]] == [[{"podSelector": members}]]
 
 
+def alert_rules(objects):
+    return [rule for group in spec(objects, "PrometheusRule")["groups"] for rule in group["rules"]]
+
+
+def test_members_that_are_down_do_not_count_as_a_backup_agent_that_is_down():
+    rules = alert_rules(render(EVERYTHING))
+    assert [rule["expr"].strip() for rule in rules if rule["alert"] == "etcdBackupNotRunning"] == [
+        'max by (job) (quorate_backup_last_upload_timestamp_seconds{job="etcd/ns/app-etcd"}) == 0'
+    ]
+
+
 def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
     objects = render(EVERYTHING)
     job = objects["ServiceMonitor", "app-etcd"]["spec"]["endpoints"][0]["relabelings"][0]["replacement"]
-    for rule in objects["PrometheusRule", "app-etcd"]["spec"]["groups"][0]["rules"]:
+    for rule in alert_rules(objects):
         assert set(re.findall(r"\b(?:up\b|(?:etcd|quorate|grpc_server)_\w+)(\{[^,}]*)?", rule["expr"])) == {
             f'{{job="{job}"'
         }
@@ -149,7 +133,6 @@ def test_alerts_select_the_job_of_the_release_and_the_dashboard_is_complete():
         ("image.repository=", "Set image.repository"),
         ("image.repository=bitnamilegacy/etcd", "is for Bitnami's chart"),
         ("replicaCount=0", "at least 1"),
-        ("replicaCount=three", "must be a number"),
         ("fullnameOverride=my.etcd", "DNS label"),
         ("tls.existingSecret=a,tls.certManager.enabled=true", "not both"),
         ("auth.client.enableAuthentication=true", "needs TLS"),

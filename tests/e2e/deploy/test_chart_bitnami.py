@@ -1,60 +1,18 @@
 """The chart obeys, refuses or names each of Bitnami's values. Tests share a rendering, because each takes a process."""
 
 import json
-import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 import yaml
 
-from tests.e2e.deploy.helm import CHART, helm, render
+from tests.e2e.deploy.chart_values import OBEYED
+from tests.e2e.deploy.helm import CHART, evaluate, helm, notes, pod, render, spec
 
 pytestmark = pytest.mark.long
 
-OBEYED = """
-commonLabels: {app: "{{ .Release.Name }}"}
-commonAnnotations: {owner: "{{ .Release.Namespace }}"}
-usePasswordFiles: true
-auth: {rbac: {create: true}, token: {type: simple, privateKey: {existingSecret: jwt}}}
-networkPolicy:
-  allowExternal: false
-  ingressNSMatchLabels: {team: a}
-  ingressNSPodMatchLabels: {client: true}
-  allowExternalEgress: false
-  extraEgress: [{ports: [{port: 443}]}]
-metrics: {enabled: true, useSeparateEndpoint: true, podAnnotations: {prometheus.io/path: /metrics}}
-service:
-  type: NodePort
-  externalTrafficPolicy: Local
-  clientPortNameOverride: grpc
-  extraPorts: [{name: proxy, port: 80}]
-  headless: {annotations: {a: b}}
-serviceAccount: {labels: {identity: "true"}, automountServiceAccountToken: true}
-automountServiceAccountToken: true
-runtimeClassName: gvisor
-hostAliases: [{ip: 192.0.2.1, hostnames: [store]}]
-nodeAffinityPreset: {type: hard, key: pool, values: [etcd]}
-updateStrategy: {type: OnDelete}
-pdb: {minAvailable: 51%}
-containerSecurityContext: {runAsUser: 1000680000}
-volumePermissions: {enabled: true}
-initContainers: [{name: first, image: a}]
-sidecars: "- {name: '{{ .Release.Name }}', image: a}"
-persistence: {labels: {backup: daily}}
-persistentVolumeClaimRetentionPolicy: {enabled: true, whenDeleted: Delete}
-extraVolumeClaimTemplates: [{metadata: {name: wal}}]
-extraDeploy: [{apiVersion: v1, kind: Secret, metadata: {name: "{{ .Release.Name }}-extra"}}]
-"""
 OPENSHIFT = "--api-versions=security.openshift.io/v1"
-
-
-def spec(objects, kind, name="app-etcd"):
-    return objects[kind, name]["spec"]
-
-
-def pod(objects):
-    return spec(objects, "StatefulSet")["template"]["spec"]
 
 
 @pytest.fixture(scope="module")
@@ -183,7 +141,6 @@ def test_a_quoted_switch_acts_like_a_boolean(state):
     ("value", "message"),
     [
         ("auth.token.type=jwt", "generates no key"),
-        ("auth.token.type=other", "jwt or simple"),
         ("auth.peer.enableAuthentication=true", "needs TLS"),
         ("containerPorts.client=2479", "must be 2379"),
         ("defrag.enabled=true,autopilot.enabled=false", "needs autopilot"),
@@ -250,16 +207,7 @@ def test_the_claim_with_old_snapshots_must_be_kept_before_disaster_recovery_is_t
     assert ("StatefulSet", "app-etcd") in render("{networkPolicy: {enabled: false}, pdb: {create: false}}", flags=flags)
 
 
-def test_the_notes_name_exactly_the_values_without_effect(tmp_path):
-    # `helm template` does not print the notes, so a copy of the chart puts them into an object.
-    chart = shutil.copytree(CHART, tmp_path / "etcd")
-    (chart / "templates/notes.yaml").write_text(
-        '{kind: Notes, metadata: {name: a}, text: {{ include "etcd/templates/NOTES.txt" . | toJson }}}'
-    )
-
-    def notes(values):
-        return render(values, chart, ["--set=etcd=false"])["Notes", "a"]["text"]
-
+def test_the_notes_name_exactly_the_values_without_effect():
     def turned_on(section):
         return {key: turned_on(value) if isinstance(value, dict) and value else "a" for key, value in section.items()}
 
@@ -287,9 +235,6 @@ def test_the_notes_name_exactly_the_values_without_effect(tmp_path):
     ) in notes(inactive)
 
     # Every value of values.yaml is known, even if it is not empty.
-    (chart / "all.yaml").write_text(yaml.safe_dump(turned_on(yaml.safe_load((CHART / "values.yaml").read_text()))))
-    (chart / "templates/notes.yaml").write_text(
-        '{{ $known := include "quorate.known" . | fromYaml }}{kind: Notes, metadata: {name: a}, text: '
-        '{{ include "quorate.unknown" (list $known "" (.Files.Get "all.yaml" | fromYaml)) | toJson }}}'
-    )
-    assert notes("") == ""
+    values = yaml.safe_dump({"all": turned_on(yaml.safe_load((CHART / "values.yaml").read_text()))})
+    unknown = 'include "quorate.unknown" (list (include "quorate.known" . | fromYaml) "" .Values.all)'
+    assert evaluate(unknown, values) == ""

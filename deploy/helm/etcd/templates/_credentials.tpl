@@ -14,8 +14,8 @@ and its keys cert, key and optionally ca. verify says that the other side must p
   auto: true
   {{- else if $secure }}
   secret: {{ tpl (required (printf "auth.%s.secureTransport needs auth.%s.existingSecret" $port $port) $own.existingSecret) $ | quote }}
-  cert: {{ $own.certFilename | quote }}
-  key: {{ $own.certKeyFilename | quote }}
+  cert: {{ $own.certFilename | default "cert.pem" | quote }}
+  key: {{ $own.certKeyFilename | default "key.pem" | quote }}
   {{- if or $verify $own.caFilename }}
   ca: {{ $own.caFilename | default "ca.crt" | quote }}
   verify: true

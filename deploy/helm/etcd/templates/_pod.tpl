@@ -1,16 +1,13 @@
 {{/* Not empty if the pods must leave their user and group IDs to OpenShift. */}}
 {{- define "quorate.platformAssignsIds" -}}
-{{- $mode := ((.Values.global.compatibility).openshift).adaptSecurityContext | default "" | toString -}}
-{{- if not (has $mode (list "" "auto" "force" "disabled")) -}}
-{{- fail (printf "global.compatibility.openshift.adaptSecurityContext must be auto, force or disabled, but is %q." $mode) -}}
-{{- end -}}
+{{- $mode := ((.Values.global.compatibility).openshift).adaptSecurityContext | default "" -}}
 {{- $openshift := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
 {{- if or (eq $mode "force") (and $openshift (eq $mode "auto")) }}true
 {{- else if and $openshift (not $mode) -}}
 {{- /* IDs that the user has chosen stay, and so do those of a running release, because they own its files. */ -}}
 {{- $chosen := false -}}
 {{- range list .Values.podSecurityContext .Values.containerSecurityContext -}}
-{{- range pick . "runAsUser" "runAsGroup" "fsGroup" }}{{ $chosen = or $chosen (not (has (include "quorate.text" .) (list "" "1001"))) }}{{ end -}}
+{{- range pick (. | default dict) "runAsUser" "runAsGroup" "fsGroup" }}{{ $chosen = or $chosen (not (has (include "quorate.text" .) (list "" "1001"))) }}{{ end -}}
 {{- end -}}
 {{- $name := include "quorate.name" . -}}
 {{- $running := ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec).template | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) -}}
@@ -22,7 +19,7 @@
 {{- define "quorate.securityContext" -}}
 {{- $root := first . -}}
 {{- if include "quorate.on" (list $root (print (last .) ".enabled")) -}}
-{{- $context := omit (get $root.Values (last .)) "enabled" -}}
+{{- $context := include "quorate.fields" (get $root.Values (last .)) | fromYaml -}}
 {{- if include "quorate.platformAssignsIds" $root -}}
 {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
 {{- if not $context.seLinuxOptions }}{{ $context = omit $context "seLinuxOptions" }}{{ end -}}
@@ -75,7 +72,11 @@ podAntiAffinity:
 {{- end }}
 {{- with and (.Values.nodeAffinityPreset).type .Values.nodeAffinityPreset }}
 {{- $key := required "nodeAffinityPreset.type needs nodeAffinityPreset.key." .key }}
-{{- $term := dict "matchExpressions" (list (dict "key" $key "operator" "In" "values" (toStrings .values))) | toJson }}
+{{- $values := list }}
+{{- range kindIs "slice" .values | ternary .values (list .values) }}
+{{- if not (kindIs "invalid" .) }}{{ $values = append $values (include "quorate.text" .) }}{{ end }}
+{{- end }}
+{{- $term := dict "matchExpressions" (list (dict "key" $key "operator" "In" "values" $values)) | toJson }}
 nodeAffinity:
   {{- if eq .type "hard" }}
   requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{{ $term }}]}

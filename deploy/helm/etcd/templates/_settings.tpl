@@ -49,15 +49,15 @@ ETCDCTL_USER: root
 {{- end }}
 {{- if include "quorate.tokenSecret" . }}
 {{- with .Values.auth.token }}
-ETCD_AUTH_TOKEN: jwt,priv-key=/etc/etcd/token/{{ .privateKey.filename }},sign-method={{ .signMethod }},ttl={{ .ttl }}
+ETCD_AUTH_TOKEN: jwt,priv-key=/etc/etcd/token/{{ .privateKey.filename | default "jwt-token.pem" }},sign-method={{ .signMethod }},ttl={{ .ttl }}
 {{- end }}
 {{- end }}
 
 {{- if .Values.backup.url }}
 ETCD_BACKUP_URL: {{ toJson .Values.backup.url }}
 ETCD_BACKUP_RESTORE_IF_EMPTY: {{ include "quorate.on" (list . "backup.restoreIfEmpty") | default false }}
-ETCD_BACKUP_KEEP: {{ toJson .Values.backup.keep }}
-ETCD_BACKUP_RECIPIENT: {{ toJson .Values.backup.recipient }}
+ETCD_BACKUP_KEEP: {{ .Values.backup.keep | default list | join "," | toJson }}
+ETCD_BACKUP_RECIPIENT: {{ .Values.backup.recipient | default list | join "," | toJson }}
 {{- if and .Values.backup.identitySecret (include "quorate.on" (list . "backup.restoreIfEmpty")) }}
 ETCD_BACKUP_IDENTITY: /etc/etcd/identity/backup.key
 {{- end }}
@@ -66,7 +66,7 @@ ETCD_BACKUP_IDENTITY: /etc/etcd/identity/backup.key
 {{- if include "quorate.on" (list . "audit.enabled") }}
 ETCD_AUDIT_LOG: /var/lib/etcd/audit.log
 ETCD_AUDIT_LOG_MAX_BYTES: {{ toJson .Values.audit.maxBytes }}
-ETCD_AUDIT_LOG_RULES: {{ toJson .Values.audit.rules }}
+ETCD_AUDIT_LOG_RULES: {{ .Values.audit.rules | default list | join "; " | toJson }}
 {{- end }}
 
 # For commands that are run with kubectl exec.
@@ -94,15 +94,15 @@ ETCDCTL_KEY: /etc/etcd/client/{{ .key }}
 {{- range $name, $value := include "quorate.settings" . | fromYaml }}
 {{- with include "quorate.text" $value }}{{ $_ := set $env $name (dict "value" .) }}{{ end }}
 {{- end }}
-{{- range .Values.extraEnvVars }}{{ $_ := unset $env .name }}{{ end -}}
+{{- range .Values.extraEnvVars | default list }}{{ $_ := unset $env .name }}{{ end -}}
 - name: MY_POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 {{- range $name, $source := $env }}
 - name: {{ $name }}
   {{- toYaml $source | nindent 2 }}
 {{- end }}
-{{- range .Values.extraEnvVars }}
-- name: {{ .name }}
+{{- range .Values.extraEnvVars | default list }}
+- name: {{ quote .name }}
   {{- if .valueFrom }}
   valueFrom: {{- tpl (toYaml .valueFrom) $ | nindent 4 }}
   {{- else }}

@@ -14,6 +14,14 @@ A default in values.yaml is not enough, because --reuse-values keeps the default
 {{- end -}}
 {{- end -}}
 
+{{/* The Kubernetes fields of a probe or a security context, as YAML. Quoted numbers and booleans lose their quotes. */}}
+{{- define "quorate.fields" -}}
+{{- range $field, $value := omit . "enabled" }}
+{{- $quoted := and (kindIs "string" $value) (regexMatch "^(?i)([0-9]*|true|false)$" $value) }}
+{{ $field }}: {{ if $quoted }}{{ $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{- end }}
+{{- end -}}
+
 {{/* A value as YAML, with its templates expanded. Takes a list: the root and the value, which may be YAML in a string. */}}
 {{- define "quorate.expand" -}}
 {{- with index . 1 -}}
@@ -25,14 +33,20 @@ A default in values.yaml is not enough, because --reuse-values keeps the default
 {{/* Expands and merges labels or annotations. Takes a list: the root, and then the maps. An earlier map wins. */}}
 {{- define "quorate.merge" -}}
 {{- $merged := dict -}}
-{{- range rest . }}{{ $merged = merge $merged (include "quorate.expand" (list (first $) .) | fromYaml) }}{{ end -}}
+{{- range rest . -}}
+{{- $text := include "quorate.expand" (list (first $) .) -}}
+{{- $map := fromYaml $text -}}
+{{- /* The schema cannot see what a template yields, and fromYaml returns its error as a map. */ -}}
+{{- if hasPrefix "error " (toString $map.Error) }}{{ fail (printf "Labels and annotations must be a YAML map, but %q is not." $text) }}{{ end -}}
+{{- $merged = merge $merged $map -}}
+{{- end -}}
 {{- range $key, $value := $merged }}{{ $_ := set $merged $key (include "quorate.text" $value) }}{{ end -}}
 {{- with $merged }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
 {{/*
 The values that the chart obeys or refuses, by section. A name that has no line of its own stands for everything in it.
-Add each new value here, or the notes of an install will say that it has no effect.
+Add each new value here, or the notes of an install will say that it has no effect. Its type belongs in values.schema.json.
 */}}
 {{- define "quorate.known" -}}
 "": affinity args autoCompactionMode autoCompactionRetention automountServiceAccountToken clusterDomain command
@@ -95,6 +109,7 @@ volumePermissions.: enabled resources
 {{- else if .Values.auth.rbac.existingSecret }} auth.rbac.rootPassword
 {{- end -}}
 {{- if not (include "quorate.tokenSecret" .) }} auth.token.privateKey.existingSecret{{ end -}}
+{{- if ne .Values.service.type "LoadBalancer" }} service.loadBalancerClass service.loadBalancerSourceRanges{{ end -}}
 {{- $policy := include "quorate.on" (list . "networkPolicy.enabled") -}}
 {{- if not $policy }} networkPolicy.extraIngress networkPolicy.extraEgress{{ end -}}
 {{- if or (not $policy) (include "quorate.on" (list . "networkPolicy.allowExternal")) }} networkPolicy.ingressNSMatchLabels networkPolicy.ingressNSPodMatchLabels{{ end -}}

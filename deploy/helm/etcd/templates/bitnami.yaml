@@ -41,11 +41,7 @@
 {{- end }}
 
 {{- if include "quorate.on" (list . "auth.token.enabled") }}
-{{- $type := .Values.auth.token.type | default "" | toString }}
-{{- if not (has $type (list "" "jwt" "simple")) }}
-{{- fail (printf "auth.token.type must be jwt or simple, but is %q." $type) }}
-{{- end }}
-{{- if and (eq $type "jwt") (not (include "quorate.tokenSecret" .)) }}
+{{- if and (eq (toString .Values.auth.token.type) "jwt") (not (include "quorate.tokenSecret" .)) }}
 {{- fail "auth.token.type is jwt, but the chart generates no key. Name a Secret with the key in auth.token.privateKey.existingSecret, or set auth.token.type=simple." }}
 {{- end }}
 {{- end }}

@@ -41,7 +41,7 @@ spec:
     - {{ $name }}.{{ .Release.Namespace }}.svc
     - {{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
     - localhost
-    {{- range .Values.tls.certManager.extraDnsNames }}
+    {{- range .Values.tls.certManager.extraDnsNames | default list }}
     - {{ quote . }}
     {{- end }}
   issuerRef: {{ .Values.tls.certManager.issuerRef | default (dict "name" (print $name "-ca")) | toJson }}

@@ -7,7 +7,7 @@
 {{- $persistent := include "quorate.on" (list . "persistence.enabled") | empty | not }}
 
 {{- $repository := required "Set image.repository to the Quorate image that you have built and pushed. See docs/deploy/helm.md." .Values.image.repository }}
-{{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" (toString $repository) }}
+{{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" $repository }}
 {{- fail (printf "The image %s is for Bitnami's chart. Set image.registry, image.repository and image.tag to your Quorate image." $repository) }}
 {{- end }}
 {{- if lt $replicas 1 }}

@@ -1,4 +1,4 @@
-{{- range .Values.extraDeploy }}
+{{- range .Values.extraDeploy | default list }}
 ---
 {{ include "quorate.expand" (list $ .) }}
 {{- end }}

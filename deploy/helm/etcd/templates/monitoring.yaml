@@ -23,7 +23,9 @@ spec:
 {{- $rules := .Files.Get "files/alerts.yaml" | fromYaml }}
 {{- range $rules.groups }}
 {{- range .rules }}
-{{- $selected := regexReplaceAll `\b(quorate_backup_\w+)\b([^{]|$)` .expr `${1}{job=~".*etcd.*"}${2}` }}
+{{- /* The members run the backup agent, so the clause about a separate agent's job does not apply. */}}
+{{- $expr := regexReplaceAll `\s+or\s+.*quorate-backup.*` .expr "" }}
+{{- $selected := regexReplaceAll `\b(quorate_backup_\w+)\b([^{]|$)` $expr `${1}{job=~".*etcd.*"}${2}` }}
 {{- $_ := set . "expr" (regexReplaceAll `job=~"[^"]*"` $selected (printf "job=%q" $job)) }}
 {{- end }}
 {{- end }}

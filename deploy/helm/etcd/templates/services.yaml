@@ -7,7 +7,11 @@ kind: Service
 {{ include "quorate.metadata" (dict "root" . "annotations" $service.annotations) }}
 spec:
   type: {{ $service.type }}
-  {{- range $field, $value := pick $service "clusterIP" "externalIPs" "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" "sessionAffinity" "sessionAffinityConfig" }}
+  {{- $fields := pick $service "clusterIP" "externalIPs" "loadBalancerIP" "sessionAffinity" "sessionAffinityConfig" }}
+  {{- if eq $service.type "LoadBalancer" }}
+  {{- $fields = merge $fields (pick $service "loadBalancerClass" "loadBalancerSourceRanges") }}
+  {{- end }}
+  {{- range $field, $value := $fields }}
   {{- if $value }}
   {{ $field }}: {{ toJson $value }}
   {{- end }}

@@ -37,7 +37,7 @@ spec:
       annotations: {{- nindent 8 . }}
       {{- end }}
     spec:
-      serviceAccountName: {{ .Values.serviceAccount.name | default (and (include "quorate.on" (list . "serviceAccount.create")) $name) | default "default" }}
+      serviceAccountName: {{ .Values.serviceAccount.name | default (and (include "quorate.on" (list . "serviceAccount.create")) $name) | default "default" | quote }}
       automountServiceAccountToken: {{ include "quorate.on" (list . "automountServiceAccountToken") | default false }}
       {{- if include "quorate.on" (list . "shareProcessNamespace") }}
       shareProcessNamespace: true
@@ -76,7 +76,7 @@ spec:
           {{- if include "quorate.on" (list $ (print $probe ".enabled")) }}
           {{ $probe }}:
             httpGet: {path: {{ $path }}, port: metrics}
-            {{- omit (get $.Values $probe) "enabled" | toYaml | nindent 12 }}
+            {{- include "quorate.fields" (get $.Values $probe) | trim | nindent 12 }}
           {{- end }}
           {{- end }}
           {{- end }}
@@ -96,6 +96,11 @@ spec:
             {{- end }}
           {{- end }}
           resources: {{- .Values.resources | default dict | toYaml | nindent 12 }}
+          {{- /* Older API servers drop the field, which Argo CD would report as a difference. */}}
+          {{- if semverCompare ">=1.33.0-0" .Capabilities.KubeVersion.Version }}
+          # A member reads its memory limit only when it starts.
+          resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
+          {{- end }}
           {{- with include "quorate.securityContext" (list . "containerSecurityContext") }}
           securityContext: {{- nindent 12 . }}
           {{- end }}
