@@ -2,8 +2,8 @@
 
 The command runs in network, mount and PID namespaces of its own, with QUORATE_SANDBOX=1. It finds these images:
 
-- `quorate` and `quorate:kubernetes`: the two targets of the Containerfile. QUORATE_PURE=1 skips compilation, and
-  QUORATE_WHEEL=1 installs the wheel in dist/.
+- `quorate` and `quorate:kubernetes`: the two targets of the Containerfile. QUORATE_PURE=1 skips compilation,
+  QUORATE_PGO=0 skips profile-guided optimization, and QUORATE_WHEEL=1 installs the wheel in dist/.
 - `upstream-etcd`: upstream's commands, laid out as in upstream's image.
 
 No registry is used. A Debian system from apt's mirror stands in for the base image, and the build installs packages
@@ -24,7 +24,7 @@ from pathlib import Path
 from tests.support.oracle import CACHE, ROOT, upstream_binary
 
 STORAGE = ROOT / "build/containers"
-CONTAINERFILE = ROOT / "deploy/container/Containerfile"
+CONTAINERFILE = "deploy/container/Containerfile"
 DEBIAN = "bookworm"  # its own Python must be that of BASE
 BASE = f"python:3.11-slim-{DEBIAN}"
 BASE_PACKAGES = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase"
@@ -51,12 +51,8 @@ driver = "overlay"
 graphroot = "{STORAGE}/storage"
 runroot = "/run/containers/storage"
 """
-UPSTREAM_CONTAINERFILE = f"""
-FROM {BASE}
-COPY etcd etcdctl etcdutl /usr/local/bin/
-WORKDIR /var/lib/etcd
-CMD ["/usr/local/bin/etcd"]
-"""
+UPSTREAM_STEPS = ("COPY etcd etcdctl etcdutl /usr/local/bin/", "WORKDIR /var/lib/etcd", 'CMD ["/usr/local/bin/etcd"]')
+BUILD = ("podman", "build", "--pull=never", "--network=none", *(f"--ulimit={limit}" for limit in ULIMITS))
 
 
 def run(*command: str | Path) -> str:
@@ -109,10 +105,10 @@ def download_wheels(folder: Path, version: str, lock: str, *wanted: str) -> None
     run(sys.executable, "-m", "pip", "download", *options, *wanted)
 
 
-def downloads() -> tuple[Path, Path]:
+def downloads(checkout: Path = ROOT) -> tuple[Path, Path]:
     """Return the folders with the base system and with the wheels. Only the first call needs the network."""
-    packages = " ".join(re.findall(r"--no-install-recommends ([\w -]+)", CONTAINERFILE.read_text()))
-    pyproject = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    packages = " ".join(re.findall(r"--no-install-recommends ([\w -]+)", (checkout / CONTAINERFILE).read_text()))
+    pyproject = tomllib.loads((checkout / "pyproject.toml").read_text())
     requirements = [
         *pyproject["build-system"]["requires"],
         *pyproject["dependency-groups"]["compile"],
@@ -123,7 +119,7 @@ def downloads() -> tuple[Path, Path]:
     unconditional = [requirement.partition(";")[0] for requirement in requirements]
     return (
         cached("base", download_base, DEBIAN, BASE_PACKAGES, *packages.split()),
-        cached("wheels", download_wheels, "3.11", (ROOT / "requirements.lock").read_text(), *unconditional),
+        cached("wheels", download_wheels, "3.11", (checkout / "requirements.lock").read_text(), *unconditional),
     )
 
 
@@ -157,10 +153,16 @@ def wheel_options() -> list[str]:
     return [f"--volume={wheel.parent}:{folder}:ro", "--build-arg=PGO=0", f"--build-arg=PACKAGE={folder}/{wheel.name}"]
 
 
-def build_images(base: Path, wheels: Path) -> None:
-    print("sandbox: building the images; this takes minutes if the source has changed", file=sys.stderr)
+def build_on_base(name: str, context: Path, *steps: str) -> None:
+    Path("/run/Containerfile").write_text("\n".join([f"FROM {BASE}", *steps]))
+    run(*BUILD, "-t", name, "-f", "/run/Containerfile", context)
+
+
+def build_checkout(name: str, checkout: Path, *options: str) -> None:
+    """Build the images NAME and NAME:kubernetes from a checkout's Containerfile."""
+    base, wheels = downloads(checkout)
     pure = int(os.environ.get("QUORATE_PURE") == "1")
-    stand_in = f"localhost/{base.name}:pure-{pure}"
+    stand_in = f"localhost/{base.name}:{'interpreted' if pure else 'compiled'}"
     if stand_in not in run("podman", "images", "--format={{.Repository}}:{{.Tag}}").split():
         variables = [
             "PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -169,17 +171,23 @@ def build_images(base: Path, wheels: Path) -> None:
             "PIP_FIND_LINKS=/wheels",
             f"QUORATE_PURE={pure}",
         ]
-        run("podman", "import", *(f"--change=ENV {variable}" for variable in variables), base / "base.tar", stand_in)
-    run("podman", "tag", stand_in, BASE)
-    build = ["podman", "build", "--pull=never", "--network=none", *(f"--ulimit={limit}" for limit in ULIMITS)]
+        changes = [f"--change=ENV {variable}" for variable in variables]
+        # Podman's layer cache tells base images apart by their history, but not by their variables.
+        run("podman", "import", f"--message={stand_in}", *changes, base / "base.tar", stand_in)
+    file = checkout / CONTAINERFILE
+    run("podman", "tag", stand_in, *set(re.findall(r"FROM (python:\S+)", file.read_text())))
     offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
-    options = [*offline, *(wheel_options() or [f"--build-arg=PGO={1 - pure}"])]
     # The build stage has a tag so that pruning keeps its layers.
     for target in ("build", "kubernetes"):
-        run(*build, *options, f"--target={target}", "-t", f"quorate:{target}", "-f", CONTAINERFILE, ROOT)
-    run(*build, *options, "-t", "quorate", "-f", CONTAINERFILE, ROOT)
-    Path("/run/Containerfile").write_text(UPSTREAM_CONTAINERFILE)
-    run(*build, "-t", "upstream-etcd", "-f", "/run/Containerfile", Path(upstream_binary("etcd")).parent)
+        run(*BUILD, *offline, *options, f"--target={target}", "-t", f"{name}:{target}", "-f", file, checkout)
+    run(*BUILD, *offline, *options, "-t", name, "-f", file, checkout)
+
+
+def build_images() -> None:
+    print("sandbox: building the images; this takes minutes if the source has changed", file=sys.stderr)
+    optimized = os.environ.get("QUORATE_PURE") != "1" and os.environ.get("QUORATE_PGO") != "0"
+    build_checkout("quorate", ROOT, *(wheel_options() or [f"--build-arg=PGO={optimized:d}"]))
+    build_on_base("upstream-etcd", Path(upstream_binary("etcd")).parent, *UPSTREAM_STEPS)
     run("podman", "image", "prune", "--force")
 
 
@@ -195,7 +203,7 @@ def inside(*command: str) -> int:
     """Prepare the new namespaces, and return the command's exit status."""
     configure()
     remove_containers()  # those of a run that was killed
-    build_images(*downloads())
+    build_images()
     try:
         return subprocess.call(command)
     finally:

@@ -45,4 +45,4 @@ def test_nightly_workflow_runs_every_stage_of_the_release_check():
 
 
 def test_image_names_the_debian_release_that_its_tests_use():
-    assert set(re.findall(r"^FROM (\S+:\S+)", CONTAINERFILE.read_text(), re.MULTILINE)) == {BASE}
+    assert set(re.findall(r"^FROM (\S+:\S+)", (ROOT / CONTAINERFILE).read_text(), re.MULTILINE)) == {BASE}
