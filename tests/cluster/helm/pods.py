@@ -2,6 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 from tests.cluster.bootstrap import api
 
@@ -18,8 +19,11 @@ class Pod:
         self.node = spec.get("nodeName")
         self.image = spec["containers"][0]["image"]
         self.address = status.get("podIP")
-        self.ready = conditions.get("Ready") == "True" and "deletionTimestamp" not in metadata
+        self.deleted = "deletionTimestamp" in metadata
+        self.ready = conditions.get("Ready") == "True" and not self.deleted
         self.container = container.get("containerID", "").removeprefix("containerd://")
+        self.created = metadata["creationTimestamp"]
+        self.started = container.get("state", {}).get("running", {}).get("startedAt")
         self.restarts = container.get("restartCount", 0)
 
 
@@ -38,7 +42,8 @@ class Pods:
 
     def _follow(self):
         while not self._closing.wait(POLL_S):
-            self.refresh()
+            with suppress(OSError):  # the API server of a busy machine can be unavailable for a moment
+                self.refresh()
 
     def refresh(self):
         with self._lock:

@@ -17,13 +17,12 @@ from tests.support.oracle import ROOT
 from tests.support.waiting import until
 
 PASSWORD = "a: $(password) 'of' \"root\""
-SECURE = "tls.existingSecret=etcd-tls,auth.rbac.existingSecret=root"
+CHEAP_LOGINS = "'extraEnvVars[0].name=ETCD_BCRYPT_COST,extraEnvVars[0].value=4'"
+SECURE = f"tls.existingSecret=etcd-tls,auth.rbac.existingSecret=root,{CHEAP_LOGINS}"
 FAST = "minReadySeconds=0"  # for tests without a rolling update
 UPGRADE = "helm upgrade etcd deploy/helm/etcd --reuse-values"
 # Upstream etcd has no automatic membership, and forms a cluster only in this state.
 NEW_CLUSTER = "'extraEnvVars[0].name=ETCD_INITIAL_CLUSTER_STATE,extraEnvVars[0].value=new'"
-# Several of the manual's commands would wait forever.
-PRELUDE = 'kubectl() { timeout 420 kubectl "$@"; }\n'
 PAGES = ("deploy/helm.md", "deploy/helm-upgrade.md", "recover/helm-recovery.md")
 
 
@@ -67,7 +66,7 @@ class Release:
 
     def run(self, script, *, fails=False, cwd=None, **variables):
         """Run shell commands, and return their output, or their errors if they are expected to fail."""
-        return sh(PRELUDE + script, fails=fails, cwd=cwd or self.folder, env=self._env | variables)
+        return sh(script, fails=fails, cwd=cwd or self.folder, env=self._env | variables)
 
     def enforce(self, level):
         self.run(f"kubectl label --overwrite namespace $NAMESPACE pod-security.kubernetes.io/enforce={level}")
@@ -129,8 +128,9 @@ class Release:
             kubectl get pods,pvc -o wide
             kubectl events | tail -n 50
             for pod in $(kubectl get pods -o name); do
-                echo "Log of $pod:"; kubectl logs --request-timeout=10s --tail=40 $pod
-                echo "Before its last restart:"; kubectl logs --request-timeout=10s --tail=20 --previous $pod
+                echo "Log of $pod, without slow requests:"
+                kubectl logs --request-timeout=10s --previous $pod 2>/dev/null | tail -n 10
+                kubectl logs --request-timeout=10s $pod | grep -vE '"(took|duration|time spent)":' | tail -n 40
             done
             true
         """)

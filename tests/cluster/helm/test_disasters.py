@@ -50,7 +50,7 @@ def test_the_cluster_restores_itself_after_all_pods_and_volumes_are_deleted(stor
     install_with_backups(release, store)
     with Clients(release, PASSWORD) as clients:
         members = clients.check()
-        with clients.measure("Lose all volumes, and restore automatically", release.kind):
+        with clients.procedure("lose all volumes, and restore automatically"):
             if killed:
                 destroy(release, *members)
             else:
@@ -67,7 +67,7 @@ def test_the_cluster_restores_itself_after_all_pods_and_volumes_are_deleted(stor
 def test_restore_of_an_earlier_revision(store, release):
     install_with_backups(release, store)
     with Clients(release, PASSWORD) as clients:
-        with clients.measure("Restore an earlier revision", release.kind):
+        with clients.procedure("restore an earlier revision"):
             earlier = clients.acknowledged()
             revision = json.loads(release.etcdctl("put key good -w json"))["header"]["revision"]
             release.etcdctl("put key bad")

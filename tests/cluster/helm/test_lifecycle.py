@@ -6,7 +6,8 @@ import urllib.request
 
 import pytest
 
-from tests.cluster.helm.clients import Clients, pod_writer, tls
+from tests.cluster.bootstrap import create
+from tests.cluster.helm.clients import Clients, PodWriter, tls
 from tests.cluster.helm.release import FAST, PASSWORD, SECURE, UPGRADE, manual, printed_commands
 from tests.cluster.images import NEXT_TAG
 from tests.support.waiting import until
@@ -49,8 +50,7 @@ def test_a_first_install_on_unwritable_volumes_can_be_repaired(release):
             "accessModes": ["ReadWriteOnce"],
             "hostPath": {"path": f"/shared/{name}", "type": "DirectoryOrCreate"},
         }
-        volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
-        release.run('kubectl create -f - <<<"$VOLUME"', VOLUME=json.dumps(volume))
+        create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec})
     release.install("persistence.storageClass=$NAMESPACE", wait=False)
     until(lambda: len(release.pods.restarted()) == 3, 180, "The members do not crash.")
     assert "permission denied" in json.dumps(release.get("pods/etcd-0")["status"]).lower()
@@ -62,12 +62,11 @@ def test_a_first_install_on_unwritable_volumes_can_be_repaired(release):
 
 
 def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_volume(release):
-    first, second, third = anonymous = [pod_writer(release, ordinal, tls=tls(release)) for ordinal in range(3)]
     release.install(SECURE, "audit.enabled=true", "resources.limits.memory=256Mi", wait=False)
-    with first, second, third, Clients(release, PASSWORD) as clients:
+    with PodWriter(release, 0, 1, 2, tls=tls(release)) as anonymous, Clients(release, PASSWORD) as clients:
         members = clients.check()
 
-        with clients.measure("helm upgrade with TLS and authentication", release.kind):
+        with clients.procedure("upgrade with TLS and authentication"):
             release.run(*manual("Upgrade"), TAG=NEXT_TAG)
         assert clients.check() == members
         assert [pod.image for pod in release.pods.history.values()][3:] == [f"localhost/quorate:{NEXT_TAG}"] * 3
@@ -75,21 +74,22 @@ def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_vo
         release.run("kubectl delete pod etcd-0")
         assert clients.check() == members
 
-        with clients.measure("Delete a pod and its claim", release.kind):
+        with clients.procedure("delete a pod and its claim"):
             release.run(*manual("A lost volume"))
         assert [name for name, number in clients.check().items() if number != members[name]] == ["etcd-1"]
-    assert [writer.acknowledged for writer in anonymous] == [{}] * 3
+    assert anonymous.acknowledged == {}
+    assert "etcdserver: user name is empty" in {attempt.error for attempt in anonymous.attempts}
     assert "load/" in release.run("kubectl exec etcd-0 -- cat audit.log")
 
 
 @pytest.mark.compared
-def test_the_leader_returns_after_its_pod_is_deleted(release, kind):
+def test_the_leader_returns_after_its_pod_is_deleted(release):
     release.install(FAST)
     with Clients(release) as clients:
         members = clients.check()
         release.wait_for_dns()
         release.move_leader("etcd-0")
-        with clients.measure("Delete the leader's pod", kind):
+        with clients.procedure("delete the leader's pod"):
             release.run("kubectl delete pod etcd-0")
         assert clients.check() == members
 
@@ -101,11 +101,11 @@ def test_no_write_is_lost_through_scaling(release):
     release.install(SECURE, FAST, "replicaCount=1", wait=False)
     with Clients(release, PASSWORD, count=1) as clients:
         clients.check(1)
-        with clients.measure("Scale from 1 to 3 to 5 members", release.kind):
+        with clients.procedure("scale from 1 to 3 to 5 members"):
             for count in (3, 5):
                 release.run(scale(count))
                 clients.check(count)
-        with clients.measure("Scale from 5 to 3 to 1 member", release.kind):
+        with clients.procedure("scale from 5 to 3 to 1 member"):
             for before, count in ((5, 3), (3, 1)):
                 remove, delete_volumes = printed_commands(release.run(scale(count), fails=True))
                 clients.check(before)

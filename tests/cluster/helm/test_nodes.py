@@ -19,7 +19,7 @@ def test_draining_all_nodes_in_a_row_keeps_the_quorum(release, kind):
         release.move_leader("etcd-2")  # its node is the last, so the two new pods must then reach each other
         nodes = [pod.node for pod in release.pods.current.values()]
         try:
-            with clients.measure("Drain three nodes", kind) as result:
+            with clients.procedure("drain three nodes") as result:
                 for node in nodes:
                     release.run("".join(manual("Drain a node")), NODE=node)
         finally:
@@ -38,12 +38,13 @@ def test_the_member_of_a_lost_node_rejoins_on_another(release):
         release.move_leader("etcd-1")
         node = Node(release.pods.current["etcd-1"].node)
         try:
-            with clients.measure("Lose the leader's node", release.kind):
+            with clients.procedure("lose the leader's node"):
                 node.power_off()
                 release.run(*manual("A lost node"), NODE=node.name)
             assert [name for name, number in clients.check().items() if number != members[name]] == ["etcd-1"]
             assert release.pods.current["etcd-1"].node != node.name
         finally:
             release.run(f"kubectl delete node {node.name} --ignore-not-found")
+            release.run(f"kubectl delete --wait=false $(kubectl get pv -o name | grep /{node.name}-)")
             node.erase()
             add_worker(node)

@@ -1,7 +1,9 @@
 """Replace all pods with the commands of the manual, while cluster DNS returns their old addresses."""
 
+import itertools
 import os
 import time
+from datetime import datetime
 from pathlib import Path
 
 import dns.resolver
@@ -16,7 +18,7 @@ UPGRADES = int(os.environ.get("QUORATE_UPGRADES", "1"))
 
 
 def prepare_worst_case(release):
-    """Let the leader stop last, while DNS has just cached the addresses that the other two members are about to lose."""
+    """Let the leader stop last, while DNS has just cached the addresses that the other two members will lose."""
 
     def cached_just_now():
         ttls = [dns.resolver.resolve(release.host(pod), lifetime=30).rrset.ttl for pod in ("etcd-1", "etcd-2")]
@@ -32,12 +34,15 @@ def prepare_worst_case(release):
 
 def roll(release, clients, procedure, script, image):
     """Run a rolling update to an image, and check that it keeps the members, their data and the quorum."""
-    with clients.measure(procedure, release.kind) as result:
+    with clients.procedure(procedure) as result:
         release.run(script, TAG=NEXT_TAG)
     members = clients.check()
     assert release.pods.images() == {f"localhost/{image}"}
     if release.kind == "quorate":
         assert result.member_pause_s <= 2
+    # On a busy machine, DNS can catch up with an unsafe rollout by chance.
+    for earlier, later in itertools.pairwise(reversed(release.pods.current.values())):
+        assert (datetime.fromisoformat(later.created) - datetime.fromisoformat(earlier.started)).total_seconds() >= 35
     return members
 
 
@@ -48,9 +53,9 @@ def test_an_upgrade_and_its_rollback_keep_the_quorum(release, kind, number):
     with Clients(release) as clients:
         members = clients.check()
         prepare_worst_case(release)
-        assert roll(release, clients, "helm upgrade", *manual("Upgrade"), f"{kind}:{NEXT_TAG}") == members
+        assert roll(release, clients, "upgrade", *manual("Upgrade"), f"{kind}:{NEXT_TAG}") == members
         if number == 0:  # the other cases repeat only the upgrade
-            assert roll(release, clients, "helm rollback", *manual("Roll back"), f"{kind}:{TAG}") == members
+            assert roll(release, clients, "rollback", *manual("Roll back"), f"{kind}:{TAG}") == members
 
 
 def test_an_upgrade_from_the_last_release_and_its_rollback_keep_the_quorum(release):
@@ -62,8 +67,8 @@ def test_an_upgrade_from_the_last_release_and_its_rollback_keep_the_quorum(relea
         members = clients.check()
         prepare_worst_case(release)
         upgrade, rollback = script("Upgrade", "quorate"), script("Roll back to 0.2.0", "released")
-        assert roll(release, clients, "helm upgrade from 0.2.0", upgrade, f"quorate:{NEXT_TAG}") == members
-        assert roll(release, clients, "Roll back to 0.2.0", rollback, f"released:{RELEASED_TAG}") == members
+        assert roll(release, clients, "upgrade from 0.2.0", upgrade, f"quorate:{NEXT_TAG}") == members
+        assert roll(release, clients, "rollback to 0.2.0", rollback, f"released:{RELEASED_TAG}") == members
 
 
 def test_delayed_readiness_keeps_the_quorum_without_min_ready_seconds(release):
@@ -72,7 +77,7 @@ def test_delayed_readiness_keeps_the_quorum_without_min_ready_seconds(release):
     with Clients(release) as clients:
         members = clients.check()
         prepare_worst_case(release)
-        assert roll(release, clients, "helm upgrade with delayed readiness", upgrade, f"quorate:{NEXT_TAG}") == members
+        assert roll(release, clients, "upgrade with delayed readiness", upgrade, f"quorate:{NEXT_TAG}") == members
 
 
 @pytest.mark.parametrize("count", [3, 1])
@@ -91,7 +96,7 @@ def test_no_write_is_lost_through_a_takeover_of_bitnami_volumes(release, count):
         assert "replicaCount=1" in release.run(migrate, fails=True)
         migrate = migrate.replace("--set ", "--set replicaCount=1,")
     with Clients(release, password, count) as clients:
-        with clients.measure(f"Migrate from Bitnami's chart{', one member' * (count == 1)}", release.kind):
+        with clients.procedure(f"migrate from Bitnami's chart{', one member' * (count == 1)}"):
             refusal = release.run(migrate, fails=True)
             assert "--cascade=orphan" in printed_commands(refusal)[0]
             release.run(orphan + migrate)
