@@ -55,12 +55,10 @@ spec:
         - {name: ETCD_AUTO_MEMBERSHIP, value: "true"}
         - {name: ETCD_AUTOPILOT, value: "true"}
       # To turn on continuous backup, uncomment these lines on all nodes. The recipient is the public key from
-      # `quorate backup keygen`. A static pod cannot use a Secret, so give this file mode 0600, or leave out the
-      # credentials and give the node a cloud role. A directory works too, if all nodes share it and the pod mounts it.
-      #  - {name: ETCD_BACKUP_URL, value: "s3://BUCKET/etcd"}
+      # `quorate backup keygen`. The bucket's credentials are in a file, because the kubelet publishes this manifest
+      # in the API. A directory works too, if all nodes share it and the pod mounts it.
+      #  - {name: ETCD_BACKUP_URL, value: "s3://BUCKET/etcd?credentials-file=/etc/kubernetes/pki/etcd/backup.env"}
       #  - {name: ETCD_BACKUP_RECIPIENT, value: "age1..."}
-      #  - {name: AWS_ACCESS_KEY_ID, value: "..."}
-      #  - {name: AWS_SECRET_ACCESS_KEY, value: "..."}
       # Not /readyz, because a member may wait for its peers or restore a backup for any length of time.
       startupProbe:
         httpGet:

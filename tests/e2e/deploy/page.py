@@ -7,14 +7,13 @@ import textwrap
 
 from tests.support.oracle import ROOT
 
-_BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 
-
-def commands(heading: str, page: str = "deploy/deploying.md") -> list[str]:
-    """Return the `sh` blocks between a heading and the next heading of any level."""
+def commands(heading: str, page: str = "deploy/deploying.md", language: str = "sh") -> list[str]:
+    """Return the code blocks between a heading and the next heading of any level."""
     text = (ROOT / "docs" / page).read_text()
     section = text.split(f"# {heading}\n")[1].split("\n##")[0]
-    return [textwrap.dedent(block) for block in _BLOCK.findall(section)]
+    blocks = re.findall(rf"^ *```{language}\n(.*?)^ *```$", section, re.MULTILINE | re.DOTALL)
+    return [textwrap.dedent(block) for block in blocks]
 
 
 def healthy(printed: str) -> list[str]:

@@ -213,7 +213,7 @@ def test_ports_require_tls_and_the_right_certificates() -> None:
         for name in ("listen-client-urls", "listen-peer-urls", "listen-metrics-urls"):
             assert all(url.startswith(("https://", "http://127.0.0.1:")) for url in flags[name].split(",")), name
         assert flags["trusted-ca-file"] != flags["peer-trusted-ca-file"] or flags["peer-cert-allowed-hostname"]
-    assert image_user() == "10001"
+    assert (image_user(), image_user("kubernetes")) == ("10001", "root")
     assert "0.0.0.0" not in (DEPLOY / "container" / "Containerfile").read_text()
 
 

@@ -1,0 +1,172 @@
+# shellcheck shell=bash
+# Variables and functions for the procedures in docs/, on a node that runs one member as a static pod.
+# Load it as root with `. /etc/etcd/operator.sh`. docs/deploy/static-pods.md says how to install it.
+
+# Edit this line to list all members. kubeadm's manifests list only some, so it cannot be read from there.
+INITIAL_CLUSTER=master1=https://192.0.2.1:2380,master2=https://192.0.2.2:2380,master3=https://192.0.2.3:2380
+
+MANIFESTS=/etc/kubernetes/manifests
+STOPPED=/etc/kubernetes/stopped  # holds the manifests while the member is stopped
+SSL_DIR=/etc/kubernetes/pki/etcd
+IMAGE_ROOT=/opt/quorate-image
+
+ETCDCTL_ENDPOINTS=$(sed -E 's/[^,=]*=//g; s/:2380(,|$)/:2379\1/g' <<<"$INITIAL_CLUSTER")
+export ETCDCTL_ENDPOINTS ETCDCTL_CACERT=$SSL_DIR/ca.crt
+export ETCDCTL_CERT=$SSL_DIR/healthcheck-client.crt ETCDCTL_KEY=$SSL_DIR/healthcheck-client.key
+
+# Runs a command of the image on the node's files, so that it needs neither Python nor a running pod. The system
+# directories are the image's. They are read-only, so that no output ends up there unnoticed.
+in_image() {
+    if [ ! -d "$IMAGE_ROOT/opt/quorate" ]; then
+        echo "$IMAGE_ROOT has no copy of Quorate's image; see docs/deploy/static-pods.md" >&2
+        return 1
+    fi
+    # shellcheck disable=SC2016
+    unshare --mount bash -ec '
+        mount --bind "$0" "$0"
+        for path in /* /opt/* /etc/{etcd,kubernetes}; do
+            case $path in /bin | /etc | /lib | /lib*[0-9] | /opt | /opt/quorate | /sbin | /usr | "$0") continue ;; esac
+            if [ -d "$path" ]; then mkdir -p "$0$path"; mount --rbind "$path" "$0$path"; fi
+        done
+        for path in /etc/{hosts,resolv.conf,localtime}; do
+            [ ! -L "$0$path" ] || rm -f "$0$path"
+            if [ -f "$path" ]; then touch "$0$path"; mount --bind "$path" "$0$path"; fi
+        done
+        mount -o remount,bind,ro "$0"
+        exec chroot "$0" /usr/bin/env -C "$PWD" PATH=/opt/quorate/bin:/usr/bin LC_ALL=C.UTF-8 "$@"' "$IMAGE_ROOT" "$@"
+}
+unalias etcdctl etcdutl quorate 2>/dev/null || true
+etcdctl() { in_image etcdctl "$@"; }
+etcdutl() { in_image etcdutl "$@"; }
+quorate() { in_image quorate "$@"; }
+
+# Sets the variables that describe this node's member, from the manifests.
+read_manifests() {
+    local settings
+    settings=$(in_image python - "$MANIFESTS" "$STOPPED" <<'END'
+import pathlib, shlex, sys, yaml
+
+def pod(name):
+    for path in (pathlib.Path(folder, name) for folder in sys.argv[1:]):
+        if path.exists():
+            try:
+                return yaml.safe_load(path.read_bytes())
+            except yaml.YAMLError as error:
+                sys.exit(f"{path}: {error}")
+
+spec = (pod("etcd.yaml") or sys.exit(f"{sys.argv[1]} has no etcd.yaml; load this script again when it has"))["spec"]
+etcd = spec["containers"][0]
+flags = {each["name"]: each.get("value", "") for each in etcd.get("env") or []}
+for word in etcd["command"] + etcd.get("args", []):
+    name, _, value = word.lstrip("-").partition("=")
+    flags["ETCD_" + name.upper().replace("-", "_")] = value
+
+def on_node(path):
+    volumes = {each["name"]: each.get("hostPath", {}).get("path") for each in spec["volumes"]}
+    for mount in sorted(etcd["volumeMounts"], key=lambda each: each["mountPath"], reverse=True):
+        if volumes[mount["name"]] and pathlib.Path(path).is_relative_to(mount["mountPath"]):
+            return str(volumes[mount["name"]] / pathlib.Path(path).relative_to(mount["mountPath"]))
+    return path
+
+annotations = (pod("kube-apiserver.yaml") or {}).get("metadata", {}).get("annotations", {})
+for name, value in {
+    "NAME": flags["ETCD_NAME"],
+    "CLIENT_URL": flags["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0],
+    "PEER_URL": flags["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
+    "DATA_DIR": on_node(flags["ETCD_DATA_DIR"]),
+    "ARCHIVE": on_node(flags.get("ETCD_BACKUP_URL", "")),
+    "API_SERVER": annotations.get("kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint", ""),
+}.items():
+    print(f"{name}={shlex.quote(value)}")
+END
+    ) || return
+    eval "$settings"
+    [[ ,$INITIAL_CLUSTER, == *",$NAME=$PEER_URL,"* ]] ||
+        echo "warning: INITIAL_CLUSTER lacks this member, $NAME=$PEER_URL; edit ${BASH_SOURCE[0]}" >&2
+}
+
+# wait_until MESSAGE COMMAND...: repeats a command until it succeeds. After five minutes, prints the message and fails.
+wait_until() {
+    local deadline=$((SECONDS + 300))
+    until "${@:2}" >/dev/null 2>&1; do
+        if ((SECONDS > deadline)); then
+            echo "$1" >&2
+            return 1
+        fi
+        sleep 1
+    done
+}
+
+no_process() {
+    pgrep -f -- "$1"
+    [ $? = 1 ]
+}
+
+# stop_pod NAME PATTERN: moves a manifest away, and waits until no command line matches the pattern.
+stop_pod() {
+    [ ! -e "$MANIFESTS/$1.yaml" ] || { mkdir -p "$STOPPED" && mv -f "$MANIFESTS/$1.yaml" "$STOPPED/"; } || return
+    wait_until "$1 still runs; check that the kubelet runs, and that $MANIFESTS has no copy of $1.yaml" no_process "$2"
+}
+
+# kubeadm's API server uses only this node's member, and would let requests hang without it. So it is stopped first.
+stop_member() {
+    : "${NAME:?load operator.sh again}"
+    [ -z "$API_SERVER" ] || stop_pod kube-apiserver "^kube-apiserver .*--etcd-cafile=$SSL_DIR/" || return
+    stop_pod etcd "--name=$NAME( |$)"
+}
+
+# Does not wait, because a member becomes ready only when the cluster has quorum.
+start_member() {
+    local file
+    for file in etcd.yaml ${API_SERVER:+kube-apiserver.yaml}; do
+        [ -e "$MANIFESTS/$file" ] || mv "$STOPPED/$file" "$MANIFESTS/" || return
+    done
+}
+
+# Waits until the member serves a linearizable read, and the node's API server is ready.
+wait_member() {
+    ETCDCTL_ENDPOINTS=$CLIENT_URL wait_until \
+        "$NAME is not ready; read /var/log/pods/kube-system_etcd-*/etcd/*.log, and journalctl -u kubelet" \
+        etcdctl get health || return
+    [ -z "$API_SERVER" ] || wait_until "the API server is not ready; read /var/log/pods/*_kube-apiserver-*/*/*.log" \
+        kubectl --kubeconfig=/etc/kubernetes/admin.conf --server="https://$API_SERVER" --request-timeout=5s \
+        get --raw=/readyz || return
+    echo "$NAME is ready"
+}
+
+# Restarts the member with another image. The old process has exited when this returns, so wait_member tests the new one.
+change_image() {
+    if [[ ! $* =~ ^[[:alnum:]][[:alnum:]._/:@-]*[[:alnum:]]$ ]]; then
+        echo "usage: change_image REPOSITORY:TAG" >&2
+        return 2
+    fi
+    stop_member && sed -i -E "0,/^([ -]*image:) .*/s||\1 $1|" "$STOPPED/etcd.yaml" && start_member
+}
+
+# Reads the settings that `quorate member replace` prints, moves the member's old data aside, and starts it with them.
+# Changes nothing unless the settings are complete and are for this member.
+join_member() {
+    local line name='' members=''
+    while read -r line && [[ $line != ETCD_INITIAL_CLUSTER_STATE=* ]]; do
+        line=${line//\"/}
+        case $line in
+        ETCD_NAME=*) name=${line#*=} ;;
+        ETCD_INITIAL_CLUSTER=*) members=${line#*=} ;;
+        esac
+    done
+    [ -n "$name$members$line" ] || return 0
+    if [[ $name != "$NAME" || -z $members || $line != ETCD_INITIAL_CLUSTER_STATE=* ]]; then
+        echo "these settings are incomplete, or are not for $NAME; nothing was changed on this node" >&2
+        return 1
+    fi
+    stop_member || return
+    sed -i -E -e '/^ *- .?--initial-cluster-state=/d' \
+        -e "s|^( *- ).?--initial-cluster=.*|\1--initial-cluster=$members\n\1--initial-cluster-state=existing|" \
+        "$STOPPED/etcd.yaml" || return
+    if [ -d "$DATA_DIR/member" ]; then
+        mv "$DATA_DIR/member" "$DATA_DIR.old-$(date +%s)" || return
+    fi
+    start_member
+}
+
+read_manifests
