@@ -44,6 +44,7 @@ site: .venv/site/.installed ## Build the manual as a searchable website in build
 	.venv/site/bin/python tools/build_site.py
 
 clean: ## Remove .venv and build/
+	$(if $(wildcard build/cluster/*/pid),$(MAKE) cluster-down)
 	rm -rf .venv build
 
 help: ## List the targets
@@ -90,13 +91,33 @@ smoke smoke-compiled:
 	$(LOCKED) .venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
 
-containers: export QUORATE_WHEEL = $(WHEEL)
-containers: .venv/.dev $(ETCD) $(KUBERNETES) helm minio $(if $(filter 1,$(WHEEL)),dist) ## Test the image and the chart in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
+containers cluster-images: export QUORATE_WHEEL = $(WHEEL)
+containers: .venv/.dev $(ETCD) $(if $(filter 1,$(WHEEL)),dist) ## Test the image and Compose in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
 	$(MODULE) tests.containers.sandbox $(BIN)/python -m pytest -o testpaths=tests/containers -o faulthandler_timeout=0 $(ARGS)
 
 minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; needs micromamba
 
 helm: $(CACHE)/helm/bin/helm ## Install Helm for the tests of the chart; needs micromamba
+
+##@ Test in a real Kubernetes (needs root)
+
+cluster: cluster-images ## Run the manual's procedures: SUITE="kubeadm helm migration", WHEEL=1. ARGS goes to pytest
+	$(MODULE) tests.cluster test $(addprefix --suite=,$(SUITE)) $(ARGS)
+
+cluster-up: cluster-images ## Start a cluster, and keep it: SUITE=helm or kubeadm
+	$(MODULE) tests.cluster up $(or $(SUITE),helm)
+
+cluster-shell: ## Open a shell with kubectl and helm for that cluster: SUITE=name; NODE=master1 opens it on a node
+	@$(MODULE) tests.cluster exec $(addprefix --node=,$(NODE)) $(or $(SUITE),helm)
+
+cluster-down: .venv/.dev ## Remove all clusters, or that of SUITE
+	$(MODULE) tests.cluster down $(SUITE)
+
+cluster-host:
+	@$(PYTHON) tests/cluster/host.py
+
+cluster-images: cluster-host .venv/.dev upstream helm minio $(if $(filter 1,$(WHEEL)),dist)
+	$(MODULE) tests.cluster images
 
 ##@ Inject faults
 

@@ -80,9 +80,11 @@ def _below_tests(path: Path) -> str:
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Skip importing the suites in LONG when the run excludes tests that are marked `long`.
 
-    The tests in containers/ are collected only in their sandbox.
+    The tests in containers/ and cluster/ are collected only in their sandboxes.
     """
     if _below_tests(collection_path) == "containers" and os.environ.get("QUORATE_SANDBOX") != "1":
+        return True
+    if _below_tests(collection_path) == "cluster" and "QUORATE_CLUSTER" not in os.environ:
         return True
     return (config.option.markexpr == "not long" and f"{_below_tests(collection_path)}/" in LONG) or None
 

@@ -51,6 +51,8 @@ MEMBER = source_without("sim console compat cli/benchmark cli/quorate ops/doctor
 HARNESS = "tests/conftest.py tests/support tests/upstream tests/e2e/tls/certs.py tests/e2e/tls/members.py"
 LOAD = f"{HARNESS} bench/kubernetes bench/settings.py"
 NO_TESTS = ":!tests/e2e/*/test_*"  # of a folder whose helpers a stage uses
+IMAGE = f"{source_without('sim')} {WHEEL} {HARNESS} .containerignore deploy docs/deploy tests/containers"
+IMAGE += f" tests/e2e/deploy {NO_TESTS}"
 
 
 @dataclass(frozen=True)
@@ -102,11 +104,8 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
         "mutation": Stage(
             f"{source_without('console compat')} tests", ["mutation"], short=[f"mutation CHANGED={full_commit}"]
         ),
-        "containers": Stage(
-            f"{source_without('sim')} {WHEEL} {HARNESS} .containerignore deploy docs/deploy tests/containers "
-            f"docs/recover/helm-recovery.md tests/compat/kubernetes tests/e2e/backup tests/e2e/deploy {NO_TESTS}",
-            ["containers WHEEL=1"],
-        ),
+        "containers": Stage(IMAGE, ["containers WHEEL=1"]),
+        "cluster": Stage(f"{IMAGE} docs/recover tests/cluster tests/e2e/backup", ["cluster WHEEL=1"]),
         "install": Stage(f"src {WHEEL}", ["install-check"]),
         "speed": Stage(
             f"{MEMBER} {LOAD} bench/builds.py bench/instructions.py bench/rates.py",

@@ -13,16 +13,16 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [upgrade, slow, kubernetes, crash, sim, soak, etcd-suites, mutation, containers, install, speed, differential]
+        stage: [upgrade, slow, kubernetes, crash, sim, soak, etcd-suites, mutation, containers, cluster, install, speed, differential]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns=host
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0  # two stages build the last release
+          fetch-depth: 0  # three stages build the last release
       - uses: ./.github/actions/prepare
       - run: .ci/install release
       - run: make release-check STAGES=${{ matrix.stage }} ARGS=--verbose

@@ -153,8 +153,8 @@ def wheel_options() -> list[str]:
     return [f"--volume={wheel.parent}:{folder}:ro", "--build-arg=PGO=0", f"--build-arg=PACKAGE={folder}/{wheel.name}"]
 
 
-def build_on_base(name: str, context: Path, *steps: str) -> None:
-    Path("/run/Containerfile").write_text("\n".join([f"FROM {BASE}", *steps]))
+def build_on_base(name: str, context: Path, *steps: str, base: str = BASE) -> None:
+    Path("/run/Containerfile").write_text("\n".join([f"FROM {base}", *steps]))
     run(*BUILD, "-t", name, "-f", "/run/Containerfile", context)
 
 

@@ -153,7 +153,8 @@ PROGRAMS = {
     "soak": f"{MEMBER} bench/soak/*.py",
     "etcd-suites": f"{MEMBER} src/quorate/cli/etcd?tl/*.py tools/raft_scripts.py",
     "mutation": f"{MEMBER} tests/mutation/*.py tests/sim/*.py",
-    "containers": f"{MEMBER} tests/containers/**/*.py",
+    "containers": f"{MEMBER} tests/containers/*.py",
+    "cluster": f"{MEMBER} tests/cluster/**/*.py",
     "speed": f"{MEMBER} bench/instructions.py bench/rates.py",
     "differential": f"{MEMBER} tests/compat/differential/*.py tests/compat/*/test_walk.py tests/*/auth/test_diff*.py",
 }
