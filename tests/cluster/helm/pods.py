@@ -1,12 +1,16 @@
 """Follows the pods of a namespace, and remembers those that are gone."""
 
+import math
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from tests.cluster.bootstrap import api
+from tests.cluster.shell import sh
 
 POLL_S = 0.5
+MIN_READY_S = 35
 
 
 class Pod:
@@ -31,7 +35,8 @@ class Pods:
     def __init__(self, namespace):
         self.current = {}  # by name
         self.history = {}  # by UID, the oldest first
-        self._path = f"/api/v1/namespaces/{namespace}/pods"
+        self._namespace = namespace
+        self._available_at = {}  # by UID
         self._lock = threading.Lock()
         self._closing = threading.Event()
         self._task = ThreadPoolExecutor(1).submit(self._follow)
@@ -44,10 +49,22 @@ class Pods:
         while not self._closing.wait(POLL_S):
             with suppress(OSError):  # the API server of a busy machine can be unavailable for a moment
                 self.refresh()
+            self._wake_controller()
+
+    def _wake_controller(self):
+        """Change each pod as soon as it is available, to get the fastest rollout that minReadySeconds allows.
+
+        Without an event, the StatefulSet controller of Kubernetes 1.34 often waits twice as long.
+        """
+        now = time.monotonic()
+        for pod in self.current.values():
+            if pod.ready and now > self._available_at.setdefault(pod.uid, now + MIN_READY_S):
+                self._available_at[pod.uid] = math.inf
+                sh(f"kubectl -n {self._namespace} annotate pod {pod.name} available=true || true")  # it may be gone
 
     def refresh(self):
         with self._lock:
-            pods = [Pod(manifest) for manifest in api(self._path)["items"]]
+            pods = [Pod(manifest) for manifest in api(f"/api/v1/namespaces/{self._namespace}/pods")["items"]]
             # New dictionaries, because other threads iterate over the old ones.
             self.current = {pod.name: pod for pod in pods}
             self.history = self.history | {pod.uid: pod for pod in pods}

@@ -60,7 +60,8 @@ class Release:
 
     def __exit__(self, *_):
         try:
-            self.run("kubectl delete statefulsets,pods --all --now; kubectl delete namespace $NAMESPACE --wait=false")
+            self.delete("statefulsets,pods --all --now")
+            self.delete("namespace $NAMESPACE")
         finally:
             self.pods.close()
 
@@ -92,6 +93,15 @@ class Release:
 
     def etcdctl(self, arguments, pod="etcd-0"):
         return self.run(f"kubectl exec {pod} -- etcdctl --dial-timeout=30s --command-timeout=30s {arguments}")
+
+    def delete(self, arguments):
+        """Delete objects, and wait until the pods among them are gone.
+
+        kubectl's own wait can hang if the StatefulSet creates an object of the same name at once.
+        """
+        self.run(f"kubectl delete --wait=false {arguments}")
+        self.pods.refresh()
+        until(lambda: not any(pod.deleted for pod in self.pods.current.values()), 120, "The pods do not stop.")
 
     def wait(self, count):
         """Wait until there are that many pods, all of them ready, and return the IDs of as many voters by name."""

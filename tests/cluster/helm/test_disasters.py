@@ -42,7 +42,7 @@ def destroy(release, *names):
         pod = release.pods.current[name]
         # The kubelet would restart a killed container. A stopped one cannot react to SIGTERM, and gets SIGKILL.
         Node(pod.node).run(f"ctr --namespace=k8s.io tasks kill --all --signal=SIGSTOP {pod.container}")
-    release.run("kubectl delete --now " + " ".join(f"pvc/data-{name} pod/{name}" for name in names))
+    release.delete("--now " + " ".join(f"pvc/data-{name} pod/{name}" for name in names))
 
 
 @pytest.mark.parametrize("killed", [True, False])
@@ -54,7 +54,7 @@ def test_the_cluster_restores_itself_after_all_pods_and_volumes_are_deleted(stor
             if killed:
                 destroy(release, *members)
             else:
-                release.run("kubectl delete pvc,pods --all")
+                release.delete("pvc,pods --all")
             earlier = clients.acknowledged()
             assert set(release.wait(3).values()).isdisjoint(members.values())
         last = max(earlier.values())

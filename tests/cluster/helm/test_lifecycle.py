@@ -32,7 +32,8 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
     release.run("echo typed | kubectl create secret generic typed --from-file=etcd-root-password=/dev/stdin")
     assert "ends with a newline" in release.run(f"{UPGRADE} --set auth.rbac.existingSecret=typed", fails=True)
 
-    release.run("helm uninstall etcd --cascade=foreground --wait")
+    release.run("helm uninstall etcd")
+    until(lambda: not release.pods.current, 120, "The pods do not stop.")
     release.install()
     assert release.wait(3) == members
     assert release.secret("etcd", "etcd-root-password") == password
@@ -71,7 +72,7 @@ def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_vo
         assert clients.check() == members
         assert [pod.image for pod in release.pods.history.values()][3:] == [f"localhost/quorate:{NEXT_TAG}"] * 3
 
-        release.run("kubectl delete pod etcd-0")
+        release.delete("pod etcd-0")
         assert clients.check() == members
 
         with clients.procedure("delete a pod and its claim"):
@@ -90,7 +91,7 @@ def test_the_leader_returns_after_its_pod_is_deleted(release):
         release.wait_for_dns()
         release.move_leader("etcd-0")
         with clients.procedure("delete the leader's pod"):
-            release.run("kubectl delete pod etcd-0")
+            release.delete("pod etcd-0")
         assert clients.check() == members
 
 

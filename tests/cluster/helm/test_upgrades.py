@@ -10,6 +10,7 @@ import dns.resolver
 import pytest
 
 from tests.cluster.helm.clients import Clients
+from tests.cluster.helm.pods import MIN_READY_S
 from tests.cluster.helm.release import FAST, UPGRADE, manual, printed_commands
 from tests.cluster.images import NEXT_TAG, RELEASED_TAG, TAG, released_checkout
 from tests.support.waiting import until
@@ -42,7 +43,8 @@ def roll(release, clients, procedure, script, image):
         assert result.member_pause_s <= 2
     # On a busy machine, DNS can catch up with an unsafe rollout by chance.
     for earlier, later in itertools.pairwise(reversed(release.pods.current.values())):
-        assert (datetime.fromisoformat(later.created) - datetime.fromisoformat(earlier.started)).total_seconds() >= 35
+        waited = datetime.fromisoformat(later.created) - datetime.fromisoformat(earlier.started)
+        assert waited.total_seconds() >= MIN_READY_S
     return members
 
 
