@@ -4,6 +4,10 @@ At most WORKERS requests are in flight, and QUEUE more messages can wait. Furthe
 response, or its status is not 204, the member is reported as unreachable. The exception is a response that says that
 this member has been removed.
 
+Only the other member can open a stream, and it cannot while its DNS cache has this member's former address. So the
+pipeline may carry all messages for half a minute, and keeps its connections open. It never repeats a request, because a
+proposal could then be applied twice.
+
 Source: etcd server/etcdserver/api/rafthttp/pipeline.go.
 """
 
@@ -14,8 +18,9 @@ from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.interfaces import Loop
-from quorate.peer.exchange import Dialer, Exchange, Field, WholeReply, request_of
+from quorate.peer.exchange import Dialer, Field
 from quorate.peer.owner import Owner
+from quorate.peer.pool import ConnectionPool
 from quorate.peer.versions import Identity, says_removed
 
 WORKERS: Final = 4
@@ -27,12 +32,11 @@ class Pipeline:
     """POSTs messages to one member."""
 
     def __init__(self, loop: Loop, dialer: Dialer, identity: Identity, owner: Owner) -> None:
-        self._loop = loop
-        self._dialer = dialer
+        self._pool = ConnectionPool(loop, dialer, idempotent=False)
         self._identity = identity
         self._owner = owner
         self._queue: deque[bytes] = deque()
-        self._in_flight: dict[Exchange, None] = {}
+        self._in_flight = 0
         self._stopped = False
 
     def post(self, message: bytes) -> bool:
@@ -54,21 +58,19 @@ class Pipeline:
         return not self._queue
 
     def _next(self) -> None:
-        while self._queue and len(self._in_flight) < WORKERS:
+        while self._queue and self._in_flight < WORKERS:
             self._post(self._owner.url(), self._queue.popleft())
 
     def _post(self, url: str, message: bytes) -> None:
         size = len(message)
 
         def ended(status: int, body: bytes, error: str) -> None:
-            self._in_flight.pop(exchange, None)
+            self._in_flight -= 1
             self._ended(url, size, status, body, error)
 
         headers: list[Field] = [(b"Content-Type", b"application/protobuf"), *self._identity.headers]
-        request = request_of(b"POST", url, "/raft", headers, message)
-        exchange = Exchange(self._loop.monotonic_ns, request, WholeReply(1 << 16, ended), LIMIT_NS)
-        self._in_flight[exchange] = None
-        self._dialer.dial(url, exchange)
+        self._in_flight += 1
+        self._pool.ask(url, "/raft", headers, message, LIMIT_NS, ended)
 
     def _ended(self, url: str, size: int, status: int, body: bytes, error: str) -> None:
         if self._stopped:
@@ -85,6 +87,4 @@ class Pipeline:
     def stop(self) -> None:
         self._stopped = True
         self._queue.clear()
-        for exchange in list(self._in_flight):
-            exchange.cancel()
-        self._in_flight = {}
+        self._pool.stop()

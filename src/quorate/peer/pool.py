@@ -7,7 +7,7 @@ few connections if responses are fast, and up to CONNECTIONS_MAX if they are slo
 without use, long before the other side would close it.
 
 The other side can still close an idle connection just as a request is sent. A request that fails on a reused connection
-is therefore retried once, so requests must be idempotent.
+is therefore retried once, if the pool's requests are `idempotent`.
 
 Source: etcd's client/pkg/transport/timeout_transport.go (1024 idle connections per member), Go's net/http/transport.go.
 """
@@ -31,10 +31,11 @@ Callback = Callable[[int, bytes, str], None]
 
 
 class ConnectionPool:
-    """This member's pooled connections to all URLs."""
+    """Pooled connections to any number of URLs."""
 
-    def __init__(self, loop: Loop, dialer: Dialer) -> None:
+    def __init__(self, loop: Loop, dialer: Dialer, idempotent: bool = True) -> None:
         self._loop = loop
+        self._idempotent = idempotent
         self._dialer = dialer
         self._pools: dict[str, _UrlPool] = {}
         self._stopped = False
@@ -49,7 +50,7 @@ class ConnectionPool:
             pool = _UrlPool(self._loop, self._dialer, url)
             self._pools[url] = pool
         data = request_of(b"POST", url, path, headers, body)
-        pool.ask(_Request(data, self._loop.monotonic_ns() + limit_ns, then))
+        pool.ask(_Request(data, self._loop.monotonic_ns() + limit_ns, then, self._idempotent))
 
     def stop(self) -> None:
         self._stopped = True
@@ -60,11 +61,11 @@ class ConnectionPool:
 class _Request:
     """An encoded request with its deadline and callback."""
 
-    def __init__(self, data: bytes, deadline_ns: int, then: Callback) -> None:
+    def __init__(self, data: bytes, deadline_ns: int, then: Callback, may_retry: bool) -> None:
         self.data = data
         self.deadline_ns = deadline_ns
         self.then = then
-        self.retried = False
+        self.may_retry = may_retry
 
 
 class _UrlPool:
@@ -132,8 +133,8 @@ class _UrlPool:
             free, self._free = self._free, []
             for connection in free:
                 connection.close()
-        if again and not request.retried:
-            request.retried = True
+        if again and request.may_retry:
+            request.may_retry = False
             self._waiting.appendleft(request)
         else:
             request.then(0, b"", error)

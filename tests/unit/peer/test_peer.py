@@ -306,3 +306,18 @@ def test_messages_that_wait_for_a_post_move_to_a_new_message_stream() -> None:
     for _, post in list(network.sockets.dialled):
         post.receive(b"HTTP/1.1 204 No Content\r\n\r\n")
     assert len(network.sockets.dialled) == WORKERS
+
+
+def test_posts_share_a_connection_and_are_not_repeated_if_it_closes() -> None:
+    network = Network()
+    peer = peer_in(network)
+    proposal = Message(type=MSG_PROP, to=REMOTE_ID, entries=[Entry(data=b"write")])
+    peer.send(proposal)
+    ((_, connection),) = network.sockets.dialled
+    for _ in range(10):
+        connection.receive(b"HTTP/1.1 204 No Content\r\n\r\n")
+        peer.send(proposal)
+        assert connection.take_output().endswith(encode_message(proposal))
+    connection.lost()
+    network.fake_loop.advance(10 * SECOND)
+    assert (len(network.sockets.dialled), network.unreachable_peers) == (1, [REMOTE_ID])
