@@ -35,7 +35,7 @@ _COMPETING: Final = re.compile(
     r"AWS_(SESSION_)?TOKEN|(GOOGLE_)?SERVICE_ACCOUNT\w*|GOOGLE_\w*TOKEN"
     r"|AZURE_\w*(KEY|TOKEN|SECRET|CREDENTIAL|EMULATOR)\w*|(AWS|AZURE|GOOGLE)_SKIP_SIGNATURE"
 )
-_ASSIGNMENT: Final = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*?(?:"([^"]*)"|'([^']*)'|([^\s"'].*?)??)(?:\s+#.*)?""")
+_LINE: Final = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*?(?:"([^"]*)"\s*|'([^']*)'\s*|([^\s"'].*?)??)(?:\s#.*)?""")
 _ENVIRONMENT_LOCK: Final = threading.Lock()
 
 
@@ -52,7 +52,7 @@ def read_variables(path: str) -> dict[str, str]:
     variables: dict[str, str] = {}
     for number, line in enumerate(map(str.strip, lines), 1):
         if line and not line.startswith(("#", ";")):
-            found = _ASSIGNMENT.fullmatch(line)
+            found = _LINE.fullmatch(line)
             if found is None:
                 raise StoreError(f'the credentials file {path}, line {number}: expected NAME=value or NAME="value"')
             value = variables[found[1]] = (found[2] or found[3] or found[4] or "").strip()
