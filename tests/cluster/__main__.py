@@ -45,7 +45,7 @@ def run_tests(workstation: Workstation, args: list[str]) -> int:
         status := python(workstation, *command, "-q", "--collect-only", *args) or create_cluster(workstation)
     ):
         return status
-    runs = (["-n3", *args, "--alone=no"], [*args, "-n0", "--alone=yes"])
+    runs = (["-n3", "--dist=worksteal", *args, "--alone=no"], [*args, "-n0", "--alone=yes"])
     return worst([python(workstation, *command, "-vv", *options) for options in runs])
 
 

@@ -76,7 +76,7 @@ def api_reports_lost(node):
 def test_replace_the_data_of_a_member(load, kind):
     before = plane.members()
     with load.measure("kubeadm: replace a member's data", kind):
-        operate(MASTERS[0], *commands("Replace a member's data", RECOVERY))
+        operate(MASTERS[0], commands("Replace a member's data", RECOVERY)[0].replace("replace", "replace --yes"))
     assert replaced_since(before) == ["master1"]
 
 
