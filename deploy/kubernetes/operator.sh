@@ -10,6 +10,7 @@ STOPPED=/etc/kubernetes/stopped  # holds the manifests while the member is stopp
 SSL_DIR=/etc/kubernetes/pki/etcd
 IMAGE_ROOT=/opt/quorate-image
 
+INITIAL_CLUSTER=${INITIAL_CLUSTER//[[:space:]]/}
 ETCDCTL_ENDPOINTS=$(sed -E 's/[^,=]*=//g; s/:2380(,|$)/:2379\1/g' <<<"$INITIAL_CLUSTER")
 export ETCDCTL_ENDPOINTS ETCDCTL_CACERT=$SSL_DIR/ca.crt
 export ETCDCTL_CERT=$SSL_DIR/healthcheck-client.crt ETCDCTL_KEY=$SSL_DIR/healthcheck-client.key
@@ -33,6 +34,7 @@ in_image() {
             if [ -f "$path" ]; then touch "$0$path"; mount --bind "$path" "$0$path"; fi
         done
         mount -o remount,bind,ro "$0"
+        [ -d "$0$PWD" ] || cd /
         exec chroot "$0" /usr/bin/env -C "$PWD" PATH=/opt/quorate/bin:/usr/bin LC_ALL=C.UTF-8 "$@"' "$IMAGE_ROOT" "$@"
 }
 unalias etcdctl etcdutl quorate 2>/dev/null || true
@@ -40,11 +42,11 @@ etcdctl() { in_image etcdctl "$@"; }
 etcdutl() { in_image etcdutl "$@"; }
 quorate() { in_image quorate "$@"; }
 
-# Sets the variables that describe this node's member, from the manifests.
+# Sets the variables that describe this node's member, from the manifests. Fails if they are ambiguous.
 read_manifests() {
     local settings
     settings=$(in_image python - "$MANIFESTS" "$STOPPED" <<'END'
-import pathlib, shlex, sys, yaml
+import contextlib, pathlib, shlex, sys, yaml
 
 def pod(name):
     for path in (pathlib.Path(folder, name) for folder in sys.argv[1:]):
@@ -54,12 +56,19 @@ def pod(name):
             except yaml.YAMLError as error:
                 sys.exit(f"{path}: {error}")
 
+for path in pathlib.Path(sys.argv[1]).glob("[!.]*"):
+    with contextlib.suppress(OSError, LookupError, TypeError, yaml.YAMLError):  # it is no pod
+        name = yaml.safe_load(path.read_bytes())["metadata"]["name"]
+        if name in ("etcd", "kube-apiserver") and path.name != f"{name}.yaml":
+            sys.exit(f"the kubelet can run {path} instead of {name}.yaml; move it out of that directory")
+
 spec = (pod("etcd.yaml") or sys.exit(f"{sys.argv[1]} has no etcd.yaml; load this script again when it has"))["spec"]
 etcd = spec["containers"][0]
-flags = {each["name"]: each.get("value", "") for each in etcd.get("env") or []}
-for word in etcd["command"] + etcd.get("args", []):
-    name, _, value = word.lstrip("-").partition("=")
-    flags["ETCD_" + name.upper().replace("-", "_")] = value
+variables = {each["name"]: each.get("value", "") for each in etcd.get("env") or []}
+flags = dict(str(word).lstrip("-").partition("=")[::2] for word in etcd.get("command", []) + etcd.get("args", []))
+
+def flag(name):
+    return flags.get(name) or sys.exit(f"the command in etcd.yaml needs an item of the form --{name}=VALUE")
 
 def on_node(path):
     volumes = {each["name"]: each.get("hostPath", {}).get("path") for each in spec["volumes"]}
@@ -70,11 +79,12 @@ def on_node(path):
 
 annotations = (pod("kube-apiserver.yaml") or {}).get("metadata", {}).get("annotations", {})
 for name, value in {
-    "NAME": flags["ETCD_NAME"],
-    "CLIENT_URL": flags["ETCD_ADVERTISE_CLIENT_URLS"].split(",")[0],
-    "PEER_URL": flags["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
-    "DATA_DIR": on_node(flags["ETCD_DATA_DIR"]),
-    "ARCHIVE": on_node(flags.get("ETCD_BACKUP_URL", "")),
+    "NAME": flag("name"),
+    "CLIENT_URL": flag("advertise-client-urls").split(",")[0],
+    "PEER_URL": flag("initial-advertise-peer-urls"),
+    "DATA_DIR": on_node(flag("data-dir")),
+    "INITIAL_STATE": flags.get("initial-cluster-state") or variables.get("ETCD_INITIAL_CLUSTER_STATE", ""),
+    "BACKUP_URL": on_node(flags.get("backup-url") or variables.get("ETCD_BACKUP_URL", "")),
     "API_SERVER": annotations.get("kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint", ""),
 }.items():
     print(f"{name}={shlex.quote(value)}")
@@ -105,19 +115,25 @@ no_process() {
 # stop_pod NAME PATTERN: moves a manifest away, and waits until no command line matches the pattern.
 stop_pod() {
     [ ! -e "$MANIFESTS/$1.yaml" ] || { mkdir -p "$STOPPED" && mv -f "$MANIFESTS/$1.yaml" "$STOPPED/"; } || return
-    wait_until "$1 still runs; check that the kubelet runs, and that $MANIFESTS has no copy of $1.yaml" no_process "$2"
+    wait_until "$1 still runs; check that the kubelet runs" no_process "$2"
 }
 
 # kubeadm's API server uses only this node's member, and would let requests hang without it. So it is stopped first.
 stop_member() {
-    : "${NAME:?load operator.sh again}"
+    read_manifests || return
     [ -z "$API_SERVER" ] || stop_pod kube-apiserver "^kube-apiserver .*--etcd-cafile=$SSL_DIR/" || return
-    stop_pod etcd "--name=$NAME( |$)"
+    stop_pod etcd "-name=$NAME( |$)"
 }
 
 # Does not wait, because a member becomes ready only when the cluster has quorum.
 start_member() {
     local file
+    read_manifests || return
+    if [[ ! -d $DATA_DIR/member && $INITIAL_STATE != existing ]]; then
+        echo "$NAME was not started: $DATA_DIR has no data, so it would form a new, empty cluster." \
+            "Restore or replace its data; see docs/recover/kubeadm-recovery.md" >&2
+        return 1
+    fi
     for file in etcd.yaml ${API_SERVER:+kube-apiserver.yaml}; do
         [ -e "$MANIFESTS/$file" ] || mv "$STOPPED/$file" "$MANIFESTS/" || return
     done
@@ -125,6 +141,10 @@ start_member() {
 
 # Waits until the member serves a linearizable read, and the node's API server is ready.
 wait_member() {
+    if [ ! -e "$MANIFESTS/etcd.yaml" ]; then
+        echo "$NAME is stopped; correct any error above, and run start_member" >&2
+        return 1
+    fi
     ETCDCTL_ENDPOINTS=$CLIENT_URL wait_until \
         "$NAME is not ready; read /var/log/pods/kube-system_etcd-*/etcd/*.log, and journalctl -u kubelet" \
         etcdctl get health || return
@@ -139,6 +159,10 @@ change_image() {
     if [[ ! $* =~ ^[[:alnum:]][[:alnum:]._/:@-]*[[:alnum:]]$ ]]; then
         echo "usage: change_image REPOSITORY:TAG" >&2
         return 2
+    fi
+    if ! { ctr --namespace=k8s.io images list -q | grep -xF "$1" || crictl inspecti "$1"; } >/dev/null 2>&1; then
+        echo "this node has no image $1; check the name, and import or pull the image first" >&2
+        return 1
     fi
     stop_member && sed -i -E "0,/^([ -]*image:) .*/s||\1 $1|" "$STOPPED/etcd.yaml" && start_member
 }
@@ -169,4 +193,4 @@ join_member() {
     start_member
 }
 
-read_manifests
+read_manifests && ARCHIVE=${BACKUP_URL:-${ARCHIVE:-}}

@@ -63,10 +63,13 @@ def test_members_use_renewed_certificates_without_a_restart(load, kind):
 
 
 def test_operator_shell_refuses_bad_input_before_it_stops_the_member():
-    node = MASTERS[0]
+    node, on_copies = MASTERS[0], "cd $(mktemp -d); cp $MANIFESTS/* .; MANIFESTS=$PWD"
     for script, error in (
         ('change_image "$UNSET"', "usage"),
         ("change_image 'a|b'", "usage"),
+        ("change_image localhost/quorate/etcd:typo", "has no image"),
+        (f"{on_copies}; cp etcd.yaml etcd.yaml.bak; stop_member", "etcd.yaml.bak"),
+        (f"{on_copies}; sed -i s/data-dir/datadir/ etcd.yaml; stop_member", "--data-dir="),
         ("echo 'ETCD_NAME=\"master1\"' | join_member", "incomplete"),
         ("ETCDCTL_ENDPOINTS=$CLIENT_URL etcdctl snapshot save /usr/lost.db", "read-only"),
     ):

@@ -74,9 +74,14 @@ def api_reports_lost(node):
 
 @pytest.mark.compared
 def test_replace_the_data_of_a_member(load, kind):
-    before = plane.members()
+    before, node = plane.members(), MASTERS[0]
+    (script,) = commands("Replace a member's data", RECOVERY)
     with load.measure("kubeadm: replace a member's data", kind):
-        operate(MASTERS[0], commands("Replace a member's data", RECOVERY)[0].replace("replace", "replace --yes"))
+        operate(node, "stop_member; rm -r $DATA_DIR/member")
+        operate(node, "sed -i /--initial-cluster-state=/d $STOPPED/etcd.yaml")  # as kubeadm upgrade does
+        assert "new, empty cluster" in operate(node, "start_member", fails=True)
+        assert "master1 is stopped" in operate(node, script, fails=True)  # nobody confirms the plan
+        operate(node, script.replace("replace", "replace --yes"))
     assert replaced_since(before) == ["master1"]
 
 

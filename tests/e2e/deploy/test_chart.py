@@ -162,3 +162,8 @@ def test_unusable_values_are_refused(value, message):
 def test_anonymous_access_can_be_forbidden_with_a_password_or_with_certificates(value, setting):
     values = f"--set=image.repository=quorate,auth.rbac.allowNoneAuthentication=false,{value}"
     assert setting in helm("template", CHART, values)
+
+
+def test_a_secret_key_is_refused_as_the_recipient_of_backups():
+    values = "{image: {repository: quorate}, backup: {url: /archive, recipient: [age1a, AGE-SECRET-KEY-1B]}}"
+    assert "backup.recipient has a secret key" in helm("template", CHART, values=values, status=1)

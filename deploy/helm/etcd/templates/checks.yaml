@@ -10,6 +10,9 @@
 {{- if regexMatch "(^|/)(bitnami[a-z]*|milvusdb|openebs)/etcd$" $repository }}
 {{- fail (printf "The image %s is for Bitnami's chart. Set image.registry, image.repository and image.tag to your Quorate image." $repository) }}
 {{- end }}
+{{- if contains "AGE-SECRET-KEY-" (toString .Values.backup.recipient) }}
+{{- fail "backup.recipient has a secret key, which every reader of the pods would see. Give the public key, which begins with age1." }}
+{{- end }}
 {{- if lt $replicas 1 }}
 {{- fail (printf "replicaCount must be a number of at least 1. To stop all members, run: %s scale statefulset %s --replicas=0" $kubectl $name) }}
 {{- end }}

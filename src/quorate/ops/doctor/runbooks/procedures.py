@@ -94,7 +94,7 @@ RESTORE_BACKUP = Procedure(
           $ quorate restore "$ARCHIVE" --identity=backup.key --data-dir="$DATA_DIR" \
               --name="$NAME" --initial-cluster="$INITIAL_CLUSTER"
           $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
-        - On each member, start the server.
+        - If the restore has succeeded on all members, start the server on each.
           $ start_member
         - Check the cluster. When it works, delete the `.old-*` directories, and remove the secret key from the
           machines.
@@ -118,9 +118,8 @@ RESTORE_SNAPSHOT = Procedure(
           1000000000 for each time. Expect a log line that says `restored snapshot`.
           $ etcdutl snapshot restore backup.db --data-dir="$DATA_DIR" --name="$NAME" \
               --initial-cluster="$INITIAL_CLUSTER" --initial-advertise-peer-urls="$PEER_URL" \
-              --initial-cluster-token=restored-1 --bump-revision=1000000000 --mark-compacted
-          $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
-          $ start_member
+              --initial-cluster-token=restored-1 --bump-revision=1000000000 --mark-compacted \
+              && chown -R --reference="$DATA_DIR" "$DATA_DIR" && start_member
         - When all members are started, check the cluster. Expect the keys of the snapshot, and `is healthy` for every
           member unless the snapshot contained an alarm. When the cluster works, delete the `.old-*` directories.
           $ wait_member
