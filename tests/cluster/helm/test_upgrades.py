@@ -36,7 +36,7 @@ def prepare_worst_case(release):
 def roll(release, clients, procedure, script, image):
     """Run a rolling update to an image, and check that it keeps the members, their data and the quorum."""
     with clients.procedure(procedure) as result:
-        release.run(script, TAG=NEXT_TAG)
+        release.run(script, TAG=NEXT_TAG, OLD_TAG=RELEASED_TAG)
     members = clients.check()
     assert release.pods.images() == {f"localhost/{image}"}
     if release.kind == "quorate":
