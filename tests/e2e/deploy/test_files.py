@@ -23,6 +23,7 @@ from quorate.cli.certs.command import CertsError, as_text, make, parse
 from quorate.cli.etcd.flags import FLAGS, OLD_NAMES, definitions
 from quorate.cli.framework.flags import GoFlagSet as FlagSet
 from quorate.cli.framework.flags import variable_of
+from quorate.ops.backup.bucket import parse_bucket
 from tests.e2e.deploy.files import DEPLOY, image_command, image_user, pod, services, unit_settings
 from tests.support.oracle import ROOT
 
@@ -237,13 +238,19 @@ def test_certs_command_reports_invalid_arguments_without_a_traceback(tmp_path: P
 
 
 def test_commented_backup_settings_are_valid_when_uncommented() -> None:
-    def uncommented(path: str) -> dict:
-        return yaml.safe_load(re.sub(r"(?m)^( +)#(?=\w|  -)", r"\1", (DEPLOY / path).read_text()))
+    def uncommented(path: str, comment: str = r"(?m)^( +)#(?=\w|  -)") -> dict:
+        return yaml.safe_load(re.sub(comment, r"\1", (DEPLOY / path).read_text()))
 
-    in_pod = [each["name"] for each in uncommented("kubernetes/etcd.yaml")["spec"]["containers"][0]["env"]]
+    in_pod = uncommented("kubernetes/etcd.yaml")["spec"]["containers"][0]["env"]
+    in_kubeadm = uncommented("kubernetes/kubeadm.yaml", r"(?m)^( {6})# ")["etcd"]["local"]["extraEnvs"]
+    static = [{each["name"]: each["value"] for each in variables} for variables in (in_pod, in_kubeadm)]
     in_compose = [each["environment"] for each in uncommented("compose/compose.yaml")["services"].values()]
-    for names in (in_pod, *in_compose):
-        assert {variable_of("backup-url"), variable_of("backup-recipient"), "AWS_SECRET_ACCESS_KEY"} <= set(names)
+    assert all("AWS_SECRET_ACCESS_KEY" in names for names in in_compose)
+    for variables in static:  # the kubelet publishes them
+        assert parse_bucket(variables["ETCD_BACKUP_URL"]).credentials_file.startswith("/etc/kubernetes/pki/etcd/")
+        assert "AWS_SECRET_ACCESS_KEY" not in variables
+    for names in (*static, *in_compose):
+        assert {variable_of("backup-url"), variable_of("backup-recipient")} <= set(names)
         assert {name for name in names if name.startswith("ETCD_")} <= set(map(variable_of, FLAGS))
 
 
