@@ -104,7 +104,9 @@ def configure(**changes):
 def change_image(image):
     for node in MASTERS:
         node.run(f"IMAGE={image}\n" + commands("Change the image", STATIC_PODS)[0])
-    assert running_images() == [image] * 3
+        node.run("curl -fsS 127.0.0.1:2381/readyz")  # the reader goes on now
+    found = running_images()
+    assert found == [image] * 3, found
 
 
 def running_images():
