@@ -61,12 +61,9 @@ def create(etcd, version=images.KUBERNETES):
         join(node)
 
 
-def shipped_settings(kind="quorate", tag=images.TAG):
+def shipped_settings(kind="quorate"):
     """Return `etcd.local` of deploy/kubernetes/kubeadm.yaml, for one of the nodes' images."""
-    return bootstrap.shipped_configuration()["etcd"]["local"] | {
-        "imageRepository": f"localhost/{kind}",
-        "imageTag": tag,
-    }
+    return bootstrap.shipped_configuration()["etcd"]["local"] | {"imageRepository": f"localhost/{kind}"}
 
 
 def another(node):
