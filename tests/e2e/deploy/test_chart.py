@@ -16,7 +16,7 @@ from tests.support.oracle import ROOT
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("name", ["everything", "bitnami", "quoted"])
+@pytest.mark.parametrize("name", VARIANTS)
 def test_chart_passes_lint_and_the_schemas_of_the_oldest_supported_kubernetes(name):
     helm("lint", "--strict", CHART, "--set=image.repository=quorate", values=VARIANTS[name])
     for each in built_in(render(VARIANTS[name], flags=["--kube-version=1.27.0"])):
