@@ -26,13 +26,14 @@ from quorate.peer.versions import Identity, says_removed
 WORKERS: Final = 4
 QUEUE: Final = 64
 LIMIT_NS: Final = 5 * SECOND
+MAX_REPLY_BYTES: Final = 64 << 10  # a response is empty, or an error message
 
 
 class Pipeline:
     """POSTs messages to one member."""
 
     def __init__(self, loop: Loop, dialer: Dialer, identity: Identity, owner: Owner) -> None:
-        self._pool = ConnectionPool(loop, dialer, idempotent=False)
+        self._pool = ConnectionPool(loop, dialer, idempotent=False, max_reply_bytes=MAX_REPLY_BYTES)
         self._identity = identity
         self._owner = owner
         self._queue: deque[bytes] = deque()

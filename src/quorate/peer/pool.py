@@ -33,8 +33,11 @@ Callback = Callable[[int, bytes, str], None]
 class ConnectionPool:
     """Pooled connections to any number of URLs."""
 
-    def __init__(self, loop: Loop, dialer: Dialer, idempotent: bool = True) -> None:
+    def __init__(
+        self, loop: Loop, dialer: Dialer, idempotent: bool = True, max_reply_bytes: int = MAX_REPLY_BYTES
+    ) -> None:
         self._loop = loop
+        self._max_reply_bytes = max_reply_bytes
         self._idempotent = idempotent
         self._dialer = dialer
         self._pools: dict[str, _UrlPool] = {}
@@ -47,7 +50,7 @@ class ConnectionPool:
             return
         pool = self._pools.get(url)
         if pool is None:
-            pool = _UrlPool(self._loop, self._dialer, url)
+            pool = _UrlPool(self._loop, self._dialer, url, self._max_reply_bytes)
             self._pools[url] = pool
         data = request_of(b"POST", url, path, headers, body)
         pool.ask(_Request(data, self._loop.monotonic_ns() + limit_ns, then, self._idempotent))
@@ -71,8 +74,9 @@ class _Request:
 class _UrlPool:
     """The connections to one URL, and the requests that wait for one."""
 
-    def __init__(self, loop: Loop, dialer: Dialer, url: str) -> None:
+    def __init__(self, loop: Loop, dialer: Dialer, url: str, max_reply_bytes: int) -> None:
         self.loop = loop
+        self.max_reply_bytes = max_reply_bytes
         self._dialer = dialer
         self._url = url
         self._waiting: deque[_Request] = deque()
@@ -168,7 +172,7 @@ class _Connection(Dialled):
 
     def carry(self, request: _Request) -> None:
         clock = self._pool.loop.monotonic_ns
-        reply = WholeReply(MAX_REPLY_BYTES, self._answered)
+        reply = WholeReply(self._pool.max_reply_bytes, self._answered)
         self._request = request
         self._exchange = Exchange(clock, request.data, reply, request.deadline_ns - clock())
         if self._proxy is not None:

@@ -321,3 +321,12 @@ def test_posts_share_a_connection_and_are_not_repeated_if_it_closes() -> None:
     connection.lost()
     network.fake_loop.advance(10 * SECOND)
     assert (len(network.sockets.dialled), network.unreachable_peers) == (1, [REMOTE_ID])
+
+
+@pytest.mark.parametrize(("size", "refused"), [(65536, False), (65537, True)])
+def test_the_response_to_a_post_is_limited_to_64_kib(size, refused) -> None:
+    network = Network()
+    peer_in(network).send(Message(type=MSG_PROP, to=REMOTE_ID))
+    ((_, connection),) = network.sockets.dialled
+    connection.receive(b"HTTP/1.1 502 Bad Gateway\r\nContent-Length: %d\r\n\r\n" % size + bytes(size))
+    assert (connection.closed, network.unreachable_peers) == (refused, [REMOTE_ID])
