@@ -170,20 +170,19 @@ change_image() {
 # Reads the settings that `quorate member replace` prints, moves the member's old data aside, and starts it with them.
 # Changes nothing unless the settings are complete and are for this member.
 join_member() {
-    local line name='' members=''
-    while read -r line && [[ $line != ETCD_INITIAL_CLUSTER_STATE=* ]]; do
-        line=${line//\"/}
-        case $line in
-        ETCD_NAME=*) name=${line#*=} ;;
-        ETCD_INITIAL_CLUSTER=*) members=${line#*=} ;;
-        esac
+    local line settings=
+    while read -r line; do
+        [[ $line == ETCD_* ]] && settings+=$line$'\n'
+        [[ $line == ETCD_INITIAL_CLUSTER_STATE=* ]] && break
     done
-    [ -n "$name$members$line" ] || return 0
-    if [[ $name != "$NAME" || -z $members || $line != ETCD_INITIAL_CLUSTER_STATE=* ]]; then
-        echo "these settings are incomplete, or are not for $NAME; nothing was changed on this node" >&2
+    [ -n "$settings" ] || return 0
+    if [[ $settings != "ETCD_NAME=\"$NAME\""$'\n'*ETCD_INITIAL_CLUSTER=\"*ETCD_INITIAL_CLUSTER_STATE=* ]]; then
+        echo "these settings are incomplete, or are not for $NAME; nothing was changed on this machine" >&2
         return 1
     fi
     stop_member || return
+    local members=${settings#*ETCD_INITIAL_CLUSTER=\"}
+    members=${members%%\"*}
     sed -i -E -e '/^ *- .?--initial-cluster-state=/d' \
         -e "s|^( *- ).?--initial-cluster=.*|\1--initial-cluster=$members\n\1--initial-cluster-state=existing|" \
         "$STOPPED/etcd.yaml" || return
