@@ -114,7 +114,7 @@ cluster-down: .venv/.dev ## Remove all clusters, or that of SUITE
 	$(MODULE) tests.cluster down $(SUITE)
 
 cluster-host:
-	@$(PYTHON) tests/cluster/host.py
+	@$(PYTHON) -m tests.cluster.host
 
 cluster-images: cluster-host .venv/.dev upstream helm minio $(if $(filter 1,$(WHEEL)),dist)
 	$(MODULE) tests.cluster images

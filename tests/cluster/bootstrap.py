@@ -1,6 +1,7 @@
 """Creates a Kubernetes cluster with kubeadm. As a program, it creates the cluster of the Helm tests."""
 
 import base64
+import functools
 import json
 import resource
 import shutil
@@ -57,6 +58,7 @@ listen api
 COREFILE = ".:53 {\n errors\n health\n ready\n kubernetes cluster.local in-addr.arpa {\n ttl 30\n }\n cache 30\n}\n"
 
 
+@functools.cache
 def admin_tls() -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=STATE / "ca.crt")
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -101,6 +103,7 @@ def init(configuration: dict, version: str = images.KUBERNETES) -> None:
         shutil.copy(node.path(f"/etc/kubernetes/{file}"), STATE)
     user = yaml.safe_load((STATE / "admin.conf").read_text())["users"][0]["user"]
     (STATE / "admin.pem").write_bytes(b"".join(map(base64.b64decode, user.values())))
+    admin_tls.cache_clear()
 
 
 def add_worker(node: Node) -> None:

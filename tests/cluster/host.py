@@ -6,9 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests import containers
+
 CGROUPS = Path("/sys/fs/cgroup")
 CONTROLLERS = {"cpu", "cpuset", "memory", "pids"}  # the kubelet requires these
-PROGRAMS = ("go", "micromamba", "podman", "debootstrap", "catatonit", "ip", "unshare", "nsenter", "setpriv")
+PROGRAMS = (*containers.PROGRAMS, "go", "micromamba", "unshare", "nsenter", "setpriv")
 MEMORY_GIB = 8
 INOTIFY_INSTANCES = 512
 

@@ -5,6 +5,7 @@ Containerfile, which the private Podman of tests/containers builds.
 """
 
 import re
+import runpy
 import shutil
 import sys
 from pathlib import Path
@@ -16,7 +17,6 @@ from tests.support.oracle import ROOT, upstream_release
 
 KUBERNETES, OLD_KUBERNETES, COREDNS = "1.34.3", "1.34.0", "1.8.4"
 NEXT_TAG = f"{TAG}.1"  # the same build; kubeadm accepts only a higher version
-RELEASED_TAG = "3.7.4-quorate.0.2.0"
 OLD_ETCD_TAG = "3.6.17-0"
 NODE_PACKAGES = "containerd runc containernetworking-plugins iptables iproute2 procps curl tini haproxy"
 STORE = ROOT / "build/cluster/containerd"
@@ -68,6 +68,10 @@ def released_checkout() -> Path:
     return cached("release", extract, *re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "Makefile").read_text()))
 
 
+def released_tag() -> str:
+    return runpy.run_path(str(released_checkout() / "src/quorate/version.py"))["IMAGE_TAG"]
+
+
 def prepare() -> int:
     """Bring the cache and STORE up to date, and return an exit status."""
     system()
@@ -87,7 +91,7 @@ def _build() -> list[str]:
     sandbox.build_checkout("released", released_checkout(), "--build-arg=PGO=0")
     for repository, for_chart, for_kubeadm, tags in (
         ("quorate", "quorate", "quorate:kubernetes", (TAG, NEXT_TAG)),
-        ("released", "released", "released:kubernetes", (RELEASED_TAG,)),
+        ("released", "released", "released:kubernetes", (released_tag(),)),
         ("upstream", "upstream-etcd", "upstream-etcd", (TAG, NEXT_TAG)),
     ):
         for tag in tags:

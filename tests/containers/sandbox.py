@@ -21,6 +21,7 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.containers import PROGRAMS
 from tests.support.oracle import CACHE, ROOT, upstream_binary
 
 STORAGE = ROOT / "build/containers"
@@ -28,7 +29,6 @@ CONTAINERFILE = "deploy/container/Containerfile"
 DEBIAN = "bookworm"  # its own Python must be that of BASE
 BASE = f"python:3.11-slim-{DEBIAN}"
 BASE_PACKAGES = "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase"
-PROGRAMS = ("podman", "podman-compose", "runc", "debootstrap", "catatonit", "iptables", "ip")
 ULIMITS = ["nofile=4096:4096", "nproc=4096:4096"]  # Podman's defaults can exceed the hard limits
 
 CONTAINERS_CONF = f"""

@@ -84,12 +84,13 @@ def test_recovery_after_two_of_three_volumes_are_lost(release):
     with Clients(release, PASSWORD) as before:
         before.check()
     assert before.missing_in(2) == set()
-    destroy(release, "etcd-0", "etcd-1")
-    time.sleep(80)  # longer than the liveness probe allows; conftest.py checks that no container restarts
-    assert release.pods.readiness() == [False] * 3
-    with Clients(release, PASSWORD) as during:
-        release.run(STOP + manual("Recover from quorum loss")[0] + START)
-        during.check()
+    with Clients(release, PASSWORD, 1) as clients, clients.procedure("lose quorum, wait 80 s, and recover"):
+        destroy(release, "etcd-0", "etcd-1")
+        time.sleep(80)  # longer than the liveness probe allows; conftest.py checks that no container restarts
+        assert release.pods.readiness() == [False] * 3
+        with Clients(release, PASSWORD) as during:
+            release.run(STOP + manual("Recover from quorum loss")[0] + START)
+            during.check()
     assert before.missing_in(0) == set()
 
 

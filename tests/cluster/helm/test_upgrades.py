@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.helm.clients import Clients
 from tests.cluster.helm.pods import MIN_READY_S
 from tests.cluster.helm.release import FAST, UPGRADE, manual, printed_commands
-from tests.cluster.images import NEXT_TAG, RELEASED_TAG, TAG, released_checkout
+from tests.cluster.images import NEXT_TAG, TAG, released_checkout, released_tag
 from tests.support.waiting import until
 
 UPGRADES = int(os.environ.get("QUORATE_UPGRADES", "1"))
@@ -36,7 +36,7 @@ def prepare_worst_case(release):
 def roll(release, clients, procedure, script, image):
     """Run a rolling update to an image, and check that it keeps the members, their data and the quorum."""
     with clients.procedure(procedure) as result:
-        release.run(script, TAG=NEXT_TAG, OLD_TAG=RELEASED_TAG)
+        release.run(script, TAG=NEXT_TAG, OLD_TAG=released_tag())
     members = clients.check()
     assert release.pods.images() == {f"localhost/{image}"}
     if release.kind == "quorate":
@@ -70,7 +70,7 @@ def test_an_upgrade_from_the_last_release_and_its_rollback_keep_the_quorum(relea
         prepare_worst_case(release)
         upgrade, rollback = script("Upgrade", "quorate"), script("Roll back to 0.2.0", "released")
         assert roll(release, clients, "upgrade from 0.2.0", upgrade, f"quorate:{NEXT_TAG}") == members
-        assert roll(release, clients, "rollback to 0.2.0", rollback, f"released:{RELEASED_TAG}") == members
+        assert roll(release, clients, "rollback to 0.2.0", rollback, f"released:{released_tag()}") == members
 
 
 def test_delayed_readiness_keeps_the_quorum_without_min_ready_seconds(release):

@@ -42,7 +42,7 @@ def test_static_pods_form_a_cluster_and_change_images():
     MASTERS[0].run(f"NAME=healthcheck-client; {peer_request}", fails=True)
 
     with Load(plane.member_writer(MASTERS[0]), [plane.member_writer(node) for node in MASTERS]) as load:
-        for image in (f"released/etcd:{images.RELEASED_TAG}", f"quorate/etcd:{images.TAG}"):
+        for image in (f"released/etcd:{images.released_tag()}", f"quorate/etcd:{images.TAG}"):
             with load.observe() as result:
                 plane.change_image(f"localhost/{image}")
             assert result.member_pause_s <= 2
