@@ -1,0 +1,26 @@
+"""Compares the sample output in the manual's `text` blocks with what a command has printed."""
+
+import re
+
+from tests.e2e.deploy.page import commands
+
+_ID = r"\b(?=[a-f]*\d)[0-9a-f]{7,}\b"
+_QUANTITY = r"\d+(?:[.,]\d+)*(?:(?:[hm]\d+(?:\.\d+)?)* ?(?:[kKMGT]i?B|B|[nµum]?s)\b)?"
+
+
+def _shape(line):
+    """Remove what differs between runs: IDs, numbers with their units, and the widths of columns."""
+    return " ".join(re.sub(r"([-─])\1\1+", "---", re.sub(f"{_ID}|{_QUANTITY}", "0", line)).split())
+
+
+def unprinted(sample, output):
+    """Return the lines of a sample that the output lacks. `...` stands for any text, and the order may differ."""
+    printed = "\n".join(map(_shape, output.splitlines()))
+    patterns = {line: ".*".join(map(re.escape, _shape(line).split("..."))) for line in sample.splitlines() if line}
+    return [line for line, pattern in patterns.items() if not re.search(f"^{pattern}$", printed, re.MULTILINE)]
+
+
+def assert_sample(output, heading, page, index=0):
+    """Check that the output has all lines of a `text` block under a heading."""
+    missing = unprinted(commands(heading, page, "text")[index], output)
+    assert not missing, f"{page} shows {missing}, but the command printed:\n{output}"
