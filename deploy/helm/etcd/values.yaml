@@ -1,6 +1,7 @@
 # See docs/deploy/helm.md. Where Bitnami's etcd chart has the same setting, the value has the same name.
 # Unknown values are accepted, because parent charts keep their own values in this section. The notes of an install name them.
 # values.schema.json has each value's type. Quote text that looks like a number: YAML reads 3.10 as 3.1, and 0123 as 83.
+# Also quote text that looks like a boolean, such as yes or off.
 
 image:
   registry: ""

@@ -34,12 +34,41 @@ WRONG = {
     "sidecars": {"name": "a"},
     "tolerations": ["dedicated"],
 }
+# Each feature's switch, and a value that is read only while the feature is on.
+FEATURES = {
+    "audit.enabled": "audit.maxBytes",
+    "auth.client.secureTransport": "auth.client.certFilename",
+    "auth.rbac.create": "auth.rbac.rootPassword",
+    "auth.token.enabled": "auth.token.ttl",
+    "livenessProbe.enabled": "livenessProbe.periodSeconds",
+    "metrics.enabled": "metrics.podAnnotations",
+    "metrics.serviceMonitor.enabled": "metrics.serviceMonitor.interval",
+    "networkPolicy.enabled": "networkPolicy.extraIngress",
+    "pdb.create": "pdb.maxUnavailable",
+    "persistence.enabled": "persistence.size",
+    "persistentVolumeClaimRetentionPolicy.enabled": "persistentVolumeClaimRetentionPolicy.whenDeleted",
+    "podSecurityContext.enabled": "podSecurityContext.runAsUser",
+    "service.enabled": "service.ports.client",
+    "serviceAccount.create": "serviceAccount.labels",
+    "tls.certManager.enabled": "tls.certManager.issuerRef",
+    "volumePermissions.enabled": "volumePermissions.resources",
+}
+
+
+def as_flags(values):
+    return [f"--set-json={path}={json.dumps(value)}" for path, value in values.items()]
+
+
+def schema_errors(values):
+    return helm("template", CHART, *as_flags(values), status=1).partition("schema(s)")[2].replace("/", ".")
 
 
 def has_type(path):
     node = SCHEMA
     for key in path.split("."):
-        node = node.get("properties", {}).get(key) or node.get("additionalProperties", {})
+        conditional = node.get("then") or node.get("else", {})
+        properties = node.get("properties", {}) | conditional.get("properties", {})
+        node = properties.get(key) or node.get("additionalProperties", {})
         if "$ref" in node:
             node = SCHEMA["definitions"][node["$ref"].rpartition("/")[2]]
     return bool(node)
@@ -66,8 +95,7 @@ def test_every_value_that_the_chart_documents_knows_or_reads_has_a_type():
 
 
 def test_the_refusal_names_every_value_of_a_wrong_type():
-    flags = [f"--set-json={path}={json.dumps(value)}" for path, value in WRONG.items()]
-    refusal = helm("template", CHART, *flags, status=1).partition("schema(s)")[2].replace("/", ".")
+    refusal = schema_errors(WRONG)
     assert [path for path in WRONG if path not in refusal] == []
 
 
@@ -104,3 +132,42 @@ def test_an_empty_value_of_another_type_means_unset():
         volumePermissions: false
         backup: {url: /b, recipient: [], keep: null}"""
     assert render(empty) == render("backup: {url: /b}")
+
+
+@pytest.mark.parametrize(("on", "off"), [(True, False), ("tRuE", "fAlSe")])
+def test_a_value_has_a_type_only_while_its_feature_is_on(on, off):
+    wrong = {path: [1] for path in [*FEATURES.values(), "backup.keep", "nodeAffinityPreset.key"]}
+    disabled = dict.fromkeys(FEATURES, off)
+    assert render(flags=as_flags(disabled | wrong)) == render(flags=as_flags(disabled))
+    refusal = schema_errors(
+        dict.fromkeys(FEATURES, on) | {"backup.url": "/b", "nodeAffinityPreset.type": "soft"} | wrong
+    )
+    assert [path for path in wrong if path not in refusal] == []
+
+
+def test_simple_tokens_ignore_the_values_for_jwt():
+    assert render("auth: {token: {type: simple, ttl: 600}}") == render()
+
+
+def test_a_feature_that_is_on_by_default_or_by_an_alias_keeps_its_types():
+    wrong = {"service.port": [1], "auth.rbac.rootPassword": [1]}
+    refusal = schema_errors({"service.enabled": None, "auth.rbac.create": False, "auth.rbac.enabled": True} | wrong)
+    assert [path for path in wrong if path not in refusal] == []
+
+
+def test_unusual_forms_of_scalars_render_like_the_usual_forms():
+    names = ["auth.rbac.rootPassword", "replicaCount", "audit.enabled", "containerSecurityContext.runAsNonRoot"]
+    unusual = dict(zip(names, [True, "05", "tRuE", "fAlSe"], strict=True))
+    usual = dict(zip(names, ["true", 5, True, False], strict=True))
+    assert render(flags=as_flags(unusual)) == render(flags=as_flags(usual))
+    assert "terminationGracePeriodSeconds" in schema_errors(
+        {"terminationGracePeriodSeconds": "08"}
+    )  # Helm would read 0
+
+
+def test_a_list_or_map_in_a_variable_becomes_json_unless_etcd_would_misread_it():
+    found = variables(
+        "extraEnvVars: [{name: ETCD_LOG_ROTATION_CONFIG_JSON, value: {maxsize: 1}}, {name: A, value: [b]}]"
+    )
+    assert (found["ETCD_LOG_ROTATION_CONFIG_JSON"], found["A"]) == ('{"maxsize":1}', '["b"]')
+    assert "extraEnvVars" in schema_errors({"extraEnvVars": [{"name": "ETCD_CORS", "value": ["a"]}]})

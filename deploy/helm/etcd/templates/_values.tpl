@@ -18,7 +18,7 @@ A default in values.yaml is not enough, because --reuse-values keeps the default
 {{- define "quorate.fields" -}}
 {{- range $field, $value := omit . "enabled" }}
 {{- $quoted := and (kindIs "string" $value) (regexMatch "^(?i)([0-9]*|true|false)$" $value) }}
-{{ $field }}: {{ if $quoted }}{{ $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{ $field }}: {{ if $quoted }}{{ lower $value }}{{ else }}{{ toJson $value }}{{ end }}
 {{- end }}
 {{- end -}}
 
