@@ -285,6 +285,7 @@ def test_upstream_starts_on_a_repaired_directory(repair: str) -> None:
         else:
             done = json.loads(run(*QUORATE, "recover", f"--data-dir={member.data_dir}", "--yes", "-w", "json").stdout)
             assert (done["result"], done["mayLoseWrites"], done["bumpRevision"]) == (repair, False, 0)
+            assert done["survivors"][0]["cluster_id"] == done["survivors"][0]["clusterID"]
         member.kind, member.flags = "upstream", FLAGS
         member.start()
         assert keys_of(made, member) == KEYS

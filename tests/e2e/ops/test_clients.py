@@ -204,7 +204,7 @@ def test_slow_request_report_splits_total_time_into_phases_and_omits_stored_valu
     for call in slow["requests"]:
         phases = [call[f"{phase}Nanos"] for phase in PHASES]
         assert min(phases) >= 0
-        assert sum(phases) == call["totalNanos"]
+        assert sum(phases) == call["totalNanos"] == call["total_nanos"]
     assert all(put[f"{phase}Nanos"] > 0 for phase in PHASES)
     assert (put["method"], put["outcome"]) == ("KV/Put", "OK")
     assert put["requestBytes"] > len(VALUE) > put["responseBytes"]

@@ -77,7 +77,7 @@ def test_diagnostic_commands_work_with_a_jwt(kind: str, tmp_path: Path) -> None:
             return done.stdout
 
         result = json.loads(ctl("du", "-w", "json"))
-        assert (result["keys"], result["bytes"], result["largestValue"]) == (2, 111, 100)
+        assert (result["keys"], result["bytes"], result["largestValue"], result["largest_value"]) == (2, 111, 100, 100)
         if kind == "quorate":
             assert result["history"] == 11
         else:

@@ -11,6 +11,7 @@ from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.printers.simple import hexed
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import Bar, clean, columns
+from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.ops.keys.space import Level, Usage, measure
 
 
@@ -104,4 +105,5 @@ def as_json(usage: Usage, levels: list[Level]) -> str:
     largest = {"largestKeys": keys, "unreadKeys": max(usage.keys_to_search() - usage.searched, 0)}
     if rewritten := usage.most_rewritten():
         largest["mostRewritten"] = {"key": rewritten[0].decode(errors="backslashreplace"), "version": rewritten[1]}
-    return json.dumps({**fields(usage.top), **in_use, "levels": [fields(level) for level in levels], **largest}) + "\n"
+    report = {**fields(usage.top), **in_use, "levels": [fields(level) for level in levels], **largest}
+    return json.dumps(with_snake_case(report)) + "\n"

@@ -17,6 +17,7 @@ from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
+from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.errors import CorruptError
 from quorate.membership.member import parse_urls
 from quorate.ops.offline.files import BackupError, Paths
@@ -186,4 +187,5 @@ def _as_json(plan: Plan, result: str, **facts: object) -> str:
     """Format the outcome. The best survivor comes first."""
     survivors = [fields_of(each) for each in plan.survivors]
     commands = [] if result == "elsewhere" or "replayOnly" in facts else text.rejoin_commands(plan)
-    return json.dumps({"result": result, **facts, "survivors": survivors, "nextCommands": commands}) + "\n"
+    report = {"result": result, **facts, "survivors": survivors, "nextCommands": commands}
+    return json.dumps(with_snake_case(report)) + "\n"

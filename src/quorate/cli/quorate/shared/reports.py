@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
+from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.client.errors import EtcdError
 from quorate.ops.probe.clients import Report
 
@@ -55,7 +56,7 @@ def as_json(
 ) -> str:
     listed = [{"member": member, **_fields(each)} for member, each in rows]
     failed = [{"member": each.name, "error": each.error} for each in reports if each.response is None]
-    return json.dumps({name: listed, **totals, "errors": failed}) + "\n"
+    return json.dumps(with_snake_case({name: listed, **totals, "errors": failed})) + "\n"
 
 
 def _fields(message: Message) -> dict[str, object]:
