@@ -42,6 +42,7 @@ def healthy() -> ClusterState:
         member = MemberState(
             f"https://10.0.0.{number}:2379", number, status=status, members=listed, metrics=Metrics(HEALTHY_METRICS)
         )
+        member.name = f"m{number}"
         member.hashed = pb.HashKVResponse(hash=5, hash_revision=100)
         member.certificate = Validity(NOW - 65 * DAY, NOW + 300 * DAY)
         member.growth = Growth(1000, 3600.0)

@@ -307,7 +307,7 @@ def test_doctor_reports_an_intermediate_ca_that_expires_before_its_leaf(kind: st
     assert list(state.authorities) == ["CN=root"]
     found = {each.check: each.text for each in run_checks(state)}
     assert found["client-certificate"].startswith("the intermediate CA CN=middle of this client expires on ")
-    assert found["member-certificate"].startswith("the intermediate CA CN=middle of https://127.0.0.1:")
+    assert found["member-certificate"].startswith(f"the intermediate CA CN=middle of {state.listed()[0].name} expires")
 
 
 @pytest.mark.process
@@ -324,7 +324,8 @@ def test_doctor_names_an_expired_peer_ca_and_an_expired_client_certificate(tmp_p
             fetch_state(Access([url], TlsOptions(str(authority.cert), str(client.cert), str(client.key))))
         )
         (found,) = [each for each in run_checks(state) if each.severity == "error"]
-        assert found.text.startswith(f"the certificate of the CA in --peer-trusted-ca-file of {url} expired on ")
+        name = state.listed()[0].name
+        assert found.text.startswith(f"the certificate of the CA in --peer-trusted-ca-file of {name} expired on ")
         old = authority.issue("old", "client", valid=expired)
         tls = [f"--cacert={authority.cert}", f"--cert={old.cert}", f"--key={old.key}"]
         done = run(*QUORATE_ETCDCTL, f"--endpoints={url}", *tls, "--command-timeout=1s", "doctor")

@@ -264,12 +264,14 @@ def test_disarming_nospace_is_not_advised_while_members_diverge() -> None:
     with_status("dbSizeQuota", 1_200_000)(state)
     state.alarms = [pb.AlarmMember(memberID=2, alarm=alarm) for alarm in (pb.NOSPACE, pb.CORRUPT)]
     _hash_mismatch(state)
-    corrupt, no_space, quota = run_checks(state)
+    corrupt, no_space = run_checks(state)
     assert (corrupt.check, corrupt.advice) == ("corrupt", COMPARE)
     assert (no_space.check, no_space.advice) == (
         "no-space",
         "Resolve the `corrupt` finding first. Until then, do not disarm alarms or compact.",
     )
+    del state.alarms[0]
+    _, quota = run_checks(state)
     assert (quota.check, quota.advice) == ("quota", "Resolve the `corrupt` finding first. Until then, do not compact.")
     state = healthy()
     shorter_member_list(state)
@@ -287,7 +289,7 @@ def test_member_that_skipped_writes_is_reported_as_corrupt_in_an_idle_cluster() 
     state.missing = {2: 3}
     (found,) = run_checks(state)
     assert (found.check, found.severity, found.advice) == ("corrupt", ERROR, COMPARE)
-    assert found.text == "https://10.0.0.2:2379 is 3 revision(s) behind others at the same applied index"
+    assert found.text == "m2 is 3 revision(s) behind others at the same applied index"
     state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.CORRUPT)]
     assert [each.advice for each in run_checks(state)] == [COMPARE]
 
@@ -559,9 +561,7 @@ def test_no_replacement_is_advised_after_split_brain() -> None:
     _force_new_cluster(state).hashed = pb.HashKVResponse(hash=6, hash_revision=100)
     found = {each.check: each for each in run_checks(state)}
     assert set(found) == {"leaders-differ", "clusters-differ", "member-lists-differ", "corrupt"}
-    assert found["clusters-differ"].text.endswith(
-        "separate clusters have the same cluster ID: https://10.0.0.1:2379 | https://10.0.0.2:2379, https://10.0.0.3:2379"
-    )
+    assert found["clusters-differ"].text.endswith("separate clusters have the same cluster ID: m1 | m2, m3")
     for each in found.values():
         assert "replace" not in each.advice.lower()
     for check in ("clusters-differ", "member-lists-differ", "corrupt"):
@@ -860,13 +860,25 @@ def test_advice_for_reclaiming_free_space_does_not_include_compaction() -> None:
     assert (found.check, found.advice.partition(". ")[0]) == ("quota", "Run `quorate maintain --no-compact`")
 
 
-def test_quota_advice_refers_to_the_nospace_fix_during_an_alarm() -> None:
+@pytest.mark.parametrize(("alarms", "check"), [([], "quota"), ([pb.NOSPACE], "no-space")])
+def test_full_databases_give_one_finding_that_names_each_member(alarms, check) -> None:
     state = healthy()
-    with_status("dbSizeQuota", 1_200_000)(state)
-    state.alarms = [pb.AlarmMember(memberID=2, alarm=pb.NOSPACE)]
-    advices = {each.check: each.advice for each in run_checks(state)}
-    assert advices["quota"] == "Follow the fix for `no-space`."
-    assert advices["no-space"].startswith("Run `quorate maintain`.")
+    for member in state.members:
+        member.status.dbSizeQuota = 1 << 20
+    state.alarms = [pb.AlarmMember(memberID=2, alarm=alarm) for alarm in alarms]
+    (found,) = run_checks(state)
+    assert found.check == check
+    assert found.text.endswith("; ".join(f"m{n} uses 100% of its 1.0 MB quota" for n in (1, 2, 3)))
+    assert found.advice.startswith("Run `quorate maintain`")
+
+
+def test_quorum_loss_gives_one_finding() -> None:
+    state = healthy()
+    state.has_quorum, state.members[0].status.leader = False, 0
+    for member in state.members[1:]:
+        member.down, member.error = True, "connection refused"
+    (found,) = run_checks(state)
+    assert found.text.startswith("quorum lost: 1 of 3 members up; all writes fail (m2 at https://10.0.0.2:2379: conn")
 
 
 def test_removing_a_voter_is_not_advised_while_a_learner_waits_for_promotion() -> None:
@@ -882,8 +894,7 @@ def test_member_with_a_smaller_quota_is_reported() -> None:
     (found,) = run_checks(state)
     assert (found.check, found.text) == (
         "quota",
-        "https://10.0.0.2:2379 has a quota of 1.1 GB, but others have 2.1 GB; "
-        "the smallest quota limits the whole cluster",
+        "m2 has a quota of 1.1 GB, but others have 2.1 GB; the smallest quota limits the whole cluster",
     )
 
 
@@ -979,7 +990,7 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
         until(lambda: "database space exceeded" in first.etcdctl("put", "big", "x" * 100_000).stderr, 60)
         degraded = doctor(first, "-w", "json", f"--bundle={tmp_path}/bundle.tar.gz")
         found = {each["check"] for each in json.loads(degraded.stdout)["findings"]}
-        assert found == {"members-down", "unstarted", "no-space", "quota", *baseline}
+        assert found == {"members-down", "unstarted", "no-space", *baseline}
         assert degraded.returncode == 2
         with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
             texts = [archive.extractfile(name).read().decode() for name in archive.getnames()]  # type: ignore[union-attr]

@@ -156,9 +156,9 @@ def _inactive_members(state: ClusterState, active_has_problems: bool) -> Found:
     for member in state.answering():
         metrics = member.metrics
         if metrics and metrics.value(_METRIC["problems"]) and not metrics.value(_METRIC["active"]):
-            text = f"the backup agent of {member.endpoint} cannot start, or has reported a problem"
+            text = f"the backup agent of {member.label} cannot start, or has reported a problem"
             if not metrics.has(_METRIC["active"]):
-                text = f"{member.endpoint} has backup settings but no --backup-url, so it backs up nothing"
+                text = f"{member.label} has backup settings but no --backup-url, so it backs up nothing"
             elif active_has_problems and not metrics.value(_METRIC["errors"]):
                 continue  # this agent has not failed itself, and the archive's problems are reported once
             yield WARNING, text, "Read that member's log, and correct its --backup-* settings."

@@ -49,9 +49,17 @@ def run_checks(state: ClusterState, only: Sequence[Callable[[ClusterState], Foun
     found = [
         Finding(check_id(check), *each, runbook=f"quorate doctor --explain {check_id(check)}")
         for check in only or CHECKS
-        for each in check(state)
+        for each in (_merged(check(state)) if check in _SHARED_CAUSE else check(state))
     ]
     return sorted(found, key=lambda finding: finding.severity != ERROR)
+
+
+def _merged(found: Found) -> Found:
+    """Join the problems that have the same severity and fix."""
+    problems: dict[tuple[str, str], list[str]] = {}
+    for severity, text, advice in found:
+        problems.setdefault((severity, advice), []).append(text)
+    return ((severity, "; ".join(texts), advice) for (severity, advice), texts in problems.items())
 
 
 def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
@@ -67,7 +75,7 @@ def members_waiting(state: ClusterState) -> Found:
     """Members that run but do not serve. Each explains why, and what to do."""
     for member in state.waiting() + [each for each in state.answering() if each.withheld_reason()]:
         reason = member.waiting_reason() or member.withheld_reason()
-        text = f"{member.endpoint} is running, but does not serve: {reason}"
+        text = f"{member.label} is running, but does not serve: {reason}"
         yield ERROR, text, "Follow the member's explanation. Do not empty its data directory unless you have a copy."
 
 
@@ -80,7 +88,7 @@ def members_down(state: ClusterState) -> Found:
     effect = _quorum_effect(spare)
     if running == voters:  # only learners are down
         spare, effect = 1, "learners do not affect quorum"
-    reasons = "; ".join([f"{member.endpoint}: {member.error}" for member in down])
+    reasons = "; ".join([f"{member.label_with_endpoint}: {member.error}" for member in down])
     if not state.answering():  # they failed after one had sent the member list, so it is unknown who votes
         yield ERROR, f"no member responds any longer ({reasons})", f"Start each member, or {CHECK_LOG}."
         return
@@ -126,7 +134,9 @@ def members_unknown(state: ClusterState) -> Found:
     failed = [each for each in state.members if each.error and not each.down]
     # `member_certificate` and `learners` report the others. A learner rejects every login.
     silent = [
-        each.endpoint for each in failed if not (each.has_expired() or NOT_SUPPORTED_FOR_LEARNER.text in each.error)
+        each.label_with_endpoint
+        for each in failed
+        if not (each.has_expired() or NOT_SUPPORTED_FOR_LEARNER.text in each.error)
     ]
     silent += [f"member {each.ID:x}" for each in state.unlisted()]
     if silent:
@@ -155,7 +165,7 @@ def no_leader(state: ClusterState) -> Found:
         advice = "Stop no member before you have run `etcdctl snapshot save` on each: it may have the only copy."
         yield ERROR, text, advice
     lost = [member for member in state.answering() if not member.status.leader and member not in detached]
-    if lost:
+    if lost and not (state.quorum_lost() and any(members_down(state))):
         advice = "Check that a majority of the voters is running and that they can reach each other's peer URLs."
         yield ERROR, f"no leader on {names_of(lost)}: writes and linearizable reads fail there", advice
 
@@ -174,14 +184,15 @@ def stuck(state: ClusterState) -> Found:
     """Members that follow the leader but fail a linearizable read that succeeds on another member."""
     for member in state.stuck():
         effect = _quorum_effect(state.spare_voters())
-        text = f"{member.endpoint} responds but fails linearizable reads, so it counts as down; {effect}"
+        text = f"{member.label} responds but fails linearizable reads, so it counts as down; {effect}"
         yield ERROR, text, f"Look for a stalled WAL disk or a network problem on that member, and {CHECK_LOG}."
 
 
 def leaders_differ(state: ClusterState) -> Found:
     leaders = leaders_of(state)
     if len(leaders) > 1:
-        named = ", ".join([f"{leader:x}" for leader in sorted(leaders)])
+        names = {member.id: member.name for member in state.members}
+        named = ", ".join([names.get(leader) or f"{leader:x}" for leader in sorted(leaders)])
         advice = "This is normal during an election. If it persists, check that all members can reach each other."
         yield ERROR, f"members follow different leaders: {named}", advice
 
@@ -201,7 +212,7 @@ def member_lists_differ(state: ClusterState) -> Found:
     """Members that disagree about the cluster's membership."""
     if lists_differ(state):
         listing = [member for member in state.answering() if member.members]
-        sizes = ", ".join([f"{member.endpoint} lists {len(member.members)}" for member in listing])
+        sizes = ", ".join([f"{member.label} lists {len(member.members)}" for member in listing])
         text = f"members report different member lists: {sizes}"
         yield ERROR, text, f"Run doctor again to rule out a membership change in progress. {TWO_CLUSTERS}"
 
@@ -209,7 +220,7 @@ def member_lists_differ(state: ClusterState) -> Found:
 def peers_apart(state: ClusterState) -> Found:
     """Running members that are not connected to each other. Nothing else shows this while a third member leads."""
     for one, other in _disconnected_pairs(state):
-        text = f"{one.endpoint} and {other.endpoint} are not connected, so the next election may fail"
+        text = f"{one.label} and {other.label} are not connected, so the next election may fail"
         yield WARNING, text, "Check the firewalls in both directions, and the peer URLs in `etcdctl member list`."
 
 
@@ -240,7 +251,7 @@ def leader_changes(state: ClusterState) -> Found:
         if is_recent or changes > normal:
             many, when = (recent, "while doctor ran") if is_recent else (changes, f"in {hours:.1f} hours")
             advice = "Look for slow disks, network congestion or CPU starvation. Otherwise raise --election-timeout."
-            yield WARNING, f"{member.endpoint} saw {many:.0f} leader changes {when}", advice
+            yield WARNING, f"{member.label} saw {many:.0f} leader changes {when}", advice
             return
 
 
@@ -250,7 +261,7 @@ def lagging(state: ClusterState) -> Found:
     for member in state.answering():
         behind = last - member.status.raftAppliedIndex
         if behind > thresholds.LAG_ENTRIES:
-            text = f"{member.endpoint} is {behind} entries behind in applying the Raft log"
+            text = f"{member.label} is {behind} entries behind in applying the Raft log"
             yield WARNING, text, "Check its disk, its CPU and its network link to the leader."
 
 
@@ -385,7 +396,16 @@ def no_space(state: ClusterState) -> Found:
         # Disarming also clears CORRUPT, and compaction deletes the revisions to compare.
         if blocker := divergence_check(state):
             advice = f"Resolve the `{blocker}` finding first. Until then, do not disarm alarms or compact."
-        yield ERROR, "the NOSPACE alarm is active: a database reached its quota, so puts are rejected", advice
+        text = "the NOSPACE alarm is active: a database reached its quota, so puts are rejected"
+        yield ERROR, "; ".join([text, *filter(None, map(_nearly_full, state.answering()))]), advice
+
+
+def _nearly_full(member: MemberState) -> str:
+    """Return how much of its quota a member uses, or "" if it has enough space."""
+    size, limit = member.status.dbSize, quota_of(member.status, member.metrics)
+    if limit and size >= thresholds.QUOTA_WARNING * limit:
+        return f"{member.label} uses {100 * size // limit}% of its {human_bytes(limit)} quota"
+    return ""
 
 
 def quota(state: ClusterState) -> Found:
@@ -393,19 +413,18 @@ def quota(state: ClusterState) -> Found:
     largest = max([quota_of(member.status, member.metrics) for member in state.answering()], default=0)
     for member in state.answering():
         size, limit = member.status.dbSize, quota_of(member.status, member.metrics)
-        if limit and size >= thresholds.QUOTA_WARNING * limit:
+        if text := _nearly_full(member):
+            if _has_nospace_alarm(state):  # `no_space` reports it
+                continue
             free = size - member.status.dbSizeInUse
             advice = "Run `quorate maintain`, delete keys (see `quorate du`), or raise --quota-backend-bytes."
             if free > size // 4:
                 advice = _DEFRAG
-            if _has_nospace_alarm(state):
-                advice = "Follow the fix for `no-space`."
             if blocker := divergence_check(state):
                 advice = f"Resolve the `{blocker}` finding first. Until then, do not compact."
-            text = f"{member.endpoint} uses {100 * size // limit}% of its {human_bytes(limit)} quota"
             yield ERROR if size >= thresholds.QUOTA_ERROR * limit else WARNING, text, advice
         elif limit and 2 * limit <= largest:
-            text = f"{member.endpoint} has a quota of {human_bytes(limit)}, but others have {human_bytes(largest)}"
+            text = f"{member.label} has a quota of {human_bytes(limit)}, but others have {human_bytes(largest)}"
             yield (
                 WARNING,
                 f"{text}; the smallest quota limits the whole cluster",
@@ -415,6 +434,8 @@ def quota(state: ClusterState) -> Found:
 
 def filling(state: ClusterState) -> Found:
     """Databases that will reach their quota soon."""
+    if _has_nospace_alarm(state):
+        return
     for member in state.answering():
         growth, limit = member.growth, quota_of(member.status, member.metrics)
         if growth is None or growth.size <= 0 or growth.seconds < thresholds.MIN_GROWTH_SAMPLE_S or not limit:
@@ -424,7 +445,7 @@ def filling(state: ClusterState) -> Found:
             days, hours = divmod(round(left_s / 3600), 24)
             when = f"{days} day{'s' * (days > 1)}" if days else f"{hours} hour{'s' * (hours != 1)}"
             speed = human_bytes(int(growth.size * 3600 / growth.seconds))
-            text = f"{member.endpoint} will reach its quota in about {when}: its database grows by {speed} per hour"
+            text = f"{member.label} will reach its quota in about {when}: its database grows by {speed} per hour"
             yield WARNING, text, "Run `quorate du` to see what uses the space. Compact more often, or raise the quota."
 
 
@@ -438,7 +459,7 @@ def volume_space(state: ClusterState) -> Found:
                 max(size * thresholds.VOLUME_SHARE, thresholds.VOLUME_MIN_BYTES), thresholds.VOLUME_MAX_BYTES
             ):
                 text = (
-                    f"the {'WAL' if volume == 'wal' else volume} volume of {member.endpoint} has only "
+                    f"the {'WAL' if volume == 'wal' else volume} volume of {member.label} has only "
                     f"{human_bytes(free)} of {human_bytes(int(size))} free; the member exits when its files cannot grow"
                 )
                 advice = "Enlarge the volume, or delete other programs' files from it. Never delete WAL files."
@@ -450,7 +471,7 @@ def fragmented(state: ClusterState) -> Found:
     for member in state.answering():
         size, used = member.status.dbSize, member.status.dbSizeInUse
         if size > thresholds.MIN_DEFRAG_BYTES and used < size // 2:
-            text = f"{member.endpoint} uses only {human_bytes(used)} of its {human_bytes(size)} database file"
+            text = f"{member.label} uses only {human_bytes(used)} of its {human_bytes(size)} database file"
             yield WARNING, text, _DEFRAG
 
 
@@ -517,7 +538,7 @@ def _slow(state: ClusterState, metric: str, limit_s: float, what: str, advice: s
             text = f"p99 {what} is about {p99 * 1000:.0f} ms"
         else:
             continue
-        yield WARNING, f"{text} on {member.endpoint} (threshold {limit_s * 1000:.0f} ms)", advice
+        yield WARNING, f"{text} on {member.label} (threshold {limit_s * 1000:.0f} ms)", advice
 
 
 def slow_sync(state: ClusterState) -> Found:
@@ -552,7 +573,7 @@ def slow_applies(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         slow, applied = metrics.value("etcd_server_slow_apply_total"), metrics.value(APPLIED_INDEX)
         if slow >= thresholds.MIN_OBSERVATIONS and slow > thresholds.SLOW_APPLY_SHARE * applied:
-            text = f"{slow:.0f} of {applied:.0f} requests were slow to apply on {member.endpoint}"
+            text = f"{slow:.0f} of {applied:.0f} requests were slow to apply on {member.label}"
             yield WARNING, text, "Split large transactions and range deletes, or give the member more CPU."
 
 
@@ -561,7 +582,7 @@ def waiting(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_server_proposals_pending")
         if pending > thresholds.PENDING_PROPOSALS:
-            text = f"{pending:.0f} proposals are pending on {member.endpoint}"
+            text = f"{pending:.0f} proposals are pending on {member.label}"
             yield WARNING, text, "Reduce the write rate, or use faster disks."
 
 
@@ -569,12 +590,12 @@ def saturation(state: ClusterState) -> Found:
     """Members that have nearly used up their CPU limit, or their event loop's core. See `http.saturation`."""
     for member, metrics in _metrics(state):
         if (of_limit := metrics.value("quorate_cpu_limit_ratio")) > thresholds.CPU_SHARE:
-            text = f"{member.endpoint} has used {of_limit:.0%} of its CPU limit in the last 5 minutes"
+            text = f"{member.label} has used {of_limit:.0%} of its CPU limit in the last 5 minutes"
             yield WARNING, text, "Raise or remove the limit. Throttling delays requests and heartbeats."
         of_core, turn_s = metrics.value("quorate_loop_cpu_ratio"), metrics.value("quorate_loop_turn_cpu_seconds")
         if of_core > thresholds.CPU_SHARE and turn_s > thresholds.TURN_CPU_S:
             text = (
-                f"the event loop of {member.endpoint} is close to saturation: it has used {of_core:.0%} of a core in "
+                f"the event loop of {member.label} is close to saturation: it has used {of_core:.0%} of a core in "
                 f"the last 5 minutes, and {turn_s * 1000:.1f} ms per iteration"
             )
             advice = (
@@ -594,11 +615,11 @@ def descriptors(state: ClusterState) -> Found:
         refused_s = metrics.value(f"{CONNECTIONS}_last_refusal_timestamp_seconds")
         if refused_s and state.now.timestamp() + member.clock_s - refused_s < thresholds.RECENT_REFUSAL_S:
             severity = ERROR if clients > thresholds.DESCRIPTOR_SHARE * allowed else WARNING
-            yield severity, f"{member.endpoint} has recently refused clients, and now has {load}", advice
+            yield severity, f"{member.label} has recently refused clients, and now has {load}", advice
         elif allowed and clients > thresholds.DESCRIPTOR_SHARE * allowed:
-            yield WARNING, f"{member.endpoint} has {load}", advice
+            yield WARNING, f"{member.label} has {load}", advice
         elif limit and used > thresholds.DESCRIPTOR_SHARE * limit:
-            yield WARNING, f"{member.endpoint} uses {used:.0f} of its {limit:.0f} file descriptors", advice
+            yield WARNING, f"{member.label} uses {used:.0f} of its {limit:.0f} file descriptors", advice
 
 
 def audit_log(state: ClusterState) -> Found:
@@ -607,17 +628,17 @@ def audit_log(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         dropped_s = metrics.value("quorate_audit_last_drop_timestamp_seconds")
         if metrics.value("quorate_audit_failing"):
-            text = f"{member.endpoint} cannot write its audit log, and drops the records"
+            text = f"{member.label} cannot write its audit log, and drops the records"
             yield WARNING, text, advice
         elif dropped_s and state.now.timestamp() + member.clock_s - dropped_s < thresholds.RECENT_AUDIT_DROP_S:
-            yield WARNING, f"{member.endpoint} has recently dropped audit records", advice
+            yield WARNING, f"{member.label} has recently dropped audit records", advice
 
 
 def slow_watchers(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_debugging_mvcc_pending_events_total")
         if pending > thresholds.PENDING_EVENTS:
-            text = f"{pending:.0f} events are queued for slow watchers on {member.endpoint}"
+            text = f"{pending:.0f} events are queued for slow watchers on {member.label}"
             yield WARNING, text, "Find and fix the clients that read their watch streams too slowly."
 
 
@@ -626,7 +647,7 @@ def slow_watchers(state: ClusterState) -> Found:
 
 def clocks(state: ClusterState) -> Found:
     """Clock skew between members."""
-    offsets = {member.endpoint: member.clock_s for member in state.answering() if member.metrics is not None}
+    offsets = {member.label: member.clock_s for member in state.answering() if member.metrics is not None}
     if len(offsets) > 1 and max(offsets.values()) - min(offsets.values()) > thresholds.CLOCK_S:
         late, early = min(offsets, key=lambda each: offsets[each]), max(offsets, key=lambda each: offsets[each])
         text = f"the clocks of {early} and {late} differ by {offsets[early] - offsets[late]:.0f} s"
@@ -643,3 +664,5 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
     role_conflicts, clocks,
 )  # fmt: skip
+# One cause shows on several members, because they have the same data, network, and date of their certificates.
+_SHARED_CAUSE = (quota, filling, fragmented, peers_apart, slow_peers, member_certificate)

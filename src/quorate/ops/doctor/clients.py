@@ -44,14 +44,14 @@ def stalled_watchers(state: ClusterState) -> Found:
         lag = f", and it is {each.lag_revisions} revisions behind" if each.lag_revisions else ""
         text = (
             f"{_client(each.address, user_text(each))} has not read its watch{watched} for "
-            f"{each.stalled_nanos // SECOND} s: {member.endpoint} holds {human_bytes(each.backlog_bytes)} for it{lag}"
+            f"{each.stalled_nanos // SECOND} s: {member.label} holds {human_bytes(each.backlog_bytes)} for it{lag}"
         )
         advice = "Restart or fix this client, because it acts on old data. See `quorate clients --sort backlog`."
         yield WARNING, text + _more(len(stalled), place), advice
     for member, load in _loads(state):
         if load.slow_watchers:
             watchers = "1 watcher was" if load.slow_watchers == 1 else f"{load.slow_watchers} watchers were"
-            text = f"{watchers} behind on {member.endpoint} in two samples {load.seconds:.0f} s apart"
+            text = f"{watchers} behind on {member.label} in two samples {load.seconds:.0f} s apart"
             yield WARNING, text, f"Restart or fix the clients that have stopped reading. {UNNAMED}"
 
 
@@ -79,7 +79,7 @@ def heavy_listers(state: ClusterState) -> Found:
     for member, load in _loads(state):
         if _lists_repeatedly(load, member.status.dbSizeInUse):
             text = (
-                f"{member.endpoint} sent {human_bytes(load.sent_bytes)} for {load.ranges} ranges in "
+                f"{member.label} sent {human_bytes(load.sent_bytes)} for {load.ranges} ranges in "
                 f"{load.seconds:.0f} s, although its database holds only {human_bytes(member.status.dbSizeInUse)}"
             )
             yield WARNING, text, f"{advice} {UNNAMED}"

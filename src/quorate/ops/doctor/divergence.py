@@ -87,7 +87,7 @@ def _keys_differ(state: ClusterState) -> Found:
     alarmed = any(alarm.alarm == pb.CORRUPT for alarm in state.alarms)
     most, *others = _by_hash(state) or [[]]
     behind = [
-        f"{member.endpoint} is {state.missing[member.id]} revision(s) behind others at the same applied index"
+        f"{member.label} is {state.missing[member.id]} revision(s) behind others at the same applied index"
         for member in state.answering()
         if member.id in state.missing
     ]

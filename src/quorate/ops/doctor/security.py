@@ -64,14 +64,14 @@ def member_certificate(state: ClusterState) -> Found:
         reported = member.reported_certificates()
         server = member.certificate or reported.get("server")
         peer = member.peer_port.certificate or reported.get("peer")
-        found = list(_expiry(state, server, member.endpoint))
+        found = list(_expiry(state, server, member.label))
         if member.has_expired() and (server is None or server.end > state.now):  # a CA, or the probe has failed
-            found = [(ERROR, f"a certificate or CA of {member.endpoint} has expired: {member.error}", RENEW)]
+            found = [(ERROR, f"a certificate or CA of {member.label} has expired: {member.error}", RENEW)]
         yield from found
         if peer != server:
-            yield from _expiry(state, peer, f"the peer port of {member.endpoint}")
+            yield from _expiry(state, peer, f"the peer port of {member.label}")
         if reported.get("peer-client") != reported.get("peer"):
-            yield from _expiry(state, reported.get("peer-client"), f"{member.endpoint} in --peer-client-cert-file")
+            yield from _expiry(state, reported.get("peer-client"), f"{member.label} in --peer-client-cert-file")
 
 
 def client_certificate(state: ClusterState) -> Found:
@@ -87,7 +87,7 @@ def authority_certificate(state: ClusterState) -> Found:
         for member in state.answering():
             reported = member.reported_certificates().get(use)
             if reported is not None and (use == "peer-ca" or reported not in state.authorities.values()):
-                users.setdefault(reported, []).append(member.endpoint)
+                users.setdefault(reported, []).append(member.label)
         owners |= {f"the CA in {flag} of {', '.join(endpoints)}": each for each, endpoints in users.items()}
     for owner, certificate in owners.items():
         advice = ADD_CA_FIRST if certificate.end - state.now > RESTART_TIME else REPLACE_TOGETHER
@@ -157,7 +157,7 @@ def peer_urls(state: ClusterState) -> Found:
     """Members that advertise an https peer URL but serve plaintext there."""
     for member in state.answering():
         if member.peer_port.plaintext:
-            text = f"{member.endpoint} has an https peer URL but serves plaintext there, so its peers cannot reconnect"
+            text = f"{member.label} has an https peer URL but serves plaintext there, so its peers cannot reconnect"
             yield ERROR, text, "Restart it with https in --listen-peer-urls before you change the next member."
 
 

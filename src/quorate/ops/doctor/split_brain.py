@@ -14,7 +14,7 @@ STARTED = "process_start_time_seconds"
 
 
 def names_of(members: Sequence[MemberState]) -> str:
-    return ", ".join([member.endpoint for member in members])
+    return ", ".join([member.label for member in members])
 
 
 def leaders_of(state: ClusterState) -> set[int]:

@@ -195,7 +195,10 @@ async def _find_members(clients: Clients, source: MemberState, given: list[Membe
     known = {each.endpoint: each for each in given}
     members = [replace(known.get(endpoint, MemberState(endpoint)), id=which) for which, endpoint in endpoints.items()]
     await asyncio.gather(*[_greet(clients, each) for each in members if each.endpoint not in known])
+    names = {each.ID: each.name for each in source.members}
     for each in members:
+        if list(names.values()).count(names[each.id]) == 1:
+            each.name = names[each.id]
         if not each.error and each.status.header.member_id != each.id:
             each.error = f"a different member ({each.status.header.member_id:x}) responds at this endpoint"
     return members

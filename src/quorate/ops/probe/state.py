@@ -46,6 +46,17 @@ class MemberState:
     growth: Growth | None = None
     clients: ClientLoad | None = None
     foreign: list[int] = field(default_factory=list)  # the members that it ignores, because of their history
+    name: str = ""  # from the member list, unless another member has the same name
+
+    @property
+    def label(self) -> str:
+        """What findings call this member."""
+        return self.name or self.endpoint
+
+    @property
+    def label_with_endpoint(self) -> str:
+        """The label for a finding in which the address matters."""
+        return f"{self.name} at {self.endpoint}" if self.name else self.endpoint
 
     def quorate_version(self) -> str:
         """Return the Quorate version in the member's metrics, or "". Its status has only the etcd version."""

@@ -125,7 +125,8 @@ RUNBOOKS = {
         "A member has no leader",
         meaning="""
             A running member reports no leader. Either the cluster has lost quorum, the member is partitioned from the
-            others, its data directory was deleted, or an election is in progress. This is an error.
+            others, its data directory was deleted, or an election is in progress. This is an error. If quorum is lost
+            because members are down, doctor reports only `members-down`.
         """,
         impact="Writes and linearizable reads fail on that member. Its serializable reads may return stale data.",
         confirm="""

@@ -71,7 +71,7 @@ RUNBOOKS = {
         meaning=f"""
             A member's database file has reached {limit.QUOTA_WARNING:.0%} of its quota (a warning) or
             {limit.QUOTA_ERROR:.0%} (an error). Doctor also warns if a member's quota is at most half of the largest
-            quota in the cluster.
+            quota in the cluster. During a NOSPACE alarm, the `no-space` finding lists the full databases instead.
         """,
         impact="When any one member reaches its quota, it raises the NOSPACE alarm and the whole cluster rejects puts.",
         confirm="""
