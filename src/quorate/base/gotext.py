@@ -138,8 +138,11 @@ def _decimal(value: int, scale: int) -> str:
     return f"{whole}.{fraction:0{width}d}".rstrip("0")
 
 
-def parse_duration(text: str) -> int:
-    """Return the nanoseconds of a duration such as "1h30m" or "1.5s". Raises FlagValueError."""
+def parse_duration(text: str, days: bool = False) -> int:
+    """Return the nanoseconds of a duration such as "1h30m" or "1.5s". Raises FlagValueError.
+
+    `days` allows the unit "d", which Go lacks. etcd's flags must not accept it, or a rollback to etcd would fail.
+    """
     problem = FlagValueError(f"time: invalid duration {quote(text)}")
     rest = text[1:] if text[:1] in ("+", "-") else text
     if rest == "0":
@@ -159,9 +162,9 @@ def parse_duration(text: str) -> int:
         whole, fraction, unit = part.groups()
         if not whole and not fraction:
             raise problem
-        if unit not in _NS_UNITS:
+        scale = 24 * HOUR if days and unit == "d" else _NS_UNITS.get(unit, 0)
+        if not scale:
             raise FlagValueError(f"time: unknown unit {quote(unit)} in duration {quote(text)}")
-        scale = _NS_UNITS[unit]
         total += int(whole or "0") * scale
         if fraction:
             total += int(fraction) * scale // 10 ** len(fraction)

@@ -14,6 +14,7 @@ from quorate.cli.etcdctl.commands import QUORATE_COMMANDS
 from quorate.cli.etcdctl.commands import ROOT as ETCDCTL
 from quorate.cli.etcdctl.main import Etcdctl
 from quorate.cli.framework.command import Command, find
+from quorate.cli.framework.flags import DURATION, DURATION_WITH_DAYS
 from quorate.cli.framework.program import Context
 from quorate.cli.quorate.commands import ROOT, Passthrough
 from quorate.cli.quorate.main import Quorate
@@ -75,6 +76,24 @@ def test_help_and_errors_name_the_command_as_typed(name: str) -> None:
     assert status != 0
     assert f"quorate {name}" in error
     assert f"quorate-{name}" not in text + error
+
+
+@pytest.mark.parametrize("words", ["status", "health", "member list", "member add", "member update", "backup status"])
+def test_a_command_from_other_tools_gets_suggestions_that_exist(words, capsys) -> None:
+    assert Quorate(ROOT).run(words.split()) == 1
+    suggestions = re.findall(r"^\t(?:quorate )?(ctl )?(.*)", capsys.readouterr().err, re.MULTILINE)
+    assert suggestions
+    for ctl, suggestion in suggestions:
+        path, _ = find(ETCDCTL if ctl else ROOT, suggestion.split(), abbreviated=False)
+        assert not path[-1].commands
+
+
+def test_only_quorates_own_duration_flags_accept_days(capsys) -> None:
+    commands = [each for command in ROOT.commands for each in (command, *command.commands)]
+    own = [flag for command in commands for flag in command.flags if flag.kind in (DURATION, DURATION_WITH_DAYS)]
+    assert {flag.kind.parse("1d12h") for flag in own} == {36 * 3600 * 10**9}
+    assert Quorate(ROOT).run(["doctor", "--dial-timeout=1d"]) == 1
+    assert 'unknown unit "d"' in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

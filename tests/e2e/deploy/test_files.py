@@ -183,7 +183,7 @@ def test_second_certs_run_keeps_the_cas_renews_members_and_adds_new_ones(tmp_pat
     def expiry_text(days: int) -> str:
         return f"until {datetime.now(UTC) + timedelta(days=days):%Y-%m-%d}"
 
-    first = printed_rows("--expiry=48h", "m1")
+    first = printed_rows("--expiry=2d", "m1")
     assert first == [
         ["CA, new", f"{tmp_path}/ca/ca.pem", expiry_text(3650)],
         ["peer CA, new", f"{tmp_path}/ca/peer-ca.pem", expiry_text(3650)],
@@ -226,7 +226,7 @@ def test_certs_command_refuses_a_ca_without_its_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "args", [["--expiry=5d", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
+    "args", [["--expiry=5y", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
 )
 def test_certs_command_reports_invalid_arguments_without_a_traceback(tmp_path: Path, args: list[str]) -> None:
     command = [sys.executable, "-m", "quorate.cli.certs", "--dir", str(tmp_path), *args]

@@ -152,7 +152,7 @@ _FLAGS: Final = [
     switch("client-only", "each NAME is an application: create only a client certificate, for the etcd user NAME"),
     text("ca-cn", "common name of a new CA", "etcd"),
     text("key-type", f"one of {', '.join(_KEY_TYPES)}", "ecdsa:256"),
-    text("expiry", "validity of the certificates, in hours", "43800h"),
+    text("expiry", "validity of the certificates, in hours or days, such as 90d", "43800h"),
     text("write-out", "output format", "simple", "w").replace(completions=lambda: _FORMATS),
 ]
 _SINGLE_MEMBER_FLAGS: Final = [
@@ -234,10 +234,10 @@ def _layout_of(home: Path, mode: Mode) -> str:
 
 def make(wanted: argparse.Namespace) -> list[Made]:
     """Write the files; raises CertsError, OSError, ValueError."""
-    hours = re.fullmatch(r"([1-9][0-9]{0,6})h", wanted.expiry)
-    if hours is None:
-        raise CertsError(f"invalid --expiry {wanted.expiry!r}: expected a number of hours, such as 43800h")
-    life = datetime.timedelta(hours=int(hours[1]))
+    expiry = re.fullmatch(r"([1-9][0-9]{0,6})h|([1-9][0-9]{0,5})d", wanted.expiry)
+    if expiry is None:
+        raise CertsError(f"invalid --expiry {wanted.expiry!r}: expected hours or days, such as 43800h or 90d")
+    life = datetime.timedelta(hours=int(expiry[1] or 0), days=int(expiry[2] or 0))
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
     mode: Mode = wanted.mode
     requests = mode.requests(wanted, home, layout)

@@ -136,6 +136,7 @@ INT = Kind(" int", parse_int64)
 UINT = Kind(" uint", parse_uint64)
 UINT32 = Kind(" uint32", lambda text: parse_int(text, 0, 0, (1 << 32) - 1, "ParseUint"))
 DURATION = Kind(" duration", parse_duration)
+DURATION_WITH_DAYS = Kind(" duration", lambda text: parse_duration(text, days=True))
 LIST = Kind(" strings", parse_list)
 SIZE = Kind(" int", with_units(parse_int64, parse_size))
 UNSIGNED_SIZE = Kind(" uint", with_units(parse_uint64, parse_size))
@@ -171,7 +172,7 @@ class Flag:
         """Return a value as Go prints it."""
         if isinstance(value, list):
             return f"[{','.join(value)}]"
-        if self.kind is DURATION and isinstance(value, int):
+        if self.kind in (DURATION, DURATION_WITH_DAYS) and isinstance(value, int):
             return format_duration(value)
         return str(value).lower() if isinstance(value, bool) else str(value)
 
@@ -194,6 +195,11 @@ def number(name: str, usage: str, default: int = 0, kind: Kind = INT) -> Flag:
 def seconds(name: str, usage: str, default: int = 0) -> Flag:
     """Declare a flag for `context.seconds(name)`."""
     return Flag(name, DURATION, default * SECOND, usage)
+
+
+def period(name: str, usage: str, default: int = 0) -> Flag:
+    """Like `seconds`, for a flag that etcd does not have. It also accepts days, such as 7d."""
+    return Flag(name, DURATION_WITH_DAYS, default * SECOND, usage)
 
 
 def strings(name: str, usage: str, *default: str) -> Flag:

@@ -18,6 +18,17 @@ from quorate.cli.framework.process import run_process
 from quorate.cli.quorate.commands import ROOT, Passthrough
 from quorate.cli.quorate.flags import FLAGS_NOTE
 
+# Commands that users expect from other tools, and what does their job.
+_EQUIVALENTS = {
+    "quorate status": ["doctor", "top", "ctl endpoint status --cluster -w table"],
+    "quorate health": ["doctor", "ctl endpoint health --cluster"],
+    "quorate member list": ["quorate ctl member list -w table"],
+    "quorate member add": ["quorate member replace NAME --peer-urls=URL", "quorate ctl member add"],
+    "quorate member promote": ["quorate member replace NAME", "quorate ctl member promote"],
+    "quorate member update": ["quorate ctl member update"],
+    "quorate backup status": ["quorate backup list"],
+}
+
 
 class Quorate(GuidedProgram, Etcdctl):
     """Runs Quorate's own commands with etcdctl's context and error hints."""
@@ -28,6 +39,8 @@ class Quorate(GuidedProgram, Etcdctl):
 
     def suggestions(self, path: Sequence[Command], word: str) -> list[str]:
         """If the word is a command of etcdctl or etcdutl, or of `quorate` itself, suggest that command."""
+        if equivalents := _EQUIVALENTS.get(" ".join([*[each.name for each in path], word])):
+            return equivalents
         if len(path) > 1 and any(each.name == word for each in ROOT.commands):
             return [f"{ROOT.name} {word}"]
         elsewhere = [

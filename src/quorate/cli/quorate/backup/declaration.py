@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import seconds, strings, switch, text
+from quorate.cli.framework.flags import period, strings, switch, text
 from quorate.cli.quorate.shared.declarations import (
     HISTORY_FLAG,
     IDENTITY_FLAG,
@@ -21,8 +21,8 @@ _RUN = Command(
         text("keep", "retention policy (default: the archive's, or all:2d,hourly:7d,daily:30d,monthly:1y)"),
         text("listen-metrics", "HOST:PORT on which to serve Prometheus metrics at /metrics"),
         switch("new-history", "if the archive is another cluster's, keep its backups and add this cluster's"),
-        seconds("snapshot-interval", "maximum time between full snapshots while keys change", 3600),
-        seconds("verify-interval", "maximum time between test restores", 1800),
+        period("snapshot-interval", "maximum time between full snapshots while keys change", 3600),
+        period("verify-interval", "maximum time between test restores", 1800),
         WORK_DIR_FLAG,
         _YES_FLAG,
     ],

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import number, seconds, switch
+from quorate.cli.framework.flags import number, period, switch
 
 MAINTAIN = Command(
     "maintain [options]",
     "Compact, defragment, and disarm NOSPACE",
     "maintain.command:run",
     [
-        seconds("keep", "keep the history of this period, such as 1h"),
+        period("keep", "keep the history of this period, such as 1h or 7d"),
         number("keep-revisions", "keep this many revisions of history"),
         switch("no-compact", "keep all history"),
-        seconds("step-timeout", "time limit for one compaction or defragmentation", 600),
+        period("step-timeout", "time limit for one compaction or defragmentation", 600),
         switch("dry-run", "only show what would be done"),
         switch("quiet", "print only warnings and problems"),
     ],

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import seconds, strings, switch
+from quorate.cli.framework.flags import period, strings, switch
 
 _CONFIRMATION = [switch("dry-run", "only show the plan"), switch("yes", "do not ask for confirmation")]
 _REPLACE = Command(
@@ -14,7 +14,7 @@ _REPLACE = Command(
         strings("peer-urls", "peer URLs of the new member (default: those of the old one)"),
         switch("learner", "keep the new member as a learner"),
         switch("no-wait", "exit after printing the settings; run the command again to promote"),
-        seconds("timeout", "how long to wait for the new member (default: no limit)"),
+        period("timeout", "how long to wait for the new member (default: no limit)"),
         *_CONFIRMATION,
     ],
     long="Remove a member, add its successor as a learner, print the settings to start it with, wait until it has "

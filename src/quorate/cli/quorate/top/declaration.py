@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import seconds
+from quorate.cli.framework.flags import period
 
 TOP = Command(
     "top [options]",
     "Show live cluster activity",
     "top.command:run",
-    [seconds("interval", "time between updates", 2)],
+    [period("interval", "time between updates", 2)],
     long="Show each member's role, lag, request rate, latency and size, updated live. Press q to quit.\n\n"
     "With -w json, or if the output is not a terminal, print one line of JSON per interval.",
     example="""\

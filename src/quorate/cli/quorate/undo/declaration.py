@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import Flag, Kind, seconds, switch, text
+from quorate.cli.framework.flags import Flag, Kind, period, switch, text
 from quorate.cli.quorate.shared.declarations import (
     BEFORE_DELETE_FLAG,
     HISTORY_FLAG,
@@ -30,7 +30,7 @@ UNDO = Command(
         text("from", "backup archive to read if the cluster has compacted the revision"),
         IDENTITY_FLAG,
         HISTORY_FLAG.replace(usage="name or number of the archive's history to use, even if it is another cluster's"),
-        seconds("lease-ttl", "also put back keys whose lease has ended, with a new lease of this TTL", 0),
+        period("lease-ttl", "also put back keys whose lease has ended, with a new lease of this TTL", 0),
         switch("dry-run", "only show the plan"),
         switch("yes", "do not ask for confirmation"),
         WORK_DIR_FLAG,
