@@ -45,6 +45,15 @@ class Calls:
 
 
 @dataclass(frozen=True, slots=True)
+class Volume:
+    """The file system of a Quorate member's data or WAL directory, in bytes."""
+
+    name: str  # "data" or "wal"
+    size: int
+    free: int
+
+
+@dataclass(frozen=True, slots=True)
 class Reading:
     """One sample of a member. None marks a value that it did not report. If the sample failed, `error` says why."""
 
@@ -76,6 +85,10 @@ class Reading:
     watchers: int | None = None
     memory: int | None = None  # resident bytes
     cores: float | None = None  # CPU usage, in cores
+    quorate_version: str | None = None  # "" for upstream etcd
+    started_at: float | None = None  # Unix time
+    leader_changes: int | None = None  # since it started, including the first leader that it saw
+    volumes: tuple[Volume, ...] = ()
 
 
 class _Counts:
@@ -231,6 +244,7 @@ class Sampler:
         recent = {name: each.since(oldest[name]) for name, each in durations.items()}
         self._past.append((now.at_s, durations))
         answers = next((recent[name] for name, _ in REQUESTS if durations[name].count), Histogram({}))
+        sizes, free = [metrics.parts(f"quorate_volume_{what}_bytes", "volume") for what in ("size", "free")]
 
         return replace(
             reading,
@@ -244,4 +258,8 @@ class Sampler:
             watchers=int(metrics.value("etcd_debugging_mvcc_watcher_total")),
             memory=int(metrics.value("process_resident_memory_bytes")) or None,
             cores=cores,
+            quorate_version=metrics.quorate_version(),
+            started_at=metrics.value("process_start_time_seconds") or None,
+            leader_changes=int(metrics.value("etcd_server_leader_changes_seen_total")),
+            volumes=tuple([Volume(name, int(size), int(free.get(name, 0))) for name, size in sizes.items()]),
         )
