@@ -35,7 +35,7 @@ from tests.e2e.backup.harness import (
     restore_with_upstream,
     succeeds,
 )
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member, environment, run, running, upstream_binary
 from tests.support.waiting import until
 
@@ -307,6 +307,20 @@ def test_two_concurrent_agents_write_a_restorable_archive(kind, tmp_path):
     assert "OK" in succeeds("backup", "verify", path)
     restore(open_archive(path), tmp_path / "out.db")
     assert content_of_file(tmp_path / "out.db") == expected
+
+
+@pytest.mark.oracle
+@pytest.mark.parametrize(("other", "auth"), [("3.4", "4"), ("3.5", "4 enabled")])
+def test_the_agent_calls_auth_status_only_if_no_member_runs_3_4(other, auth, tmp_path):
+    """etcd 3.5 writes a Raft entry for that call, which crashes 3.4. Only that call reports `enabled`."""
+    with cluster(["3.5", other], ["--bcrypt-cost=4"]) as made:
+        member = made.members[0]
+        for command in ("user add root:secret", "role add root", "user grant-role root root", "auth enable"):
+            made.retry(member, *command.split())
+        with backing_up(tmp_path / "archive", member.endpoint, "--user=root:secret") as agent:
+            agent.wait(lambda history: history.head.auth == auth)
+            made.retry(member, "--user=root:secret", "put", "needs", "both members")
+        assert [each.process.poll() for each in made.members] == [None, None]
 
 
 @pytest.mark.oracle

@@ -34,6 +34,22 @@ DENIED: Final = "denied"  # stands for the state of users and roles while the ag
 _NO_KEY: Final = b"\0"
 
 
+async def _is_past_3_4(client: Client) -> bool:
+    """Return whether all members certainly run etcd 3.5 or later, without contacting the others."""
+    version = (await client.status()).version
+    if not version.startswith("3.5."):
+        return not version.startswith("3.4.")  # 3.6 cannot share a cluster with 3.4
+    # This changes nothing, and succeeds only if the cluster version is 3.5. No other RPC of 3.5 reports that version.
+    request = pb.DowngradeRequest(action=pb.DowngradeRequest.VALIDATE, version="3.4.0")
+    try:
+        await client.channel.unary(methods.DOWNGRADE, request)
+    except EtcdError as error:
+        if error.code not in (errors.INVALID_ARGUMENT, errors.FAILED_PRECONDITION):
+            raise
+        return False
+    return True
+
+
 class Observer:
     """Adds frames to a writer. Methods raise EtcdError."""
 
@@ -45,6 +61,7 @@ class Observer:
         self.auth = ""
         self._auth_index = -1  # the Raft index up to which `auth` is known to be current
         self._auth_lock = asyncio.Lock()
+        self._has_auth_status = False  # the Raft entry of that call permanently crashes etcd 3.4
         self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
         self._compacted = 0
         self._members_index = -1  # the applied index at which the addresses were read
@@ -189,12 +206,9 @@ class Observer:
 
     async def _read_auth(self) -> str:
         """Return a text that changes whenever a user, a role or the enabling of authentication does."""
-        try:
+        self._has_auth_status = self._has_auth_status or await _is_past_3_4(self._client)
+        if self._has_auth_status:
             status = await self._client.auth_status()
-        except EtcdError as error:
-            if error.code != errors.UNIMPLEMENTED:
-                raise
-        else:
             return f"{status.authRevision}{' enabled' if status.enabled else ''}"
         with suppress(OSError, ValueError):  # etcd 3.4 has only the metric
             async with asyncio.timeout(self._access.timeout_s):
