@@ -36,7 +36,7 @@ from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member, environment, upstream_binary
 from tests.support.waiting import until
 
-M1, M2, M3 = [f"https://10.0.0.{number}:2379" for number in (1, 2, 3)]
+M1, M2, M3 = "m1", "m2", "m3"
 PREFIX = "members have different users or roles: "
 KEY = Permission(permType=Permission.READ, key=b"/a/")
 READ = Permission(permType=Permission.READ, key=b"/a/", range_end=b"/a0")
@@ -340,9 +340,9 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
         changed.start()
         (text,), unknown = report("--user=root:r", f"--bundle={tmp_path}/bundle.tar.gz")
         assert unknown == []
-        assert f" 7 on {changed.url}" in text
+        assert f" 7 on {changed.name}" in text
         assert 'role "-my role" has ' in text
-        assert f'write access to prefix "/a/" on {changed.url}' in text
+        assert f'write access to prefix "/a/" on {changed.name}' in text
         with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
             findings = archive.extractfile("etcd-doctor/findings.json").read().decode()  # type: ignore[union-attr]
         assert ("a role differs" in findings, "my role" in findings, "/a/" in findings) == (True, False, False)
@@ -384,5 +384,5 @@ def test_doctor_finds_another_auth_revision_on_a_member_that_it_cannot_log_in_to
         changed.stop()
         tamper(changed, AUTH_USERS, User(name=b"root", password=b"another hash", roles=["root"]))
         changed.start()
-        until(lambda: f" 4 on {changed.endpoint}" in report().replace("http://", ""), 60, report)
+        until(lambda: f" 4 on {changed.name}" in report(), 60, report)
         assert "refuses the login" in report()

@@ -124,17 +124,15 @@ def _by_hash(state: ClusterState) -> list[list[MemberState]]:
 
 
 def _groups(values: Mapping[str, T]) -> dict[T, str]:
-    """Return each distinct value with the endpoints that have it."""
-    return {
-        value: ", ".join([endpoint for endpoint, own in values.items() if own == value]) for value in values.values()
-    }
+    """Return each distinct value with the members that have it."""
+    return {value: ", ".join([label for label, own in values.items() if own == value]) for value in values.values()}
 
 
 def _auth_texts(auth: AuthComparison) -> Iterator[str]:
-    enabled = _groups({endpoint: each.enabled for endpoint, each in auth.statuses.items()})
+    enabled = _groups({label: each.enabled for label, each in auth.statuses.items()})
     if len(enabled) > 1:
         yield f"authentication is enabled on {enabled[True]}, but disabled on {enabled[False]}"
-    revisions = _groups({endpoint: each.revision for endpoint, each in auth.statuses.items()})
+    revisions = _groups({label: each.revision for label, each in auth.statuses.items()})
     if len(revisions) > 1:
         yield "the auth revision is " + ", but ".join([f"{each} on {where}" for each, where in revisions.items()])
     for each in auth.differences:
@@ -148,7 +146,7 @@ def _auth_texts(auth: AuthComparison) -> Iterator[str]:
 
 def _difference_text(difference: Difference) -> str:
     """Return what each group of members has beyond the roles or permissions that all have."""
-    existing = {endpoint: each for endpoint, each in difference.contents.items() if each is not None}
+    existing = {label: each for label, each in difference.contents.items() if each is not None}
     if len(existing) < len(difference.contents):
         return f"exists only on {', '.join(existing)}"
     item = "role" if difference.name.kind == USER else "permission"

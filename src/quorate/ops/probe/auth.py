@@ -61,7 +61,7 @@ class Difference:
     """A user or role that differs between members."""
 
     name: Name
-    contents: dict[str, Content]  # by endpoint
+    contents: dict[str, Content]  # by `MemberState.label`
 
 
 class Conflict(NamedTuple):
@@ -75,7 +75,7 @@ class Conflict(NamedTuple):
 class AuthComparison:
     """What the comparison found. It is empty if none was made."""
 
-    statuses: dict[str, Status] = field(default_factory=dict)  # by endpoint, at one position in the Raft log
+    statuses: dict[str, Status] = field(default_factory=dict)  # by label, at one position in the Raft log
     differences: list[Difference] = field(default_factory=list)
     unconfirmed: int = 0  # further users and roles that seemed to differ
     unknown: list[str] = field(default_factory=list)  # what could not be compared, with the reason and without names
@@ -98,7 +98,7 @@ def supports_auth_status(versions: Sequence[str], members: int) -> bool:
 
 
 async def compare_auth(members: Mapping[str, tuple[int, Client]], *, scan: bool) -> AuthComparison:
-    """Compare members, given as the ID and a client for each endpoint. Without `scan`, compare only their statuses.
+    """Compare members, given as the ID and a client for each label. Without `scan`, compare only their statuses.
 
     A member needs a client of its own, because it refuses a JWT from a member with a lower auth revision.
     """
@@ -132,26 +132,26 @@ class _Comparer:
 
     def __init__(self, members: Mapping[str, tuple[int, Client]]) -> None:
         self._members = dict(members)
-        self._failed: dict[str, list[str]] = {}  # endpoints by error
+        self._failed: dict[str, list[str]] = {}  # labels by error
         self._found = AuthComparison()
 
     def result(self) -> AuthComparison:
-        failures = [f"{SUBJECT} of {', '.join(endpoints)}: {error}" for error, endpoints in self._failed.items()]
+        failures = [f"{SUBJECT} of {', '.join(labels)}: {error}" for error, labels in self._failed.items()]
         return replace(self._found, unknown=[*failures, *dict.fromkeys(self._found.unknown)])
 
     async def _ask(self, ask: Callable[[int, Client], Awaitable[T]]) -> dict[str, T]:
-        """Ask all members concurrently, and return the responses by endpoint."""
+        """Ask all members concurrently, and return the responses by label."""
         asked = dict(self._members) if len(self._members) > 1 else {}
         outcomes = await asyncio.gather(*[ask(*each) for each in asked.values()], return_exceptions=True)
         responses = {}
-        for endpoint, outcome in zip(asked, outcomes, strict=True):
+        for label, outcome in zip(asked, outcomes, strict=True):
             if isinstance(outcome, EtcdError | DecodeError):  # etcd 3.5 accepts names that are not UTF-8
-                self._failed.setdefault(str(outcome), []).append(endpoint)
-                del self._members[endpoint]
+                self._failed.setdefault(str(outcome), []).append(label)
+                del self._members[label]
             elif isinstance(outcome, BaseException):
                 raise outcome
             else:
-                responses[endpoint] = outcome
+                responses[label] = outcome
         return responses
 
     async def _differences(self, names: Sequence[Name]) -> list[Difference]:

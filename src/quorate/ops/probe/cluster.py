@@ -90,11 +90,11 @@ def _note_alarms(state: ClusterState) -> None:
     listing: dict[int, list[str]] = {}
     for member in state.answering():
         for kind in undefined_alarms(member.status):
-            listing.setdefault(kind, []).append(member.endpoint)
+            listing.setdefault(kind, []).append(member.label)
     state.unknown += [
-        f"alarm of the undefined type {kind} on {', '.join(endpoints)}: it blocks no writes, but fails `etcdctl "
+        f"alarm of the undefined type {kind} on {', '.join(labels)}: it blocks no writes, but fails `etcdctl "
         "endpoint health`; if no other alarm is active, run `etcdctl alarm disarm` against one of these members"
-        for kind, endpoints in listing.items()
+        for kind, labels in listing.items()
     ]
 
 

@@ -101,11 +101,11 @@ async def compare_users(clients: Clients, state: ClusterState, scan: bool) -> No
         state.unknown.append(f"{SUBJECT}: the comparison would crash etcd 3.4, which a member runs or may run")
     else:
         state.auth = await compare_auth(
-            {each.endpoint: (each.id, clients.of(each.endpoint)) for each in serving}, scan=scan
+            {each.label: (each.id, clients.of(each.endpoint)) for each in serving}, scan=scan
         )
         state.unknown += state.auth.unknown
         state.unknown += [
-            f"{SUBJECT} of {each.endpoint}: it fails linearizable reads" for each in voters if not each.agrees
+            f"{SUBJECT} of {each.label}: it fails linearizable reads" for each in voters if not each.agrees
         ]
 
 
@@ -128,7 +128,7 @@ async def compare_auth_metrics(access: Access, state: ClusterState) -> None:
     if not unread or all(each.metrics and each.metrics.value(AUTH_REVISION) <= 1 for each in members):
         return
     state.unknown += [
-        f"{SUBJECT} of {each.endpoint}: "
+        f"{SUBJECT} of {each.label}: "
         + ("it refuses credentials that other members accept" if each.refusal else "a learner does not serve them")
         for each in unread
     ]
@@ -137,8 +137,8 @@ async def compare_auth_metrics(access: Access, state: ClusterState) -> None:
         await asyncio.sleep(PAUSE_S if sample else 0)
         latest = [replace(each, metrics=None) for each in members]
         await asyncio.gather(*[measure(access, each) for each in latest])
-        found = {each.endpoint: each.metrics for each in latest if each.metrics and each.metrics.has(AUTH_REVISION)}
-        statuses = {endpoint: Status(True, int(each.value(AUTH_REVISION))) for endpoint, each in found.items()}
+        found = {each.label: each.metrics for each in latest if each.metrics and each.metrics.has(AUTH_REVISION)}
+        statuses = {label: Status(True, int(each.value(AUTH_REVISION))) for label, each in found.items()}
         if len({each.value(APPLIED_INDEX) for each in found.values()}) > 1 or len(set(statuses.values())) < 2:
             return
     if not state.auth.differs():
