@@ -150,9 +150,7 @@ def describe_python(command: Sequence[str]) -> str:
         return "an unknown Python"
     script = "import platform, sysconfig; print(platform.python_version(), sysconfig.get_config_var('CONFIG_ARGS'))"
     version, _, options = subprocess.check_output([python, "-c", script], text=True).partition(" ")
-    return (
-        f"Python {version} {'with' if '--enable-optimizations' in options else 'without'} profile-guided optimization"
-    )
+    return f"Python {version} {'with' if '--enable-optimizations' in options else 'without'} `--enable-optimizations`"
 
 
 def format_number(value: float) -> str:
