@@ -20,6 +20,9 @@ on() {
     CONF=$LAB/$NAME/etcd.conf
     PROGRAM=$LAB/$NAME/etcd
     SSL_DIR=$LAB/pki/$NAME
+    if [ -f "$CONF" ]; then
+        ARCHIVE=$(. "$CONF" && echo "${ETCD_BACKUP_URL:-${ARCHIVE-}}")
+    fi
 }
 on etcd1
 

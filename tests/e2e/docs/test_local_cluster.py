@@ -1,0 +1,27 @@
+"""Follows docs/start/local-cluster.md from the first start to a working backup."""
+
+import pytest
+
+from tests.e2e.deploy.page import commands
+from tests.e2e.docs.lab import CREATE, HEALTH, START, Lab
+from tests.e2e.docs.samples import assert_sample
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+PAGE = "start/local-cluster.md"
+
+
+def test_local_cluster_backs_up_to_the_archive_that_its_shell_names(tmp_path):
+    turn_on, listing = commands("Turn on backups", PAGE)
+    lab = Lab(tmp_path)
+    try:
+        lab.run(CREATE + START)
+        assert_sample(lab.run(HEALTH), "Three members on one machine", PAGE)
+        assert lab.run('ARCHIVE=mine; on etcd2; echo "$ARCHIVE"') == "mine\n"
+        lab.run(commands("Enable authentication")[0])
+        assert lab.run(f'{turn_on}echo "$ARCHIVE"').endswith(f"\n{lab.directory}/archive\n")
+        until(lambda: "\nrestorable" in lab.attempt(listing)[1], 90)
+        assert_sample(lab.run(listing), "Turn on backups", PAGE)
+    finally:
+        lab.kill_all()
