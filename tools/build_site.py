@@ -130,7 +130,7 @@ def main() -> int:
         path = pages.add(index.parent / link).relative_to(pages.folder)
         return f"{{ {json.dumps(title)} = {json.dumps(str(path))} }}"
 
-    entries = [entry("Overview", index.name)]
+    entries = [entry("Home", index.name)]
     for section, links in navigation(index.read_text()).items():
         entries.append(f"{{ {json.dumps(section)} = [{', '.join(entry(*each) for each in links.items())}] }}")
     config = (ROOT / "tools/site/zensical.toml").read_text()

@@ -1,12 +1,20 @@
 """Tests how tools/build_site.py adapts the pages for the site generator. `make site` runs the generator itself."""
 
+import sys
+
 import pytest
 
+from tests.support.oracle import ROOT, run
 from tools.build_site import Pages, adapted_lines, fetch_mermaid, load_in_diagram_pages
 
 
 def adapted(*lines):
     return list(adapted_lines("\n".join(lines), str.upper))
+
+
+def test_the_home_pages_chart_shows_the_current_measurements():
+    done = run(sys.executable, "tools/gen_chart.py", "--check", env={"PYTHONPATH": "src:."}, cwd=ROOT)
+    assert done.returncode == 0, done.stderr
 
 
 def test_blocks_in_list_items_are_indented_by_four_spaces_per_level():
