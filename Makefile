@@ -40,6 +40,11 @@ run: .venv/.base ## Start a member on 127.0.0.1:2379; it serves while the packag
 	@if test -n "$$QUORATE_PURE"; then $(MAKE) build; fi
 	@if $(MAKE) -q .venv/.built; then exec $(BIN)/etcd; else exec $(BIN)/python tools/run.py; fi
 
+# While `make run` compiles, the dependencies are there, and a second installation would disturb it.
+demo: ## Show three members that survive a killed leader, a lost disk and a mistaken deletion; compiles nothing
+	@test -e $(BIN)/quorate || $(MAKE) .venv/.commands
+	@PYTHONPATH="$(CURDIR)/src" exec $(BIN)/python -u tools/demo.py
+
 site: .venv/site/.installed ## Build the manual as a searchable website in build/site
 	.venv/site/bin/python tools/build_site.py
 
@@ -279,9 +284,10 @@ chart: helm ## Package the Helm chart in dist/
 ##@ Regenerate checked-in files
 
 docs: export PYTHONPATH = src
-docs: .venv/.dev ## The generated pages and the package diagram
+docs: .venv/.dev ## The generated pages, the package diagram and the home page's chart
 	$(BIN)/python tools/structure.py
 	for page in config commands limits monitoring client; do $(BIN)/python tools/gen_$${page}_doc.py || exit 1; done
+	PYTHONPATH=src:. $(BIN)/python tools/gen_chart.py
 
 lock: .venv/.base ## requirements.lock; ARGS=--upgrade takes the newest versions that pyproject.toml allows
 	$(BIN)/python tools/requirements.py lock | xargs $(BIN)/pip install -q --disable-pip-version-check
