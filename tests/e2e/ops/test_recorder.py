@@ -303,3 +303,9 @@ def test_members_that_share_an_advertised_url_are_not_reported_as_down(
                 assert [each.endpoint for each in state.members if each.down] == [third.url]
 
         asyncio.run(asyncio.wait_for(work(), 60))
+
+
+def test_leader_that_a_learner_names_counts_only_if_no_voter_responds() -> None:
+    learner = Reading("", id=3, leader=2, learner=True)
+    assert Moment(0, (Reading("", id=1), learner)).leader_name == ""
+    assert Moment(0, (Reading("", "refused", id=1), learner)).leader_name == "2"

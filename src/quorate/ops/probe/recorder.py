@@ -62,7 +62,9 @@ class Moment:
 
     @property
     def _leader_id(self) -> int:
-        return max([each.leader for each in self.members if each.term == self.term], default=0)
+        # A learner never campaigns, so it keeps naming a leader that is gone.
+        asked = [each for each in self.voters if not each.error] or list(self.members)
+        return max([each.leader for each in asked if each.term == self.term], default=0)
 
     @property
     def voters(self) -> list[Reading]:
