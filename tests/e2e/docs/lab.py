@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -14,9 +15,12 @@ from pathlib import Path
 from tests.e2e.deploy.page import commands
 from tests.support.oracle import ROOT, environment, quorate_command, quorate_path
 from tests.support.ports import free_port
+from tests.support.waiting import until
 
 MEMBERS = ("etcd1", "etcd2", "etcd3")
 SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine", "start/local-cluster.md")
+ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
+NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "recover/restore.md")
 
 
 class Lab:
@@ -30,7 +34,7 @@ class Lab:
         script = self.directory / "operator.sh"
         # Rewrite the script to use free ports: each documented port, such as 23791 or 2379${NAME#etcd}, becomes a
         # lookup in the bash array PORTS.
-        ports = " ".join(f"[{prefix}{number}]={free_port()}" for prefix in (2379, 2380) for number in range(1, 5))
+        ports = " ".join(f"[{prefix}{number}]={free_port()}" for prefix in (2379, 2380) for number in range(1, 7))
         text = re.sub(r":((?:2379|2380)(?:\d|\$\{NAME#etcd\}))", r":${PORTS[\1]}", script.read_text())
         script.write_text(f"PORTS=({ports})\n{text}")
 
@@ -87,7 +91,7 @@ class Lab:
         SIGTERM would be slower, because the last member would spend seconds trying to transfer leadership.
         """
         kill = 'if member_is_running; then kill -KILL -- "-$(cat $NAME/pid)"; fi'
-        self.attempt(f"set +e; for member in etcd1 etcd2 etcd3 etcd4; do on $member; {kill}; stop_member; done")
+        self.attempt(f"set +e; for member in etcd{{1..6}}; do on $member; {kill}; stop_member; done")
 
     def close(self) -> None:
         """Stop all members as the manual says."""
@@ -97,3 +101,23 @@ class Lab:
 def healthy_count(output: str) -> int:
     """Return how many different endpoints `etcdctl endpoint health` reported as healthy."""
     return len(set(re.findall(r"^(\S+) is healthy", output, re.MULTILINE)))
+
+
+def start(lab: Lab) -> None:
+    """Start the members, enable authentication, and write a key that every procedure must keep."""
+    lab.run(START)
+    assert healthy_count(lab.run(HEALTH)) == 3
+    assert "Authentication Enabled" in lab.run(ENABLE_AUTH)
+    lab.run("etcdctl put kept yes")
+
+
+def put_and_wait_until_archived(lab: Lab, key: str) -> None:
+    revision = json.loads(lab.run(f"etcdctl put {key} yes -w json"))["header"]["revision"]
+    # Wait a second before listing the archive, because the backup agent uploads changes once a second.
+    listing = f"sleep 1; ARCHIVE=archive\n{LIST_ARCHIVE}"
+    until(lambda: re.search(rf"restorable .*\b{revision} ", lab.attempt(listing)[1]), 60, f"{key} was not archived")
+
+
+def documented_paths(output: str) -> str:
+    """Replace the members' data directories by the one that the manual's samples show."""
+    return re.sub(r"/\S+/quorate-lab/etcd\d/data", "/var/lib/etcd", output)
