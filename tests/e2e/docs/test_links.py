@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from quorate import errors
 from tests.support.oracle import ROOT
 from tools.build_site import navigation
 
@@ -54,5 +55,6 @@ def test_error_texts_of_the_troubleshooting_page_are_in_the_source():
     first_cells = re.findall(r"^\| (`.*?) \|", prose(ROOT / "docs/recover/troubleshooting.md"), re.MULTILINE)
     texts = re.findall("`(.*?)`", " ".join(first_cells))
     source = "".join(path.read_text() for path in ROOT.glob("src/quorate/**/*.py"))
+    source += "\n".join(each.text for each in vars(errors).values() if isinstance(each, errors.RpcError))
     assert texts
     assert [text for text in texts if text not in source] == []
