@@ -48,11 +48,12 @@ BUILD += " tools/requirements.py"
 WHEEL = "packaging README.md LICENSE NOTICE MANIFEST.in tools/train.py tools/smoke.py"
 COMMANDS = f"{source_without('sim console compat')} packaging/etcdctl"
 MEMBER = source_without("sim console compat cli/benchmark cli/quorate ops/doctor ops/keys ops/repair")
-HARNESS = "tests/conftest.py tests/support tests/upstream tests/e2e/tls/certs.py tests/e2e/tls/members.py"
+HARNESS = "tests/__init__.py tests/conftest.py tests/support tests/upstream"
+HARNESS += " tests/e2e/tls/certs.py tests/e2e/tls/members.py"
 LOAD = f"{HARNESS} bench/kubernetes bench/settings.py"
 NO_TESTS = ":!tests/e2e/*/test_*"  # of a folder whose helpers a stage uses
 IMAGE = f"{source_without('sim')} {WHEEL} {HARNESS} .containerignore deploy docs/deploy tests/containers"
-IMAGE += f" tests/e2e/deploy {NO_TESTS}"
+IMAGE += f" tests/e2e/deploy tests/e2e/docs/samples.py {NO_TESTS}"
 
 
 @dataclass(frozen=True)
