@@ -9,6 +9,7 @@ import pytest
 from tests.containers.shell import sh
 from tests.e2e.deploy.files import DEPLOY, services
 from tests.e2e.deploy.page import commands, healthy
+from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import ROOT, upstream_binary
 from tests.support.waiting import until
 
@@ -28,7 +29,9 @@ def edit(old: str, new: str) -> None:
 
 def start() -> None:
     _, up = commands("Containers", "deploy/containers.md")  # the sandbox has built the image
-    assert healthy(sh(f"exec 2>&1\n{up}")) == [f"https://{member}:2379" for member in MEMBERS]
+    printed = sh(f"exec 2>&1\n{up}")
+    assert_sample(printed, "Containers", "deploy/containers.md")
+    assert healthy(printed) == [f"https://{member}:2379" for member in MEMBERS]
     sh("".join(commands("Enable authentication")).replace("etcdctl", "podman exec etcd1 etcdctl"))
     sh("podman exec etcd1 etcdctl put first value")
 

@@ -15,6 +15,7 @@ import pytest
 from tests.e2e.deploy.files import DEPLOY
 from tests.e2e.deploy.machines import Machine, Site, unsupported_reason
 from tests.e2e.deploy.page import commands, healthy
+from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import ROOT, upstream_release
 from tests.support.waiting import until
 
@@ -22,6 +23,7 @@ pytestmark = pytest.mark.process
 
 HOSTS = {f"etcd{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
 CLIENT_URLS = [f"https://{name}:2379" for name in HOSTS]
+PAGE = "deploy/deploying.md"
 PREPARE, INSTALL, CHECK_HEALTH = commands("systemd")
 (RESTART,) = commands("Restart the members", "operate/operations.md")
 LOAD_OPERATOR_SHELL = ". /etc/etcd/operator.sh\n"
@@ -35,13 +37,14 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     created = Site(tmp_path_factory.mktemp("site"), HOSTS)
     try:
         created.machines["etcd1"].run(f"ln -s {ROOT}/deploy deploy")
-        assert "peer CA, new" in created.machines["etcd1"].run(PREPARE)
+        assert_sample(created.machines["etcd1"].run(PREPARE), "systemd", PAGE)
         for machine in created.machines.values():
             machine.run(INSTALL)
         health = [machine.run(CHECK_HEALTH) for machine in created.machines.values()]
         assert healthy(health[-1]) == CLIENT_URLS
-        for step in commands("Enable authentication"):
-            run_as_operator(created.machines["etcd1"], step)
+        assert_sample(health[0], "systemd", PAGE, 1)
+        for index, step in enumerate(commands("Enable authentication")):
+            assert_sample(run_as_operator(created.machines["etcd1"], step), "Enable authentication", PAGE, index)
         yield created
     finally:
         created.close()
