@@ -182,3 +182,11 @@ def test_etcdctl_and_etcdutl_log_in_local_time(tool: str, module: str, words: li
         done = subprocess.run([*command, *words], capture_output=True, text=True, check=False, cwd=tmp_path, env=env)
         zones += re.findall(r"T[\d:.]+([+Z-][\d:]*)", done.stderr)
     assert zones == [zones[0]] * 2
+
+
+@pytest.mark.parametrize("kind", ["upstream", "quorate"])
+def test_the_log_level_may_be_spelled_warning_in_any_case(kind) -> None:
+    with running_single(kind, flags=["--log-level=Warning"]) as member:
+        send_requests(member)
+        assert '"level":"warn"' in member.log()
+        assert "became leader" not in member.log()

@@ -36,9 +36,10 @@ def build_log(values: Values) -> ZapLog:
         listed = " ".join(quote(name) for name in sorted(outputs))
         others = f"running with systemd/journal but other '--log-outputs' values ([{listed}])"
         raise SettingError(f"{others} are configured with 'default'; override 'default' value with something else")
-    level = values.text("log-level") or "info"
+    typed = values.text("log-level")
+    level = {"": "info", "warning": "warn"}.get(typed.lower(), typed.lower())  # as in zap
     if level not in LEVELS:
-        raise ExitError(2, f"panic: unrecognized level: {quote(level)}")
+        raise ExitError(2, f"panic: unrecognized level: {quote(typed)}")
     form = values.text("log-format") or "json"
     if form not in ("json", "console"):
         raise SettingError(f"unknown log format: {form}, supported values json, console")
