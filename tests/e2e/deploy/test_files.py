@@ -226,7 +226,8 @@ def test_certs_command_refuses_a_ca_without_its_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "args", [["--expiry=5y", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]]
+    "args",
+    [["--expiry=5y", "m1"], ["--client-cn=", "m1"], ["--key-type=dsa:1024", "m1"], ["../m1"], ["=10.0.0.1"], ["ca"]],
 )
 def test_certs_command_reports_invalid_arguments_without_a_traceback(tmp_path: Path, args: list[str]) -> None:
     command = [sys.executable, "-m", "quorate.cli.certs", "--dir", str(tmp_path), *args]

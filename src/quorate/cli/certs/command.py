@@ -241,6 +241,9 @@ def make(wanted: argparse.Namespace) -> list[Made]:
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
     mode: Mode = wanted.mode
     requests = mode.requests(wanted, home, layout)
+    for name in (each.client_cn for each in requests):
+        if not 1 <= len(name.encode()) <= 64:
+            raise CertsError(f"invalid common name {name!r}: give --client-cn a name of 1 to 64 bytes")
     ca_folder, authority_life = mode.prepare_ca(home, life)
     pki = Pki(ca_folder, layout, wanted.key_type)
     purposes = dict.fromkeys(("ca", layout.peer_authority)) if "peer" in requests[0].hosts else ["ca"]
