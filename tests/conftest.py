@@ -31,7 +31,7 @@ LONG = (
 FIRST = (
     "e2e/console/test_pages.py", "e2e/docs/test_manual.py", "e2e/backup/test_restore.py",
     "e2e/cluster/test_auto_membership.py", "e2e/cluster/test_histories.py", "e2e/proxy/test_go_client.py",
-    "mutation/test_edits.py",
+    "mutation/test_edits.py", "e2e/docs/test_migrating.py",
 )  # fmt: skip
 
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]

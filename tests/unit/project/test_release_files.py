@@ -34,7 +34,7 @@ def test_manual_and_manifests_name_the_current_version():
     paths = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/**/*.yaml")]
     text = "".join(path.read_text() for path in paths)
     assert set(re.findall(r"\b\d[\d.]+-quorate\.[\d.]+\d", text)) == {IMAGE_TAG}
-    assert set(re.findall(r"versions: Quorate (\S+)", text)) == {VERSION}
+    assert set(re.findall(r"(?:versions: Quorate|Quorate Version:) (\d\S+)", text)) == {VERSION}
     assert re.findall(r"^## (?!Unreleased$)(\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
 
 
