@@ -1,0 +1,139 @@
+"""Compare the samples in docs/operate with real output. test_manual.py runs the procedures that change a cluster."""
+
+import re
+
+import pytest
+
+from quorate.testing import EmbeddedMember
+from tests.e2e.deploy.page import commands
+from tests.e2e.docs.lab import CREATE, Lab, start
+from tests.e2e.docs.samples import assert_sample, unprinted
+from tests.e2e.ops.terminal import Terminal
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+SLOW, KEYS = "operate/slow-requests.md", "operate/keys.md"
+# With this threshold, a list of a few megabytes is slow on any machine.
+SETTINGS = 'printf "%s\\n" ETCD_WARNING_APPLY_DURATION=1ms "ETCD_AUDIT_LOG=$DATA_DIR-audit/audit.log" >> "$CONF"'
+USERS = """
+    quorate certs --client-only app deploy report
+    for user in deploy report; do etcdctl user add $user --no-password; etcdctl user grant-role $user root; done
+"""
+CONFIG_MAP = r"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\x1f\n\x0e\n\x03web\x1a\x07default\x12\r\n\x05color\x12\x04blue"
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory):
+    """A cluster with the users and keys that the samples show."""
+    made = Lab(tmp_path_factory.mktemp("home"))
+    try:
+        made.run(CREATE)
+        made.run_on_each(SETTINGS)
+        start(made)
+        made.run(USERS)
+        made.run("etcdctl put /config/db on; etcdctl put /status/node-1 ok")
+        made.run(put_megabytes("/jobs/{done,queued}/{1,2} inventory inventory inventory"))
+        yield made
+    finally:
+        made.kill_all()
+
+
+def put_megabytes(keys):
+    return f"for key in {keys}; do head -c 1000000 /dev/zero | etcdctl put $key; done"
+
+
+def etcdctl_as(user):
+    files = f"ETCDCTL_CERT=pki/{user}/client.pem ETCDCTL_KEY=pki/{user}/client-key.pem"
+    return f"ETCDCTL_ENDPOINTS=$CLIENT_URL {files} etcdctl"
+
+
+def assert_prints_sample(lab, heading, page, index=0):
+    assert_sample(lab.run(commands(heading, page)[index]), heading, page, index)
+
+
+def wait_for_sample(lab, script, heading, page):
+    """Repeat commands until they print the first sample under a heading."""
+    sample = commands(heading, page, "text")[0]
+    until(lambda: not unprinted(sample, lab.attempt(script)[1]), 60, f"the output never matched:\n{sample}")
+
+
+def test_slow_and_clients_name_the_user_that_lists_a_large_prefix(lab):
+    lab.run(f"{etcdctl_as('report')} get --prefix /jobs/ >/dev/null\n" * 2)
+    assert_prints_sample(lab, "quorate slow", SLOW)
+    assert_prints_sample(lab, "quorate clients", SLOW)
+
+
+def test_clients_names_a_stalled_watch(lab):
+    heading = "Find a stalled watcher"
+    pid = int(lab.run(": >events; etcdctl watch --prefix /status/ --rev=1 >events 2>&1 & echo $!"))
+    try:
+        until(lambda: "PUT" in (lab.directory / "events").read_text())
+        lab.run(f"kill -STOP {pid}; {put_megabytes('/status/node-{1..14}')}")
+        wait_for_sample(lab, *commands(heading, SLOW), heading, SLOW)
+    finally:
+        lab.run(f"kill -KILL {pid}")
+
+
+def test_top_shows_the_documented_summary_and_columns(lab):
+    (top,) = commands("quorate top", SLOW)
+    summary, table = commands("quorate top", SLOW, "text")[0].split("\n\n")
+    variables = dict(line.split("=", 1) for line in lab.run("env | grep -E '^((PYTHON)?PATH=|ETCDCTL_)'").splitlines())
+    # The terminal is wide, because the values decide which columns fit a narrow one.
+    with Terminal(top.split(), variables, columns=200) as terminal:
+        terminal.until(lambda: not unprinted(summary, terminal.text), 60)
+        terminal.until(lambda: set(table.splitlines()[0].split()) <= set(terminal.lines[3].split()))
+
+
+def test_du_shows_the_prefixes_and_the_key_that_fill_the_database(lab):
+    assert_prints_sample(lab, "quorate du", KEYS)
+    assert_prints_sample(lab, "quorate du", KEYS, 1)
+
+
+def test_history_and_blame_show_what_happened_to_a_key(lab):
+    for replicas in (3, 5):
+        lab.run(f"printf 'replicas: {replicas}\\ntimeout: 30\\n' | {etcdctl_as('deploy')} put /config/app")
+    revision = re.findall(r'"mod_revision":(\d+)', lab.run("etcdctl get /config/app -w json"))[0]
+    (read,) = commands("Read keys as of a time", KEYS)
+    wait_for_sample(lab, read.replace("10 minutes", "1 second"), "Read keys as of a time", KEYS)
+    assert "permission denied" in lab.attempt(f"{etcdctl_as('app')} put /config/app x")[1]
+    lab.run("etcdctl del --prefix /config/")
+
+    revisions, diff = commands("quorate history", KEYS)
+    wait_for_sample(lab, revisions, "quorate history", KEYS)  # members record the time once per second
+    assert_sample(lab.run(re.sub(r"\d+", revision, diff)), "quorate history", KEYS, 1)
+    for section in (("List the changes under a prefix", KEYS), ("Find who changed a key", "operate/audit.md")):
+        wait_for_sample(lab, *commands(*section), *section)
+
+
+def test_kubernetes_object_is_printed_as_yaml(lab):
+    lab.run(f"printf '{CONFIG_MAP}' | etcdctl put /registry/configmaps/default/web")
+    assert_prints_sample(lab, "Read Kubernetes objects", KEYS)
+
+
+def test_endpoints_are_reported_as_healthy(lab):
+    section = ("Routine checks", "operate/operations.md")
+    assert_sample(lab.run(commands(*section)[0].splitlines()[0]), *section)
+
+
+def test_command_runs_under_a_lock(lab):
+    assert_prints_sample(lab, "Locks and elections with etcdctl", "operate/locks.md")
+
+
+def test_certs_lists_the_new_certificates(tmp_path):
+    assert_prints_sample(Lab(tmp_path), "Create certificates", "operate/certificates.md")
+
+
+def test_mirror_copies_a_key(tmp_path):
+    shell, section = Lab(tmp_path), ("Mirror keys to another cluster", "operate/mirror.md")
+    with EmbeddedMember() as source, EmbeddedMember() as destination:
+        mirror, check = (
+            'unset "${!ETCDCTL_@}"; '
+            + block.replace("source:2379", source.endpoint).replace("destination:2379", destination.endpoint)
+            for block in commands(*section)
+        )
+        pid = int(shell.run(f"{mirror.strip()} >mirror.log 2>&1 & echo $!"))
+        try:
+            wait_for_sample(shell, check, *section)
+        finally:
+            shell.run(f"kill -KILL {pid}")
