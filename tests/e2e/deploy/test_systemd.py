@@ -102,7 +102,7 @@ def test_replace_a_member_and_recover_from_quorum_loss(site: Site) -> None:
 
     run_as_operator(third, verify)
     (remove,) = commands("Remove a member", "operate/members.md")
-    run_as_operator(third, remove.replace("member remove", "member remove --yes"))
+    run_as_operator(third, remove.replace("etcd4", '--yes "$NAME"'))
     assert healthy(add_member(third)) == CLIENT_URLS
 
     for machine in (second, third):
