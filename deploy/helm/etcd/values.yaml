@@ -45,7 +45,8 @@ volumePermissions:
   enabled: false
   resources: {}  # the default is the member's resources
 
-# A member sizes its buffers and caches by limits.memory.
+# A member sizes its buffers and caches by limits.memory. If you set it, see docs/deploy/sizing.md for the minimum.
+# Commands that you run with kubectl exec count toward the same limit.
 resources:
   requests:
     cpu: 100m
@@ -113,7 +114,7 @@ autopilot:
   enabled: true
 autoCompactionMode: ""
 autoCompactionRetention: ""
-logLevel: info
+logLevel: info  # debug, info, warn or error
 
 # Any other setting, as ETCD_* variables. extraEnvVars overrides the chart's own variables.
 extraEnvVars: []  # such as [{name: ETCD_QUOTA_BACKEND_BYTES, value: "8589934592"}]

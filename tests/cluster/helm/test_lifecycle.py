@@ -23,6 +23,8 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
     members = release.wait(3)
     release.run(*manual("Connect"))
     assert "peer URLs would change" in release.run(f"{UPGRADE} --set tls.existingSecret=etcd-tls", fails=True)
+    for value in ("nameOverride", "fullnameOverride"):
+        assert "The name would change from etcd" in release.run(f"{UPGRADE} --set {value}=kv", fails=True)
 
     release.run(f"{UPGRADE} --set auth.rbac.create=true; kubectl rollout status statefulset etcd")
     password = release.secret("etcd", "etcd-root-password")
@@ -34,6 +36,8 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
 
     release.run("helm uninstall etcd")
     until(lambda: not release.pods.current, 120, "The pods do not stop.")
+    smaller = "helm install etcd deploy/helm/etcd --set image.repository=$REPOSITORY,replicaCount=1"
+    assert "Install with replicaCount=3" in release.run(smaller, fails=True)
     release.install()
     assert release.wait(3) == members
     assert release.secret("etcd", "etcd-root-password") == password

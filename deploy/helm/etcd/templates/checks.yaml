@@ -41,6 +41,18 @@
 {{- /* The running release. After kubectl delete --cascade=orphan, only its pods are left. */}}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace $name }}
 {{- $firstPod := lookup "v1" "Pod" $namespace (print $name "-0") }}
+{{- if and .Release.IsUpgrade (not $set) }}
+{{- $selector := include "quorate.selector" . | fromYaml }}
+{{- $isSubchart := contains "/charts/" .Template.BasePath }}
+{{- range (lookup "apps/v1" "StatefulSet" $namespace "").items }}
+{{- /* A parent chart may add a second cluster, which has other labels. */}}
+{{- $sameLabel := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) (get $selector "app.kubernetes.io/name") }}
+{{- $annotations := dig "metadata" "annotations" dict . }}
+{{- if and (eq (get $annotations "meta.helm.sh/release-name") $.Release.Name) (get $annotations "quorate/chart") (or $sameLabel (not $isSubchart)) }}
+{{- fail (printf "The name would change from %s to %s, and Helm would replace the cluster with an empty one. Keep the release's values for nameOverride and fullnameOverride." .metadata.name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- with ($set.spec).template | default $firstPod }}
 {{- $container := first .spec.containers }}
 {{- if ($container.lifecycle).preStop }}
@@ -82,6 +94,7 @@ member was removed. Claims outlive kubectl scale and helm uninstall, and the ann
 {{- $members := list }}
 {{- $leaving := list }}
 {{- $stale := list }}
+{{- $former := 0 }}
 {{- range (lookup "v1" $kind $namespace "").items }}
 {{- if regexMatch (printf "^%s[0-9]+$" $prefix) .metadata.name }}
 {{- $ordinal := trimPrefix $prefix .metadata.name | atoi }}
@@ -89,10 +102,14 @@ member was removed. Claims outlive kubectl scale and helm uninstall, and the ann
 {{- if and (ge $ordinal $replicas) (not $removed) }}
 {{- $members = append $members (printf "%s-%d" $name $ordinal) }}
 {{- $leaving = append $leaving .metadata.name }}
+{{- $former = add1 $ordinal | max $former }}
 {{- else if and (lt $ordinal $replicas) $removed }}
 {{- $stale = append $stale .metadata.name }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- if and $leaving (not $set) (not $firstPod) }}
+{{- fail (printf "replicaCount=%d leaves out members that may still vote: %s. Install with replicaCount=%d, and then shrink." $replicas (join ", " $members) $former) }}
 {{- end }}
 {{- if and $leaving (not $migrating) }}
 {{- $lines := list
