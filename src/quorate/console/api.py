@@ -288,6 +288,11 @@ async def member_metrics(request: Request) -> Response:
     return JSONResponse(await health.member_metrics())
 
 
+async def member(request: Request) -> Response:
+    health: Health = request.state.session.health
+    return JSONResponse(await health.member(query(request)["id"].decode()))
+
+
 async def outage(request: Request) -> Response:
     """Return the members that are down, for the banner on every page."""
     health: Health = request.state.session.health

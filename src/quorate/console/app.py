@@ -73,6 +73,7 @@ READS: dict[str, Endpoint] = {
     "space": api.space,
     "findings": api.findings,
     "pulse": api.member_metrics,
+    "member": api.member,
     "outage": api.outage,
     "autopilot": api.autopilot,
     "clients": api.connections,

@@ -4,24 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
-from quorate.console import autopilot
+from quorate.console import autopilot, members
 from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.quorum import QUORUM_ADVICE
-from quorate.ops.probe.recorder import Moment, Recorder
-from quorate.ops.probe.sampler import Reading
+from quorate.ops.probe.recorder import Recorder
 from quorate.ops.probe.state import ClusterState
 
 FRESH_S = 60.0  # how long findings are cached, unless the user rechecks or a member's state changes
 IDLE_TIMEOUT_S = 300.0  # recording stops after this long without a request
-POINTS = 180  # per graph; each point is the maximum of the samples that it covers
-SERIES = ("requests_s", "request_p99_s", "sync_p99_s", "commit_p99_s", "in_use", "size", "memory")
 
 
 class Health:
@@ -122,45 +118,11 @@ class Health:
     async def member_metrics(self) -> dict[str, Any]:
         """Return each member's status and its metrics for the last hour, for JSON."""
         self.wake()
-        moment = await self._recorder.next()
-        groups = _groups(self._recorder.moments, self._recorder.interval_s)
-        return {
-            "leader": moment.leader_name,
-            "margin": moment.margin,
-            "loading": moment.loading,
-            "members": [_as_json(moment, each) for each in moment.members],
-            "at": [round(group[-1].at) for group in groups],
-            "series": {
-                name: [[_highest(group, each.endpoint, name) for group in groups] for each in moment.members]
-                for name in SERIES
-            },
-            "elections": [{"at": round(each.at), "leader": each.leader} for each in self._recorder.elections],
-        }
+        await self._recorder.next()
+        return members.all_members(self._recorder)
 
-
-def _groups(moments: Iterable[Moment], interval_s: float) -> list[list[Moment]]:
-    """Group consecutive samples into at most POINTS groups. Boundaries stay fixed as new samples arrive."""
-    known = list(moments)
-    step_s = interval_s
-    while known and (known[-1].at - known[0].at) / step_s > POINTS:
-        step_s *= 2
-    groups: dict[int, list[Moment]] = {}
-    for moment in known:
-        groups.setdefault(int(moment.at / step_s), []).append(moment)
-    return list(groups.values())
-
-
-def _highest(moments: list[Moment], endpoint: str, name: str) -> float | None:
-    """Return a member's maximum value of a metric, or None if it reported none."""
-    readings = [each for moment in moments for each in moment.members if each.endpoint == endpoint and not each.error]
-    numbers = [number for each in readings if (number := getattr(each, name)) is not None]
-    return float(f"{max(numbers):.3g}") if numbers else None
-
-
-def _as_json(moment: Moment, member: Reading) -> dict[str, Any]:
-    return {
-        **asdict(member),
-        "id": f"{member.id:x}",
-        "leads": member is moment.leader,
-        "lag": 0 if member.error else moment.lag(member),
-    }
+    async def member(self, member_id: str) -> dict[str, Any]:
+        """Return the data for the page of the member with this hexadecimal ID, for JSON."""
+        self.wake()
+        await self._recorder.next()
+        return members.one_member(self._recorder, member_id)

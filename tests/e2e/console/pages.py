@@ -6,6 +6,7 @@ import json
 
 from tests.e2e.console.browser import Browser
 
+FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
 HTML = "<img src=x onerror=document.title='hurt'>"
 TEXT = "document.querySelector('main').innerText"
 

@@ -21,14 +21,18 @@ from tests.support.cluster import cluster
 from tests.support.oracle import ROOT
 
 FOLDER = ROOT / "docs/pictures"
-WIDTH, HEIGHT, SCALE = 1200, 760, 1.5
+WIDTH, HEIGHT, SCALE = 1400, 800, 1.25
 PAGES = {
     "overview": (
         "#/overview",
         "document.querySelectorAll('.chart').length && document.querySelector('h1').innerText === 'No problems found'",
     ),
-    "keys": ("#/keys?key=/registry/deployments/shop/cart", "document.querySelector('pre')"),
+    "keys": (
+        "#/keys?key=/registry/deployments/shop/cart",
+        "document.querySelector('pre') && document.querySelector('.tree [aria-selected]')",
+    ),
     "space": ("#/space", "document.querySelectorAll('.tile').length > 5"),
+    "member": ("#/members?id={member}", "document.querySelector('.panels')"),
 }
 
 
@@ -57,24 +61,25 @@ def main() -> None:
         with BlockingClient(endpoints) as client:
             for key, value in objects():
                 client.put(key, value)
-        worker = threading.Thread(target=generate_load, args=(endpoints, stop))
+        follower = members.followers()[0]
+        worker = threading.Thread(target=generate_load, args=(follower.endpoint, stop))
         worker.start()
         try:
             with console(endpoints) as served:
                 time.sleep(60 * minutes)
                 browser.open(served.next_address())
                 browser.until("document.querySelector('nav')")
-                take_screenshots(browser)
+                take_screenshots(browser, members.id_of(follower))
         finally:
             stop.set()
             worker.join()
 
 
-def take_screenshots(browser: Browser) -> None:
+def take_screenshots(browser: Browser, member_id: str) -> None:
     """Save a screenshot of each page in the light and the dark theme."""
     browser.size(WIDTH, HEIGHT, SCALE)
     for name, (fragment, loaded) in PAGES.items():
-        browser.run(f"location.hash = {fragment!r}")
+        browser.run(f"location.hash = {fragment.format(member=member_id)!r}")
         browser.until(loaded)
         for dark in (False, True):
             browser.dark(dark)

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_process
 from tests.support.waiting import until
 
-ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "space")
+ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "member", "members", "space")
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
 
 

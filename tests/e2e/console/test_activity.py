@@ -19,7 +19,7 @@ from quorate.console.audit import PAGE
 from quorate.console.health import Health
 from quorate.ops.probe.access import Access
 from tests.e2e.console.browser import Browser
-from tests.e2e.console.pages import HTML, TEXT, navigate, sign_in
+from tests.e2e.console.pages import FITS, HTML, TEXT, navigate, sign_in
 from tests.e2e.console.serving import Console, console
 from tests.e2e.ops.archives import QUORATE
 from tests.support.cluster import cluster
@@ -29,7 +29,6 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.process, pytest.mark.long]
 
 ROWS = "[...document.querySelectorAll('.records tbody tr')].map(row => [...row.cells].map(cell => cell.innerText))"
-FITS = "(main => main.scrollWidth <= main.clientWidth)(document.querySelector('main'))"
 TABLE_OVERFLOW = "(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide:has(.records)'))"
 ALL_SLOW = ["--warning-apply-duration=1ns", "--warning-unary-request-duration=1ns"]
 # A user name that is hard to display safely: it is long, and contains HTML and a right-to-left override. This user may

@@ -260,7 +260,7 @@ def test_html_in_keys_and_values_is_shown_as_text(page: Browser, client: Blockin
     page.click(r"/\xff\u{0}")
     page.until(f"{TEXT}.includes('00000000: 00')")
     assert page.run("document.querySelectorAll('main img').length") == 0
-    assert page.run("document.title") == "Keys · etcd console"
+    assert page.run("document.title") == "Keys · Quorate console"
 
 
 def test_saving_a_concurrently_modified_key_shows_the_conflict(page: Browser, client: BlockingClient) -> None:
@@ -540,7 +540,7 @@ def test_value_with_66_000_lines_is_rendered(page: Browser, client: BlockingClie
 
 def test_unknown_page_name_opens_the_overview(page: Browser) -> None:
     navigate(page, "#/constructor")
-    page.until("document.title === 'Overview · etcd console' && document.querySelector('main h1')")
+    page.until("document.title === 'Overview · Quorate console' && document.querySelector('main h1')")
 
 
 def test_key_can_be_created_under_a_prefix_that_is_not_utf8(page: Browser, client: BlockingClient) -> None:

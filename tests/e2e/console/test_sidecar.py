@@ -36,7 +36,7 @@ def test_console_serves_until_its_member_exits(number: signal.Signals) -> None:
         address = address_of(member.start())
         opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
         entered = opener.open(address)
-        assert b"etcd console" in entered.read()
+        assert b"Quorate console" in entered.read()
         opener.addheaders = [("X-Console-Key", entered.url.partition("#key=")[2])]
         base = address.partition("?")[0]
         assert b'"write":false' in opener.open(f"{base}api/session").read()

@@ -70,7 +70,7 @@ async function show() {
 	for (const each of document.querySelectorAll("nav a")) {
 		each.toggleAttribute("aria-current", each.hash === link(name));
 	}
-	document.title = `${PAGES[name][0]} · etcd console`;
+	document.title = `${PAGES[name][0]} · Quorate console`;
 	if (page?.localName !== `page-${name}`) {
 		const hash = location.hash;
 		await import(`./${name}.js`);
@@ -91,7 +91,7 @@ function frame() {
 	document.body.replaceChildren(
 		h(
 			"nav",
-			h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 20 }), "etcd"),
+			h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 20 }), "Quorate"),
 			links,
 			h(
 				"div.where",
@@ -180,7 +180,7 @@ function signIn(reason = "") {
 		}
 	};
 	signInBox = dialog(
-		"Sign in to etcd",
+		"Sign in to the cluster",
 		h(
 			"form",
 			{ submit: enter },

@@ -1,63 +1,36 @@
-// The Members page. Overview shares its table and polling.
+// The Members page: all members, or the one that `id` names.
 
-import { bytes, count, failure, get, h, seconds, table } from "./dom.js";
+import { bytes, count, h, stylesheet } from "./dom.js";
 import { head } from "./main.js";
+import { COLUMNS, follow, members, summary } from "./overview.js";
 
-export const POLL_MS = 5000;
-const FEW = {
-	"Requests/s": ["requests_s", (number) => count(Math.round(number))],
-	"p99 latency": ["request_p99_s", seconds],
-	"DB in use": ["in_use", bytes],
-	"Apply lag": ["lag", count],
-};
+await stylesheet("members.css");
+
 const ALL = {
-	Version: ["version", String],
-	...FEW,
+	...COLUMNS,
 	"DB size": ["size", bytes],
 	Quota: ["quota", bytes],
 	Memory: ["memory", bytes],
 	Watchers: ["watchers", count],
 };
 
-export function members(all, columns = FEW) {
-	const rows = all.map((member) => {
-		const { name, endpoint, id, error, down, loading, leads, learner } = member;
-		const label = [
-			h(down ? "i.dot.down" : leads ? "i.dot.lead" : "i.dot"),
-			name || endpoint || id,
-			h("span.note", leads ? " leader" : learner ? " learner" : ""),
-			columns === ALL && h("small.note", name && h("p", endpoint), id !== "0" && `ID ${id}`),
-		];
-		const cells = Object.values(columns).map(([field, write]) =>
-			member[field] == null ? "–" : write(member[field]),
-		);
-		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
-		if (!error) return [label, ...cells];
-		const state = down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ";
-		return [label, h(down ? "td.problem" : "td", { colspan: cells.length }, state, error)];
-	});
-	return table("numbers.members", rows, ["Member", ...Object.keys(columns)]);
-}
-
-// Poll the metrics while `part` is in the document.
-export async function follow(part, show) {
-	let metrics;
-	try {
-		show((metrics = await get("pulse")));
-	} catch (error) {
-		part.replaceChildren(failure(error));
-	}
-	setTimeout(() => part.isConnected && follow(part, show), metrics?.loading ? 500 : POLL_MS);
-}
+const address = ({ name, endpoint, id }) => h("small.note", name && h("p", endpoint), id !== "0" && `ID ${id}`);
 
 class Members extends HTMLElement {
-	show() {
-		const all = h("div.wide");
+	async show({ id }) {
+		const title = h("span", id ? "Member" : "Members");
+		const body = h("div");
 		this.replaceChildren(
-			head("Members", () => "endpoint status --cluster -w table"),
-			all,
+			head(title, () => "endpoint status --cluster -w table"),
+			body,
 		);
-		follow(all, (metrics) => all.replaceChildren(members(metrics.members, ALL)));
+		if (id) return (await import("./member.js")).showMember(id, title, body);
+		const [facts, all] = [h("div"), h("div.wide")];
+		body.append(facts, all);
+		follow(all, (metrics) => {
+			facts.replaceChildren(summary(metrics));
+			all.replaceChildren(members(metrics.members, ALL, address));
+		});
 	}
 }
 

@@ -1,10 +1,17 @@
-// The Overview page: doctor findings and charts.
+// The Overview page: doctor findings, charts and members.
 
-import { bytes, count, facts, get, h, plural, request, seconds, withCode } from "./dom.js";
+import { bytes, count, facts, failure, get, h, plural, request, seconds, table, withCode } from "./dom.js";
 import { chart } from "./chart.js";
-import { head } from "./main.js";
-import { POLL_MS, follow, members } from "./members.js";
+import { head, link } from "./main.js";
 
+const POLL_MS = 5000;
+export const COLUMNS = {
+	Version: ["software", String],
+	"Requests/s": ["requests_s", (number) => count(Math.round(number))],
+	"p99 latency": ["request_p99_s", seconds],
+	"DB in use": ["in_use", bytes],
+	"Apply lag": ["lag", count],
+};
 const NO_AUTOPILOT = {
 	off: "Off. With `--autopilot`, members defragment, compact and disarm NOSPACE by themselves.",
 	upstream: "Upstream etcd has no autopilot. Run `quorate maintain` regularly instead.",
@@ -84,6 +91,43 @@ class Overview extends HTMLElement {
 	}
 }
 
+// Poll while `part` is in the document.
+export async function follow(part, show, path = "pulse", params) {
+	let metrics;
+	try {
+		show((metrics = await get(path, params)));
+	} catch (error) {
+		part.replaceChildren(failure(error));
+	}
+	setTimeout(() => part.isConnected && follow(part, show, path, params), metrics?.loading ? 500 : POLL_MS);
+}
+
+export const dot = ({ down, error, problems }) =>
+	h(`i.dot.${down ? "down" : error ? "" : problems.length ? "warn" : "up"}`);
+
+export const role = ({ proxy, leads, learner, error }) =>
+	proxy ? "proxy" : leads ? "leader" : learner ? "learner" : error ? "" : "follower";
+
+export function members(all, columns = COLUMNS, more) {
+	const rows = all.map((member) => {
+		const { name, endpoint, id, error, down, loading, problems } = member;
+		const label = [
+			dot(member),
+			h(id === "0" ? "span" : "a", { href: link("members", { id }), dir: "auto" }, name || endpoint || id),
+			h(member.leads ? "b" : "span.note", " ", [role(member), ...problems].join(", ")),
+			more?.(member),
+		];
+		const cells = Object.values(columns).map(([field, write]) =>
+			member[field] == null ? "–" : write(member[field]),
+		);
+		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
+		if (!error) return [label, ...cells];
+		const state = down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ";
+		return [label, h(down ? "td.problem" : "td", { colspan: cells.length }, state, error)];
+	});
+	return table("numbers.members", rows, ["Member", ...Object.keys(columns)]);
+}
+
 function verdict(findings, unknown) {
 	const errors = findings.filter(({ severity }) => severity === "error").length;
 	const warnings = findings.length - errors;
@@ -91,9 +135,9 @@ function verdict(findings, unknown) {
 	return counts.length || !unknown.length ? `${counts.join(" and ") || "No problems"} found` : "Check incomplete";
 }
 
-function summary({ members, margin, leader, loading }) {
+export function summary({ members, margin, leader, loading }) {
 	if (loading && !(margin < 0)) return facts("Connecting to the members…");
-	const versions = [...new Set(members.map(({ version }) => version).filter(Boolean))];
+	const versions = [...new Set(members.map(({ software }) => software).filter(Boolean))];
 	return facts(
 		plural(members.length, "member"),
 		leader ? ["leader ", h("b", leader)] : "no leader",
@@ -103,7 +147,7 @@ function summary({ members, margin, leader, loading }) {
 				: margin
 					? `tolerates ${plural(margin, "member failure")}`
 					: "cannot tolerate a member failure"),
-		versions.length > 0 && `etcd ${versions.join(" and ")}`,
+		versions.join(" and "),
 		leader && `revision ${count(Math.max(...members.map(({ revision }) => revision)))}`,
 	);
 }
@@ -119,7 +163,7 @@ export function finding({ check, severity, text, advice }) {
 	);
 }
 
-function charts({ members, at, series, elections }) {
+export function charts({ members, at, series, elections }) {
 	if (!series.size.flat().some(Boolean)) return [];
 	const marks = elections.map((each) => ({ at: each.at, title: `${each.leader} became leader` }));
 	const lines = (name) =>
@@ -151,7 +195,7 @@ function charts({ members, at, series, elections }) {
 	return all.map(([title, name, write, quota]) =>
 		chart({
 			title,
-			lines: name === "requests_s" ? [{ name: "all members", numbers: sum }] : lines(name),
+			lines: name === "requests_s" && members.length > 1 ? [{ name: "all members", numbers: sum }] : lines(name),
 			at,
 			marks,
 			write,
