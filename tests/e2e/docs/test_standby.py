@@ -1,0 +1,76 @@
+"""Runs docs/recover/standby.md on one machine: etcd1 to etcd3 are the primary, and etcd4 to etcd6 the standby."""
+
+import pytest
+
+from tests.e2e.deploy.page import commands
+from tests.e2e.docs.lab import HEALTH, documented_paths, healthy_count, put_and_wait_until_archived, start
+from tests.e2e.docs.samples import assert_sample
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.process, pytest.mark.long]
+
+PAGE = "recover/standby.md"
+STANDBY = ("etcd4", "etcd5", "etcd6")
+FIRST_MEMBER, START_CLUSTER = "2. Create the first member", "3. Start the cluster"
+ALLOW_LEARNER, ADD_LEARNER, REVISIONS = commands("Keep a learner", PAGE)
+STANDBY_SHELL = """PRIMARY=$ETCDCTL_ENDPOINTS own=$NAME peers= clients=
+    for member in etcd4 etcd5 etcd6; do on $member; peers+=,$NAME=$PEER_URL clients+=,$CLIENT_URL; done
+    on $own; INITIAL_CLUSTER=${peers#,} ETCDCTL_ENDPOINTS=${clients#,} ARCHIVE=archive
+"""
+
+
+@pytest.fixture
+def lab(unstarted):
+    """A running primary with an encrypted archive, and prepared standby members."""
+    unstarted.run(f"quorate certs --client-cn=root {' '.join(STANDBY)}")
+    unstarted.run("mkdir archive; quorate backup keygen backup.key > recipient")
+    backups = 'printf "%s\\n" "ETCD_BACKUP_URL=$PWD/archive" ETCD_BACKUP_RECIPIENT=$(cat recipient) >> "$CONF"'
+    unstarted.run_on_each(ALLOW_LEARNER + backups)
+    start(unstarted)
+    (prepare,) = commands("Prepare the standby", PAGE)
+    for member in STANDBY:
+        unstarted.run(f"create_member\n{prepare}", member)
+    return unstarted
+
+
+def on_standby(lab, script, member="etcd4"):
+    return documented_paths(lab.run(STANDBY_SHELL + script, member))
+
+
+def keep_both_copies(lab):
+    assert_sample(on_standby(lab, ADD_LEARNER.replace("replace", "replace --yes")), "Keep a learner", PAGE)
+    put_and_wait_until_archived(lab, "replicated")
+    assert_sample(on_standby(lab, *commands("Keep a remote archive", PAGE)), "Keep a remote archive", PAGE)
+    _, caught_up = commands("Keep a learner", PAGE, "text")
+    until(lambda: on_standby(lab, REVISIONS) == caught_up, 60, "the learner did not catch up")
+
+
+def start_standby(lab):
+    """Start the three standby members, and return their keys."""
+    for member in STANDBY:
+        assert_sample(on_standby(lab, *commands(START_CLUSTER, PAGE), member), START_CLUSTER, PAGE)
+    assert healthy_count(on_standby(lab, HEALTH)) == 3
+    assert on_standby(lab, "etcdctl member list").count(", started, ") == 3
+    return on_standby(lab, "etcdctl get '' --prefix --keys-only").split()
+
+
+def test_failover_keeps_the_writes_that_the_learner_or_the_archive_has_received(lab):
+    keep_both_copies(lab)
+    # A voter is replaced and promoted beside the standby, which stays a learner.
+    lab.destroy("etcd3")
+    lab.run("start_member; wait_member", "etcd3")
+    assert lab.run("etcdctl member list | grep 'true$' | cut -d, -f3").split() == ["etcd4"]
+
+    lab.run("stop_member", "etcd4")
+    put_and_wait_until_archived(lab, "only-archived")
+    lab.kill_all()
+    recover, restore = commands(FIRST_MEMBER, PAGE)
+    assert_sample(on_standby(lab, recover.replace("recover", "recover --yes")), FIRST_MEMBER, PAGE)
+    assert start_standby(lab) == ["kept", "replicated"]
+    assert "Authentication Status: true" in on_standby(lab, "etcdctl auth status")
+
+    lab.kill_all()
+    for member in STANDBY[1:]:
+        lab.destroy(member)
+    assert_sample(on_standby(lab, restore), FIRST_MEMBER, PAGE, 1)
+    assert start_standby(lab) == ["kept", "only-archived", "replicated"]
