@@ -1,6 +1,7 @@
 """Write the generated sections of docs/reference/monitoring.md, and copy doctor's procedures into the other pages.
 
-Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of a page is edited by hand.
+Each section is between `<!-- BEGIN name -->` and `<!-- END name -->`. The rest of a page is edited by hand, and so is
+the sample output of a procedure: a `text` block directly after a step's commands.
 With --check, only report whether the pages are up to date.
 """
 
@@ -61,12 +62,15 @@ def paragraph(text: str, head: str = "") -> str:
     return wrap(text, WIDTH, head)
 
 
-def numbered(steps: Sequence[Step]) -> str:
+def numbered(steps: Sequence[Step], page: str = "") -> str:
+    """Format steps as a list. Keep the sample output that follows the same commands in `page`."""
     parts = []
     for number, step in enumerate(steps, 1):
         parts.append(paragraph(step.text, f"{number}. "))
         if step.commands:
-            parts.append(textwrap.indent("\n".join(["```sh", *step.commands, "```"]), "   "))
+            block = textwrap.indent("\n".join(["```sh", *step.commands, "```"]), "   ")
+            with_sample = re.search(re.escape(block) + r"\n   ```text\n.*?```", page, re.DOTALL)
+            parts.append(with_sample[0] if with_sample else block)
     return "\n".join(parts)
 
 
@@ -104,7 +108,9 @@ def procedures() -> list[str]:
 def pages() -> dict[Path, str]:
     """Return the up-to-date text of every page that has a generated section."""
     sections = [(PAGE, section.__name__, section()) for section in (metrics, alerts, checks, procedures)]
-    sections += [(location(title)[0], marker_name(title), [numbered(each.steps)]) for title, each in PROCEDURES.items()]
+    for title, procedure in PROCEDURES.items():
+        path, _ = location(title)
+        sections.append((path, marker_name(title), [numbered(procedure.steps, path.read_text())]))
     texts = {path: path.read_text() for path, _, _ in sections}
     for path, name, parts in sections:
         text, begin, end = texts[path], f"<!-- BEGIN {name} -->", f"<!-- END {name} -->"

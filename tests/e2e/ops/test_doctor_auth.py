@@ -353,7 +353,7 @@ def test_doctor_and_its_procedure_show_a_diverged_role_in_a_mixed_cluster_with_j
         assert text.startswith(f"{PREFIX}the auth revision is ")
         assert line.endswith("permission denied")
 
-        save, compare = RESOLVE_DIVERGENCE.steps[2:4]
+        save, _, compare = RESOLVE_DIVERGENCE.steps[2:5]
         path = f"{Path(upstream_binary('etcdctl')).parent}:{os.environ['PATH']}"
         env = environment({"PATH": path, "ETCDCTL_ENDPOINTS": endpoints, "ETCDCTL_USER": "root:r"})
         script = "\n".join(["set -e", *save.commands, "set +e", *compare.commands])

@@ -28,7 +28,7 @@ RUNBOOKS = {
               $ etcdctl alarm list
               $ etcdctl endpoint hashkv --cluster -w table
             - If doctor names a user or role, read it from each member. To compare all users and roles, follow steps 3
-              and 4 of "Resolve diverged data", which change nothing.
+              to 5 of "Resolve diverged data", which change nothing.
               $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl user get USER
               $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl role get ROLE -w json
         """,

@@ -44,8 +44,8 @@ REPLACE_MEMBER = Procedure(
           the files in that directory away too. A running voter must not be emptied while another voter is down.
           {_REJOIN}
         - Without that setting, or for a new peer URL, run this on the member's machine instead. If the member is still
-          running, give its ID instead of `$NAME`. The command is safe to interrupt and to run again. Without
-          `operator.sh`, leave out `| join_member`. While the command waits, add the settings that it prints to the
+          running, give its ID instead of `$NAME`. The command is safe to interrupt and to run again. If you have no
+          `operator.sh`, do the work of `join_member` by hand while the command waits: add the printed settings to the
           member's configuration, and restart the member as in step 2.
           $ quorate member replace "$NAME" --peer-urls="$PEER_URL" | join_member
     """),
@@ -60,9 +60,8 @@ RECOVER_QUORUM = Procedure(
         - Disable the service on every lost machine that may come back. Former members that start with their old data
           can form a second cluster. A member that was restarted on an empty disk counts as lost, not as a survivor.
         - If only one member survives, run this on its machine, and continue with step 6. If the member uses
-          `--wal-dir`, pass that flag to every `quorate recover`. The command shows what may be lost, asks, keeps a copy
-          of the old data, and turns the directory into a one-member cluster, which clients can use at once. If the
-          files are damaged, it saves what they still hold. If it only replays the WAL, repeat this step.
+          `--wal-dir`, pass that flag to every `quorate recover`. The result is a one-member cluster, which clients can
+          use at once. If the command reports that it has only replayed the WAL, repeat this step.
           $ stop_member
           $ quorate recover --data-dir="$DATA_DIR" && start_member
         - If several members survive, write a report on all of their machines but one. Do not start a member after
@@ -152,12 +151,7 @@ RESOLVE_DIVERGENCE = Procedure(
           $ cp -a "$DATA_DIR" "$DATA_DIR.copy-$(date +%s)"
         - On one machine, save the snapshot, the keys, the users and the roles of each member. `$ETCDCTL_ENDPOINTS` must
           list all members, and the files are numbered in its order. With authentication, use the root role, and a
-          certificate or `ETCDCTL_USER=root:PASSWORD`. A member may refuse a JWT that another member has issued. If
-          one refuses root's password, repeat its commands with the previous password. An empty file means that a
-          command has failed. If the loop hangs, a member has exited: start it again. An etcd member that logs
-          `range failed to find revision pair` has lost keys in a compaction, so do not choose it in step 4. A
-          diverged member that lags too far to catch up cannot list users and roles, but its snapshot has them. If it
-          refuses logins too, restart it.
+          certificate or `ETCDCTL_USER=root:PASSWORD`.
           $ n=0
           $ for url in ${ETCDCTL_ENDPOINTS//,/ }; do
           >     n=$((n + 1))
@@ -169,9 +163,13 @@ RESOLVE_DIVERGENCE = Procedure(
           >         done
           >     done > member$n.auth
           > done
+        - If the loop printed no error, go to the next step. If it hangs, start the member that has exited. If a member
+          refuses the login, use a certificate or root's previous password instead of a JWT, or restart that member. A
+          member that lags far behind cannot list users and roles, but its snapshot has them.
         - Compare the files, and decide from their contents which member is correct. Only the owner of the data can
           tell. Do not trust the majority: a member that joined later copied the leader's data, including any
-          corruption. If only the auth revisions or the order of permissions differ, you can choose any member.
+          corruption. Do not choose an etcd member that logs `range failed to find revision pair`, because it has lost
+          keys. If only the auth revisions or the order of permissions differ, you can choose any member.
           $ diff -a member1.txt member2.txt
           $ diff -a member2.txt member3.txt
           $ diff -a -U2 -F '^Role ' member1.auth member2.auth
@@ -194,9 +192,9 @@ RECLAIM_SPACE = Procedure(
           compare the members. Do not run `etcdctl alarm disarm`, which also clears a CORRUPT alarm.
           $ quorate doctor
         - Compact, defragment one member at a time, and disarm NOSPACE. This permanently deletes all but the last 10,000
-          revisions, or more if those nearly fill the quota. Each member needs free disk space for a copy of its data,
-          and an upstream etcd member serves no requests while it defragments. If the command exits with status 0, you
-          are done.
+          revisions, and keeps fewer if those nearly fill the quota. Each member needs free disk space for a copy of its
+          data, and an upstream etcd member serves no requests while it defragments. If the command exits with status 0,
+          you are done.
           $ quorate maintain
         - If it reports `not all members are healthy`, start or remove the member that it names, and repeat step 2.
         - If it reports `Live keys fill the quota`, delete the keys that you do not need, and repeat step 2. Deletes are
