@@ -14,6 +14,7 @@ from tests.cluster.load import ApiWriter, EtcdWriter, Load, Tls
 from tests.cluster.nodes import MASTERS, STATE
 from tests.cluster.shell import sh
 from tests.e2e.deploy.page import commands
+from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import ROOT
 from tests.support.waiting import until
 
@@ -100,8 +101,9 @@ def configure(**changes):
 
 def change_image(image):
     for node in MASTERS:
-        node.run(f"IMAGE={image}\n" + commands("Change the image", STATIC_PODS)[0])
+        printed = node.run(f"IMAGE={image}\n" + commands("Change the image", STATIC_PODS)[0])
         node.run("curl -fsS 127.0.0.1:2381/readyz")  # the reader goes on now
+        assert_sample(printed, "Change the image", STATIC_PODS)
     found = running_images()
     assert found == [image] * 3, found
 

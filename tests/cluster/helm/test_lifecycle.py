@@ -10,6 +10,7 @@ from tests.cluster.bootstrap import create
 from tests.cluster.helm.clients import Clients, PodWriter, tls
 from tests.cluster.helm.release import FAST, PASSWORD, SECURE, UPGRADE, manual, printed_commands
 from tests.cluster.images import NEXT_TAG
+from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
 
@@ -21,7 +22,9 @@ def test_the_image_alone_gives_three_members_and_authentication_can_follow(relea
         assert "open-to-all" in text
         assert "code 1" in text
     members = release.wait(3)
-    release.run(*manual("Connect"))
+    connected = release.run("exec 2>&1\n" + manual("Connect")[0])
+    for heading, output in (("Install", notes + report), ("Connect", connected)):
+        assert_sample(output.replace(release.namespace, "default"), heading, "deploy/helm.md")
     assert "peer URLs would change" in release.run(f"{UPGRADE} --set tls.existingSecret=etcd-tls", fails=True)
     for value in ("nameOverride", "fullnameOverride"):
         assert "The name would change from etcd" in release.run(f"{UPGRADE} --set {value}=kv", fails=True)
@@ -72,7 +75,7 @@ def test_no_write_is_lost_through_install_upgrade_and_the_loss_of_a_pod_and_a_vo
         members = clients.check()
 
         with clients.procedure("upgrade with TLS and authentication"):
-            release.run(*manual("Upgrade"), TAG=NEXT_TAG)
+            assert_sample(release.run(*manual("Upgrade"), TAG=NEXT_TAG), "Upgrade", "deploy/helm-upgrade.md")
         assert clients.check() == members
         assert [pod.image for pod in release.pods.history.values()][3:] == [f"localhost/quorate:{NEXT_TAG}"] * 3
 
