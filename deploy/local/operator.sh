@@ -2,6 +2,11 @@
 # Variables and functions for the procedures in docs/, for three members that run as plain processes on one machine.
 # Copy this directory, change into the copy, and load the file with `. ./operator.sh`.
 
+if ! command -v quorate >/dev/null; then
+    echo "quorate is not on PATH; run '. .venv/bin/activate' in the checkout, and load this file again" >&2
+    return 1
+fi
+
 LAB=$PWD
 QUORATE_BIN=$(dirname "$(readlink -f "$(command -v quorate)")")
 PATH=$QUORATE_BIN:$PATH

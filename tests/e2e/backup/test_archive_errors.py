@@ -171,7 +171,9 @@ def test_acknowledged_loss_of_a_snapshot_is_no_longer_reported(recorded, tmp_pat
 def test_corrupt_archive_fails_verify_and_restore_leaves_no_files(recorded, tmp_path):
     copy, identity = tmp_path / "archive", f"--identity={recorded.identity}"
     shutil.copytree(recorded.archive, copy)
-    assert succeeds("backup", "verify", copy, identity).endswith("OK: the archive restores.\n")
+    verified = succeeds("backup", "verify", copy, identity)
+    assert verified.endswith("OK: the archive restores.\n")
+    assert "Not encrypted" not in verified
     last = next(path for path in objects_of(copy) if f"-{recorded.states[-1][1].revision:019}-2" in path.name)
     flip(last)
     assert last.name in fails("backup", "verify", copy, identity)

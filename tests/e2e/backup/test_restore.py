@@ -255,7 +255,9 @@ def test_compaction_that_overtakes_the_agent_is_reported_as_a_gap(kind, tmp_path
     (history,) = json.loads(succeeds("backup", "list", path, "-w", "json"))["histories"]
     assert [(g["first_revision"], g["last_revision"], g["reason"]) for g in history["gaps"]] == [(4, 7, COMPACTED)]
     assert "GAP" in succeeds("backup", "list", path)
-    assert "Gap: revisions 4 to 7" in succeeds("backup", "verify", path)
+    verified = succeeds("backup", "verify", path)
+    assert "Gap: revisions 4 to 7" in verified
+    assert "which can be read without a key" in verified
     for flag in (f"--revision={before + 1}", f"--to={show_time(inside_us, 'microseconds')}"):
         error = fails("restore", path, flag, "--output", output)
         assert "the cluster compacted them" in error

@@ -20,6 +20,8 @@ def test_local_cluster_backs_up_to_the_archive_that_its_shell_names(tmp_path):
         assert_sample(lab.run(HEALTH), "Three members on one machine", PAGE)
         assert lab.run('ARCHIVE=mine; on etcd2; echo "$ARCHIVE"') == "mine\n"
         lab.run(commands("Enable authentication")[0])
+        lab.run("quorate backup keygen backup.key")  # as after an interrupted first attempt
+        assert "quorate is not on PATH" in lab.attempt("PATH=/nonexistent; . ./operator.sh")[1]
         assert lab.run(f'{turn_on}echo "$ARCHIVE"').endswith(f"\n{lab.directory}/archive\n")
         until(lambda: "\nrestorable" in lab.attempt(listing)[1], 90)
         assert_sample(lab.run(listing), "Turn on backups", PAGE)

@@ -34,7 +34,7 @@ from quorate.ops.probe.quorum import QUORUM_ADVICE
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
-CHECK_LOG = "check its log (`journalctl -u etcd`)"
+CHECK_LOG = "check its log (with systemd, `journalctl -u etcd`)"
 CONNECTIONS = "quorate_client_connections"
 SNAPSHOTS = "etcd_disk_backend_snapshot_duration_seconds"
 
@@ -280,7 +280,7 @@ def even_voters(state: ClusterState) -> Found:
         yield (
             WARNING,
             text,
-            "Add a member, so that the number of voters is odd. An even number adds no fault tolerance.",
+            "Add or remove a member, so that the number of voters is odd. An even number adds no fault tolerance.",
         )
 
 
@@ -434,11 +434,11 @@ def quota(state: ClusterState) -> Found:
 
 def filling(state: ClusterState) -> Found:
     """Databases that will reach their quota soon."""
-    if _has_nospace_alarm(state):
-        return
     for member in state.answering():
         growth, limit = member.growth, quota_of(member.status, member.metrics)
         if growth is None or growth.size <= 0 or growth.seconds < thresholds.MIN_GROWTH_SAMPLE_S or not limit:
+            continue
+        if member.status.dbSize >= thresholds.QUOTA_ERROR * limit:  # `quota` or `no_space` reports an error
             continue
         left_s = max(limit - member.status.dbSizeInUse, 0) * growth.seconds / growth.size
         if left_s < min(thresholds.FORECAST_FACTOR * growth.seconds, thresholds.FORECAST_DAYS * 86400):

@@ -10,7 +10,7 @@ from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
 from quorate.ops.backup.catalog import EXPIRED
 from quorate.ops.backup.clock import TOLERANCE_US
-from quorate.ops.backup.objects import SECOND_US, from_datetime, now_us, show_time
+from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, from_datetime, now_us, show_time
 from quorate.ops.backup.retention import Pruned
 from quorate.ops.backup.verify import Verdict
 
@@ -104,6 +104,8 @@ def verdict_json(verdict: Verdict) -> dict[str, Any]:
 def verdict_text(verdict: Verdict) -> str:
     windows = verdict.history.windows()
     lines = [f"Read {plural(verdict.objects, 'object')} ({human_bytes(verdict.size)})."]
+    if plain := sum(not each.name.endswith(ENCRYPTED) for each in verdict.history.snapshots):
+        lines.append(f"Not encrypted: {plural(plain, 'snapshot')}, which can be read without a key.")
     lines += [f"FAILED: {problem}" for problem in verdict.problems]
     if restored := verdict.restored:
         content = f"{plural(restored.keys, 'key')}, {plural(restored.leases, 'lease')}"
