@@ -135,7 +135,7 @@ def test_undo_brings_back_keys_from_the_cluster_and_from_an_encrypted_archive(la
     lab.run(mistake)
     undo(by_key)
     lab.run(f"{mistake}; etcdctl compact {good + 2}")
-    (from_archive,) = commands(*archived)
+    from_archive = "".join(commands(*archived))
     assert_sample(undo(f"ARCHIVE=archive\n{from_archive}"), *archived)
 
 

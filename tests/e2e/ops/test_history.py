@@ -148,7 +148,8 @@ def test_history_command_prints_revisions_diffs_and_errors() -> None:
         result["history"][0].pop("written", None)
         assert result["history"] == [newest]
         assert etcdctl(member, "history", "b").stdout == (
-            "no revisions found: the key never existed, or was deleted before the last compaction\n"
+            "no revisions found: the key never existed, or was deleted before the last compaction; "
+            "--from URL searches a backup\n"
         )
         assert etcdctl(member, "history").returncode == 128
         assert etcdctl(member, "history", "a", "--diff=x").returncode == 128

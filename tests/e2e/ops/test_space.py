@@ -128,7 +128,7 @@ def test_largest_keys_outside_the_prefixes_are_named(etcd: EmbeddedMember, monke
 def test_control_characters_in_key_names_are_not_printed() -> None:
     usage = Usage(b"")
     usage.add(b"/x/\n0 B\x1b[2J/y", 1)
-    assert as_text(usage, list(usage.rows(1))).splitlines()[1].endswith("  /x/.0 B.[2J/")
+    assert as_text(usage, list(usage.rows(1))).splitlines()[1].endswith(r'  "/x/\n0 B\x1b[2J/"')
 
 
 def test_du_fails_quickly_if_the_member_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,8 @@ from quorate.cli.etcdctl.access import ask, simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.printers.simple import hexed
 from quorate.cli.framework.program import bad_args
-from quorate.cli.framework.terminal import Bar, clean, columns
+from quorate.cli.framework.terminal import Bar, columns
+from quorate.cli.quorate.shared.hints import show_key
 from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.ops.keys.space import Level, Usage, measure
 
@@ -74,7 +75,7 @@ def as_text(usage: Usage, levels: list[Level], hexadecimal: bool = False) -> str
 
 
 def _shown(name: bytes, hexadecimal: bool) -> str:
-    return clean((hexed(name) if hexadecimal else name).decode(errors="backslashreplace"))
+    return hexed(name).decode() if hexadecimal else show_key(name)
 
 
 def _largest_keys(usage: Usage, hexadecimal: bool) -> str:

@@ -138,7 +138,10 @@ def as_text(found: History, times: Sequence[float | None]) -> str:
     `times` has the write time of each revision, or None if it is unknown.
     """
     if not found.revisions and not found.searched:
-        return "no revisions found: the key never existed, or was deleted before the last compaction\n"
+        return (
+            "no revisions found: the key never existed, or was deleted before the last compaction; "
+            "--from URL searches a backup\n"
+        )
     rows = [("REVISION", "WRITTEN", "VERSION", "CHANGE", "SIZE", "LINES", "LEASE")]
     for number, step in enumerate(found.revisions):
         older = found.revisions[number + 1] if number + 1 < len(found.revisions) else None

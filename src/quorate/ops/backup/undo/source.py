@@ -128,8 +128,8 @@ class Source:
             raise UndoError(f"{text}; give a whole key, not a prefix")
         if self._archive is None:
             raise UndoError(
-                f"{text} after revision {unsearched}. To search further back, give a backup archive with --from URL, "
-                "or search the uncompacted revisions with `quorate history KEY --since=1`. The key must not be a prefix"
+                f"{text} after revision {unsearched}. If earlier revisions are compacted, give a backup archive with "
+                "--from URL; otherwise, run `quorate history KEY --since=1`. The key must not be a prefix"
             )
         point = self._locate(self._archive)
         if point.history.revision < unsearched:
