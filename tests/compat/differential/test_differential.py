@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
@@ -33,6 +34,15 @@ def runner() -> Iterator[Runner]:
         print(f"\n{run.operations} operations compared")
 
 
+def compare_current_hashes(runner: Runner) -> None:
+    """After a compaction at 0, upstream returns its hash for revision 0, so ask upstream for a new revision instead."""
+    revision = 0
+    if 0 in runner.state.compacted:
+        runner.call(KV + "Put", pb.PutRequest(key=b"start"))
+        revision = runner.state.revision
+    runner.call(MAINTENANCE + "HashKV", pb.HashKVRequest(revision=revision), pb.HashKVRequest())
+
+
 @given(st.lists(steps, min_size=LONGEST // 2, max_size=LONGEST))
 @settings(
     max_examples=EXAMPLES,
@@ -47,7 +57,15 @@ def test_random_requests_get_same_responses_as_from_upstream(runner: Runner, seq
         step.run(runner)
     runner.settle()
     runner.call(KV + "Range", pb.RangeRequest(key=b"\0", range_end=b"\0"))
-    runner.call(MAINTENANCE + "HashKV", pb.HashKVRequest())
+    compare_current_hashes(runner)
+
+
+def test_current_hashes_are_equal_after_a_compaction_at_revision_0() -> None:
+    with running("upstream") as upstream, running("quorate") as quorate, closing(Runner(upstream, quorate)) as runner:
+        runner.reset()
+        runner.call(KV + "Compact", pb.CompactionRequest(physical=True))
+        assert runner.state.compacted == {0}
+        compare_current_hashes(runner)
 
 
 @pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="needs Linux")
