@@ -84,6 +84,6 @@ def test_a_sole_voter_whose_directory_is_deleted_stays_alive_for_a_snapshot(tmp_
                     client.put("key", "lost")
                 client.snapshot(tmp_path / "saved.db")
             doctor = run(*QUORATE, "doctor", f"--endpoints={member.url}", "--user=root:secret")
-            assert f"the data directory of {member.url} was deleted or moved" in doctor.stdout
+            assert f"the data directory of {member.name} was deleted or moved" in doctor.stdout
         assert b"the only copy" in (tmp_path / "saved.db").read_bytes()
         assert member.stop() == -signal.SIGTERM

@@ -56,7 +56,7 @@ def test_one_client_port_may_use_the_share_of_all_and_the_other_ports_still_work
         assert run(*QUORATE_ETCDCTL, f"--endpoints={local}", "put", "k", "v").stdout == "OK\n"
         assert receives(links[0], b"events")
         report = run(*QUORATE_ETCDCTL, f"--endpoints={local}", "doctor")
-        assert f"error: descriptors\n  Problem: {local} has recently refused clients" in report.stdout
+        assert f"error: descriptors\n  Problem: {member.name} has recently refused clients" in report.stdout
 
 
 def test_unused_connections_on_one_client_port_make_way_for_clients_of_another() -> None:
