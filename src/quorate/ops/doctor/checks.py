@@ -452,15 +452,14 @@ def filling(state: ClusterState) -> Found:
 def volume_space(state: ClusterState) -> Found:
     """Data and WAL volumes that are almost full. Upstream etcd does not report them."""
     for member, metrics in _metrics(state):
-        free_bytes = metrics.parts("quorate_volume_free_bytes", "volume")
-        for volume, size in metrics.parts("quorate_volume_size_bytes", "volume").items():
-            free = int(free_bytes.get(volume, 0))
+        for volume in metrics.volumes():
+            size, free = volume.size, volume.free
             if free < min(
                 max(size * thresholds.VOLUME_SHARE, thresholds.VOLUME_MIN_BYTES), thresholds.VOLUME_MAX_BYTES
             ):
                 text = (
-                    f"the {'WAL' if volume == 'wal' else volume} volume of {member.label} has only "
-                    f"{human_bytes(free)} of {human_bytes(int(size))} free; the member exits when its files cannot grow"
+                    f"the {'WAL' if volume.name == 'wal' else volume.name} volume of {member.label} has only "
+                    f"{human_bytes(free)} of {human_bytes(size)} free; the member exits when its files cannot grow"
                 )
                 advice = "Enlarge the volume, or delete other programs' files from it. Never delete WAL files."
                 yield ERROR if free < thresholds.VOLUME_ERROR_BYTES else WARNING, text, advice

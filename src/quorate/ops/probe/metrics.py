@@ -53,6 +53,15 @@ class Histogram:
         return None
 
 
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """The file system of a Quorate member's data or WAL directory, in bytes."""
+
+    name: str  # "data" or "wal"
+    size: int
+    free: int
+
+
 class Metrics:
     """The samples of one member at one moment."""
 
@@ -68,6 +77,12 @@ class Metrics:
     def has(self, name: str) -> bool:
         """Return whether a metric is present."""
         return name in self._samples
+
+    def volumes(self) -> tuple[Volume, ...]:
+        """Return the member's volumes. Upstream etcd reports none."""
+        sizes = self.parts("quorate_volume_size_bytes", "volume")
+        free = self.parts("quorate_volume_free_bytes", "volume")
+        return tuple([Volume(name, int(size), int(free.get(name, 0))) for name, size in sizes.items()])
 
     def quorate_version(self) -> str:
         """Return the member's Quorate version, or "" for upstream etcd."""

@@ -20,7 +20,7 @@ from quorate.client.errors import EtcdError
 from quorate.errors import WAITING
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import agrees, greet
-from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, quota_of
+from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, Volume, quota_of
 from quorate.ops.probe.ports import hangs
 from quorate.ops.probe.scrape import scrape
 from quorate.proto import rpc_pb2 as pb
@@ -42,15 +42,6 @@ class Calls:
     method: str
     received_s: float
     sent_s: float
-
-
-@dataclass(frozen=True, slots=True)
-class Volume:
-    """The file system of a Quorate member's data or WAL directory, in bytes."""
-
-    name: str  # "data" or "wal"
-    size: int
-    free: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +235,6 @@ class Sampler:
         recent = {name: each.since(oldest[name]) for name, each in durations.items()}
         self._past.append((now.at_s, durations))
         answers = next((recent[name] for name, _ in REQUESTS if durations[name].count), Histogram({}))
-        sizes, free = [metrics.parts(f"quorate_volume_{what}_bytes", "volume") for what in ("size", "free")]
 
         return replace(
             reading,
@@ -261,5 +251,5 @@ class Sampler:
             quorate_version=metrics.quorate_version(),
             started_at=metrics.value("process_start_time_seconds") or None,
             leader_changes=int(metrics.value("etcd_server_leader_changes_seen_total")),
-            volumes=tuple([Volume(name, int(size), int(free.get(name, 0))) for name, size in sizes.items()]),
+            volumes=metrics.volumes(),
         )
