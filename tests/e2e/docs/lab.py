@@ -21,6 +21,7 @@ MEMBERS = ("etcd1", "etcd2", "etcd3")
 SETUP, CREATE, START, HEALTH, STOP = commands("Three members on one machine", "start/local-cluster.md")
 ENABLE_AUTH, AUTH_STATUS = commands("Enable authentication")
 NEW_HISTORY, LIST_ARCHIVE = commands("Resume the backups", "recover/restore.md")
+READ = "etcdctl get kept --print-value-only"
 
 
 class Lab:
@@ -76,9 +77,9 @@ class Lab:
         with ThreadPoolExecutor() as pool:
             return list(pool.map(lambda member: self.run(script, member), MEMBERS))
 
-    def doctor(self, script: str) -> None:
+    def doctor(self, script: str) -> str:
         """Run a script that ends with `quorate doctor`. Accept warnings, because a busy test machine can cause them."""
-        self.run(f"{script.rstrip()} || [ $? = 1 ]")
+        return self.run(f"{script.rstrip()} || [ $? = 1 ]")
 
     def destroy(self, member: str) -> None:
         """Stop a member and delete its data."""

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.deploy.page import commands
-from tests.e2e.docs.lab import CREATE, HEALTH, START, Lab
+from tests.e2e.docs.lab import ENABLE_AUTH, HEALTH, START
 from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
@@ -12,18 +12,15 @@ pytestmark = [pytest.mark.process, pytest.mark.long]
 PAGE = "start/local-cluster.md"
 
 
-def test_local_cluster_backs_up_to_the_archive_that_its_shell_names(tmp_path):
+def test_local_cluster_backs_up_to_the_archive_that_its_shell_names(unstarted):
     turn_on, listing = commands("Turn on backups", PAGE)
-    lab = Lab(tmp_path)
-    try:
-        lab.run(CREATE + START)
-        assert_sample(lab.run(HEALTH), "Three members on one machine", PAGE)
-        assert lab.run('ARCHIVE=mine; on etcd2; echo "$ARCHIVE"') == "mine\n"
-        lab.run(commands("Enable authentication")[0])
-        lab.run("quorate backup keygen backup.key")  # as after an interrupted first attempt
-        assert "quorate is not on PATH" in lab.attempt("PATH=/nonexistent; . ./operator.sh")[1]
-        assert lab.run(f'{turn_on}echo "$ARCHIVE"').endswith(f"\n{lab.directory}/archive\n")
-        until(lambda: "\nrestorable" in lab.attempt(listing)[1], 90)
-        assert_sample(lab.run(listing), "Turn on backups", PAGE)
-    finally:
-        lab.kill_all()
+    lab = unstarted
+    lab.run(START)
+    assert_sample(lab.run(HEALTH), "Three members on one machine", PAGE)
+    assert lab.run('ARCHIVE=mine; on etcd2; echo "$ARCHIVE"') == "mine\n"
+    lab.run(ENABLE_AUTH)
+    lab.run("quorate backup keygen backup.key")  # as after an interrupted first attempt
+    assert "quorate is not on PATH" in lab.attempt("PATH=/nonexistent; . ./operator.sh")[1]
+    assert lab.run(f'{turn_on}echo "$ARCHIVE"').endswith(f"\n{lab.directory}/archive\n")
+    until(lambda: "\nrestorable" in lab.attempt(listing)[1], 90)
+    assert_sample(lab.run(listing), "Turn on backups", PAGE)

@@ -17,6 +17,7 @@ from tests.e2e.docs.lab import (
     LIST_ARCHIVE,
     MEMBERS,
     NEW_HISTORY,
+    READ,
     START,
     Lab,
     documented_paths,
@@ -39,7 +40,6 @@ RESTORE_ARCHIVE = "Restore a cluster", "recover/restore.md"
 
 ROOT_PASSWORD = "recover/root-password.md"
 CHECK_OTHERS, REJOIN, REPLACE = commands(*REPLACEMENT)
-READ = "etcdctl get kept --print-value-only"
 
 
 @pytest.fixture(scope="module")

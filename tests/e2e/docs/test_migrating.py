@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.deploy.page import commands
-from tests.e2e.docs.lab import healthy_count, start
+from tests.e2e.docs.lab import READ, healthy_count, start
 from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import upstream_release
 
@@ -12,8 +12,6 @@ pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.oracle]
 MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
 PROGRESS = "See which members are migrated"
-READ = "etcdctl get kept --print-value-only"
-ALLOW_WARNINGS = " || [ $? = 1 ]"  # of doctor, which a busy machine can cause
 
 
 def start_upstream(lab, release):
@@ -33,10 +31,10 @@ def migrate(lab, *, check_samples):
     assert healthy_count(outputs[-1]) == 3
     if check_samples:
         (doctor,) = commands(PROGRESS, MIGRATING)
-        assert_sample(lab.run(doctor.rstrip() + ALLOW_WARNINGS), PROGRESS, MIGRATING)
+        assert_sample(lab.doctor(doctor), PROGRESS, MIGRATING)
     for member in ("etcd2", "etcd3"):
         assert healthy_count(lab.run(replace + check, member)) == 3
-    outputs.append(lab.run(after.rstrip() + ALLOW_WARNINGS))
+    outputs.append(lab.doctor(after))
     if check_samples:
         for index, output in enumerate(outputs):
             assert_sample(output, "Migrate", MIGRATING, index)
