@@ -171,7 +171,7 @@ def lose_disk(cluster: Cluster, name: str) -> None:
     cluster.start(name)
     cluster.wait(f"{name} to rejoin as a voter", lambda: cluster.role(name) != "learner" and cluster.read(name, "/"))
     require(cluster.read(name, "/") == expected, f"{name} has rejoined with different keys or values")
-    print(f"=> {name} has rejoined by itself. It is a voter again, and has all {len(expected)} keys.")
+    print(f"=> {name} has rejoined automatically. It is a voter again, and has all {len(expected)} keys.")
 
 
 def undo_deletion(cluster: Cluster) -> None:
