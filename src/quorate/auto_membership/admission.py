@@ -29,7 +29,7 @@ _NEVER: Final = 1 << 62
 
 
 class Admission:
-    """Works until the server stops."""
+    """Works from `start` until the server stops."""
 
     def __init__(self, server: Server, network: Network, dialer: Dialer) -> None:
         self._server = server
@@ -40,7 +40,9 @@ class Admission:
         self._leading_ns = _NEVER  # since when it leads; before that, the other members had no reason to send to it
         self._removed_ns = -REJOIN_NS
         self._busy = False
-        server.autopilot.admits_members = True
+
+    def start(self) -> None:
+        """Begin to act on requests whenever this member leads."""
         self._step()
 
     def asked_by(self, caller: Report) -> str:

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from quorate.auto_membership.admission import Admission
-from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
+from quorate.auto_membership.calls import Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import (
     Moves,
     Reports,
@@ -67,7 +67,7 @@ class Gate(Dialer):
 
 
 class Presence(HttpHandler):
-    """Serves /auto-membership, and passes other requests to `others`. It works until the server stops."""
+    """Serves /auto-membership. It works from `start` until the server stops."""
 
     def __init__(
         self,
@@ -76,7 +76,6 @@ class Presence(HttpHandler):
         gate: Gate,
         options: BootstrapOptions,
         file: StateFile | None,
-        others: HttpHandler,
     ) -> None:
         """`gate` is the dialer of the server's network. `file` is None without --auto-membership."""
         network = components.transport
@@ -86,7 +85,6 @@ class Presence(HttpHandler):
         self._gate = gate
         self._listed = options.initial_cluster
         self._file = file
-        self._others = others
         self._quarantine = Quarantine(components.disk, server.config.snap_dir)
         self._admission = None if file is None else Admission(server, network, gate.dialer)
         self._own = Report(RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id)
@@ -99,6 +97,12 @@ class Presence(HttpHandler):
         self._left_behind = self._registered() if len(server.cluster.members) == 1 and self._is_moving() else []
         self._followed: list[Member] | None = None  # the member list of the previous round, if it had no reports
         self._shuns = False  # whether a restart would not dial the outdated entries either
+
+    def start(self) -> None:
+        """Begin the rounds, which open the gate, and the admission of other members."""
+        server, network, gate, file = self._server, self._network, self._gate, self._file
+        if self._admission is not None:
+            self._admission.start()
         if file is not None:
             self._sift_settings(file)
             self._shuns = bool(file.state.outdated)
@@ -110,14 +114,13 @@ class Presence(HttpHandler):
     # -- The peer port
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        """Answer a request on the peer port."""
-        if request.path() == PATH.encode() and not self._server.raft.dead:  # a successor may have its files already
-            serve_report(request, reply, self._answer)
-        else:
-            self._others.handle(request, reply)
+        """Answer a request for a report."""
+        serve_report(request, reply, self._answer)
 
     def _answer(self, caller: Report) -> Report | None:
         server = self._server
+        if server.raft.dead:  # a successor may have its files already
+            return None
         if self._admission is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
         if not self._shunned().isdisjoint(caller.peer_urls):

@@ -116,6 +116,11 @@ class Mux(HttpHandler):
     def __init__(self, log: Log) -> None:
         self.log = log
         self.handlers: dict[str, tuple[Handler, str]] = {}
+        self._mounted: dict[bytes, HttpHandler] = {}
+
+    def mount(self, path: str, handler: HttpHandler) -> None:
+        """Pass the requests for a path, unparsed, to a handler of the transport."""
+        self._mounted[path.encode()] = handler
 
     def add(self, path: str, handler: Handler, method: str = "") -> None:
         """Register a handler for a path. If `method` is given, other methods are rejected."""
@@ -123,6 +128,9 @@ class Mux(HttpHandler):
 
     def handle(self, request: HttpRequest, reply: HttpReply, extra: Headers = ()) -> None:
         """Respond immediately or later, with the `extra` headers first."""
+        if mounted := self._mounted.get(request.path()):
+            mounted.handle(request, reply)
+            return
         path = path_of(request)
         if clean(path) != path:
             redirect(request, reply, fields(extra), clean(path))

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from quorate.auto_membership.calls import PATH as REPORT_PATH
 from quorate.base.urls import Url
 from quorate.gateway.handler import Gateway
 from quorate.http.collect import Metrics
@@ -75,12 +76,13 @@ class Handlers:
         )
         self._profiles = Profiles(sys.argv, loop.aio.call_soon_threadsafe)
 
-    def for_peers(self, network: Network, disk: Disk, presence: Callable[[HttpHandler], HttpHandler]) -> HttpHandler:
-        """Return the handler for peer URLs. `presence` adds its route to a handler."""
+    def for_peers(self, network: Network, disk: Disk, presence: HttpHandler) -> HttpHandler:
+        """Return the handler for peer URLs."""
         server = self._server
         mux = Mux(self._log)
         self._versions.register_peer(mux)
-        web = PeerWeb(self._loop, network.identity, server, presence(mux))
+        mux.mount(REPORT_PATH, presence)
+        web = PeerWeb(self._loop, network.identity, server, mux)
         handler = PeerHandler(self._loop, disk, self._log, network, server.config.snap_dir, web)
         self.metrics.peers = lambda: samples(network, handler, server.cluster)
         return handler

@@ -200,9 +200,11 @@ class Member:
         elif lacks_url(self.settings):
             handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
         self._time_calls()
+        presence = Presence(server, components, gate, options, self._startup.file if self._startup else None)
+        server.autopilot.admits_members = self.settings.auto_membership
         network.start(server)
         server.start()
-        presence = partial(Presence, server, components, gate, options, self._startup.file if self._startup else None)
+        presence.start()
         self.listeners.serve_peers(handlers.for_peers(network, self._disk, presence))
         self.listeners.serve_metrics(handlers.for_metrics())
         text = "now serving peer/client/metrics"

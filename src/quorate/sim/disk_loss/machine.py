@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.auto_membership.calls import PATH
 from quorate.auto_membership.presence import Gate, Presence
 from quorate.auto_membership.report import COPY, DAMAGED
 from quorate.auto_membership.startup import Startup
@@ -29,7 +30,7 @@ from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
 from quorate.sim.node import ChargedDisk, Node
 from quorate.sim.wires import Port, answer_probe
-from quorate.wire.web import FunctionHandler, HttpHandler
+from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
 RAN_AS_ORIGINAL: Final = "copies that ran while their original was silent"
 
@@ -239,11 +240,16 @@ class Machine(Node):
         if not self.is_copy:
             self.site.ledger.started(self.volume, server)
         server.on_removed = self.removed
+        presence = Presence(server, components, gate, self.options, self.startup.file if self.startup else None)
+        server.autopilot.admits_members = self.site.plan.auto
         network.start(server)
         server.start()
-        file = None if self.startup is None else self.startup.file
-        presence = Presence(server, components, gate, self.options, file, FunctionHandler(answer_probe))
-        web = PeerWeb(self.loop, identity, server, presence)
+        presence.start()
+
+        def route(request: HttpRequest, reply: HttpReply) -> None:
+            (presence.handle if request.path() == PATH.encode() else answer_probe)(request, reply)
+
+        web = PeerWeb(self.loop, identity, server, FunctionHandler(route))
         self._handler = PeerHandler(self.loop, self.disk, self.lines, network, self._config.snap_dir, web)
 
     def removed(self) -> None:
