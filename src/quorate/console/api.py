@@ -31,7 +31,7 @@ from quorate.console.health import Health
 from quorate.console.live import Feeds
 from quorate.console.past import Past
 from quorate.console.security import Session
-from quorate.console.space import Reports
+from quorate.console.space import SpaceScans
 from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
 from quorate.ops.keys.history import DELETE, history
@@ -264,16 +264,16 @@ def _event(event: Event, compare: bool) -> dict[str, Any]:
 async def space(request: Request) -> Response:
     """Return the space usage under a prefix as measured so far. The first request starts the scan."""
     params = query(request)
-    reports: Reports = request.app.state.reports
+    scans: SpaceScans = request.app.state.scans
     client, prefix = client_of(request), params.get("in", b"")
-    report = reports.get(client, prefix, "again" in params)
-    if report.done and report.problem is None:  # permissions may have been revoked since the scan
+    scan = scans.get(client, prefix, "again" in params)
+    if scan.done and scan.problem is None:  # permissions may have been revoked since the scan
         await _check_permission(client, prefix)
     allowed: list[bytes] = []
-    if isinstance(report.problem, PermissionDeniedError):
+    if isinstance(scan.problem, PermissionDeniedError):
         with suppress(EtcdError):  # the prefixes are only a suggestion
             allowed = await accounts.readable_prefixes(client, request.state.session.access)
-    return JSONResponse({**report.as_json(), **_problem_json(report.problem), "allowed": [*map(quote_key, allowed)]})
+    return JSONResponse({**scan.as_json(), **_problem_json(scan.problem), "allowed": [*map(quote_key, allowed)]})
 
 
 async def findings(request: Request) -> Response:

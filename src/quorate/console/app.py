@@ -22,7 +22,7 @@ from quorate.console.backups import Backups
 from quorate.console.change import ConflictError
 from quorate.console.live import Feeds
 from quorate.console.security import Guard, Sessions, Unauthenticated, cookie_name
-from quorate.console.space import Reports
+from quorate.console.space import SpaceScans
 
 STATIC = Path(__file__).parent / "static"
 READ_ONLY = "this console is read-only; to make changes, start one with `quorate console --write`"
@@ -111,9 +111,9 @@ def make_app(
 
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
-        app.state.reports, app.state.feeds = Reports(), Feeds()
+        app.state.scans, app.state.feeds = SpaceScans(), Feeds()
         yield
-        app.state.reports.close()
+        app.state.scans.close()
         app.state.feeds.close()
         await sessions.close()
 

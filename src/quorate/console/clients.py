@@ -11,7 +11,7 @@ from quorate.client import PermissionDeniedError
 from quorate.console.urls import range_json
 from quorate.errors import PERMISSION_DENIED
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.clients import NEEDS_ROOT, ORDERS, UNSUPPORTED, Report, fetch_clients, fetch_slow, merged
+from quorate.ops.probe.clients import NEEDS_ROOT, ORDERS, UNSUPPORTED, MemberResponse, fetch_clients, fetch_slow, merged
 from quorate.proto.clients_pb2 import ClientActivity, SlowCall
 
 ROWS = 100  # of all members together
@@ -47,7 +47,7 @@ async def slow_requests(access: Access) -> dict[str, Any]:
     }
 
 
-def _members(reports: Sequence[Report[Any]]) -> dict[str, Any]:
+def _members(reports: Sequence[MemberResponse[Any]]) -> dict[str, Any]:
     """Return which members did not report, and why. Raises PermissionDeniedError."""
     if any(each.error == NEEDS_ROOT for each in reports):
         raise PermissionDeniedError(PERMISSION_DENIED, NEEDS_ROOT)

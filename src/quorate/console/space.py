@@ -13,11 +13,11 @@ from quorate.ops.keys.space import Level, Usage, measure
 
 DEPTH = 3
 SHARE_MIN = 0.002  # fraction of all bytes below which a level is not listed separately
-KEPT = 8  # reports cached
-FRESH = 30  # a report is cached for this multiple of its scan time, and at least this many seconds
+KEPT = 8  # scans cached
+FRESH = 30  # a scan is cached for this multiple of its scan time, and at least this many seconds
 
 
-class Report:
+class SpaceScan:
     """One scan, running or complete."""
 
     def __init__(self, client: Client, prefix: bytes) -> None:
@@ -73,23 +73,23 @@ class Report:
         }
 
 
-class Reports:
-    """A cache of reports that evicts the oldest."""
+class SpaceScans:
+    """A cache of scans that evicts the oldest."""
 
     def __init__(self) -> None:
-        self._reports: dict[tuple[ref[Client], bytes], Report] = {}
+        self._scans: dict[tuple[ref[Client], bytes], SpaceScan] = {}
 
-    def get(self, client: Client, prefix: bytes, again: bool) -> Report:
-        """Return the report for a prefix. Start a scan if there is none, it is stale, or `again` is set."""
+    def get(self, client: Client, prefix: bytes, again: bool) -> SpaceScan:
+        """Return the scan of a prefix. Start a new scan if there is none, it is stale, or `again` is set."""
         name = (ref(client), prefix)
-        found = self._reports.get(name)
+        found = self._scans.get(name)
         if found is None or (found.done and (again or found.stale)):
-            self._reports.pop(name, None)
-            found = self._reports[name] = Report(client, prefix)
-        while len(self._reports) > KEPT:
-            self._reports.pop(next(iter(self._reports))).stop()
+            self._scans.pop(name, None)
+            found = self._scans[name] = SpaceScan(client, prefix)
+        while len(self._scans) > KEPT:
+            self._scans.pop(next(iter(self._scans))).stop()
         return found
 
     def close(self) -> None:
-        for report in self._reports.values():
-            report.stop()
+        for scan in self._scans.values():
+            scan.stop()

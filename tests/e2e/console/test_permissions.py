@@ -18,7 +18,7 @@ from quorate.console.browse import NO_END, Entry, Page, QueryStrategy, cut, join
 from quorate.console.health import Health
 from quorate.console.live import Feeds
 from quorate.console.security import Session
-from quorate.console.space import Reports
+from quorate.console.space import SpaceScans
 from quorate.errors import PERMISSION_DENIED
 from quorate.ops.probe.access import Access
 from quorate.proto.auth_pb2 import Permission
@@ -93,9 +93,9 @@ def test_tree_and_search_show_only_readable_keys(endpoint: str, use_txn: bool) -
 
 def test_space_report_is_denied_after_read_permission_is_revoked(endpoint: str) -> None:
     async def work() -> None:
-        session, reports = session_of(endpoint), Reports()
+        session, scans = session_of(endpoint), SpaceScans()
         http_request = request(session, **{"in": "/team/blue/"})
-        http_request.app = SimpleNamespace(state=SimpleNamespace(reports=reports))
+        http_request.app = SimpleNamespace(state=SimpleNamespace(scans=scans))
         while not (result := json.loads((await api.space(http_request)).body))["done"]:
             await asyncio.sleep(0.01)
         assert result["keys"] == 1

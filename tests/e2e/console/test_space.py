@@ -1,4 +1,4 @@
-"""The cache of space usage reports for the Space page."""
+"""The cache of space usage scans for the Space page."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from quorate.client import Client
 from quorate.console import space
-from quorate.console.space import Reports
+from quorate.console.space import SpaceScans
 
 
 def test_space_report_is_not_shared_between_clients(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,11 +16,11 @@ def test_space_report_is_not_shared_between_clients(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(space, "id", lambda _: 1, raising=False)
 
     async def work() -> None:
-        reports = Reports()
+        scans = SpaceScans()
         clients = [Client("127.0.0.1:1"), Client("127.0.0.1:1")]
-        first, second = [reports.get(client, b"", again=False) for client in clients]
+        first, second = [scans.get(client, b"", again=False) for client in clients]
         assert first is not second
-        assert reports.get(clients[0], b"", again=False) is first
-        reports.close()
+        assert scans.get(clients[0], b"", again=False) is first
+        scans.close()
 
     asyncio.run(work())

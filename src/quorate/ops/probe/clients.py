@@ -43,7 +43,7 @@ ORDERS: dict[str, Callable[[ClientActivity], tuple[float, ...]]] = {
 
 
 @dataclass(frozen=True)
-class Report(Generic[R]):
+class MemberResponse(Generic[R]):
     """One member's response. If there is none, `error` says why: UNSUPPORTED, NEEDS_ROOT or another text."""
 
     name: str  # the member's name, or its endpoint if that is unknown
@@ -63,17 +63,17 @@ async def list_slow(client: Client) -> SlowResponse:
     return await client.channel.unary(SLOW, SlowRequest())
 
 
-async def fetch_clients(access: Access, order: str = "sent", limit: int = 100) -> list[Report[ClientsResponse]]:
+async def fetch_clients(access: Access, order: str = "sent", limit: int = 100) -> list[MemberResponse[ClientsResponse]]:
     """Return the clients of every member. Raises EtcdError if no endpoint responds."""
     return await _ask_all(access, lambda client: list_clients(client, order, limit))
 
 
-async def fetch_slow(access: Access) -> list[Report[SlowResponse]]:
+async def fetch_slow(access: Access) -> list[MemberResponse[SlowResponse]]:
     """Return the slow requests of every member. Raises EtcdError if no endpoint responds."""
     return await _ask_all(access, list_slow)
 
 
-def merged(reports: Sequence[Report[ClientsResponse]], order: str) -> list[tuple[str, ClientActivity]]:
+def merged(reports: Sequence[MemberResponse[ClientsResponse]], order: str) -> list[tuple[str, ClientActivity]]:
     """Return the clients of all members in one of the ORDERS, each with the name of its member."""
     rows = [(report.name, each) for report in reports if report.response for each in report.response.clients]
     return sorted(rows, key=lambda row: ORDERS[order](row[1]), reverse=True)
@@ -98,13 +98,13 @@ def host_of(client: ClientActivity) -> str:
     return client.address if client.closed else client.address.rpartition(":")[0] or "@"
 
 
-async def _ask_all(access: Access, ask: Callable[[Client], Awaitable[R]]) -> list[Report[R]]:
-    async def report(name: str, endpoint: str, member_id: int) -> Report[R]:
+async def _ask_all(access: Access, ask: Callable[[Client], Awaitable[R]]) -> list[MemberResponse[R]]:
+    async def report(name: str, endpoint: str, member_id: int) -> MemberResponse[R]:
         try:
             async with access.client(endpoint) as client:
-                return Report(name, endpoint, member_id, await ask(client))
+                return MemberResponse(name, endpoint, member_id, await ask(client))
         except (EtcdError, OSError) as error:
-            return Report(name, endpoint, member_id, error=error_text(error))
+            return MemberResponse(name, endpoint, member_id, error=error_text(error))
 
     return list(await asyncio.gather(*[report(*member) for member in await _members(access)]))
 

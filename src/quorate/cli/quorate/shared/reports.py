@@ -15,7 +15,7 @@ from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.client.errors import EtcdError
-from quorate.ops.probe.clients import Report
+from quorate.ops.probe.clients import MemberResponse
 
 R = TypeVar("R")
 
@@ -27,7 +27,7 @@ def sort_order(context: Context, orders: Collection[str]) -> str:
     return order
 
 
-def fetch_reports(context: Context, fetching: Coroutine[Any, Any, list[Report[R]]]) -> list[Report[R]]:
+def fetch_reports(context: Context, fetching: Coroutine[Any, Any, list[MemberResponse[R]]]) -> list[MemberResponse[R]]:
     """Return the members' reports. Raises ExitError if none of them has a response."""
     try:
         reports = asyncio.run(fetching)
@@ -38,7 +38,7 @@ def fetch_reports(context: Context, fetching: Coroutine[Any, Any, list[Report[R]
     return reports
 
 
-def _failures(reports: Sequence[Report[R]]) -> list[str]:
+def _failures(reports: Sequence[MemberResponse[R]]) -> list[str]:
     names: dict[str, list[str]] = {}
     for each in reports:
         if each.response is None:
@@ -46,13 +46,13 @@ def _failures(reports: Sequence[Report[R]]) -> list[str]:
     return [clean(f"{', '.join(members)}: {error}") for error, members in names.items()]
 
 
-def warn_of_failures(reports: Sequence[Report[R]]) -> None:
+def warn_of_failures(reports: Sequence[MemberResponse[R]]) -> None:
     sys.stdout.flush()
     sys.stderr.writelines([f"not included: {line}\n" for line in _failures(reports)])
 
 
 def as_json(
-    name: str, rows: Sequence[tuple[str, Message]], totals: dict[str, int], reports: Sequence[Report[R]]
+    name: str, rows: Sequence[tuple[str, Message]], totals: dict[str, int], reports: Sequence[MemberResponse[R]]
 ) -> str:
     listed = [{"member": member, **_fields(each)} for member, each in rows]
     failed = [{"member": each.name, "error": each.error} for each in reports if each.response is None]
