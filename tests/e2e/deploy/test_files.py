@@ -236,6 +236,19 @@ def test_certs_command_reports_invalid_arguments_without_a_traceback(tmp_path: P
     assert done.stderr.startswith("Error: ")
     assert args[0].partition("=")[2] in done.stderr
     assert "Traceback" not in done.stderr
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
+
+
+@pytest.mark.parametrize(("expiry", "hours"), [("1d12h", 36), ("9999999h", 9_999_999), ("999999d", 999_999 * 24)])
+def test_expiry_is_a_duration_that_may_exceed_the_limit_of_go(tmp_path: Path, expiry: str, hours: int) -> None:
+    cert = make(parse(["--dir", str(tmp_path), f"--expiry={expiry}", "--name=m1"]))[-1].cert
+    assert (cert.not_valid_after_utc - cert.not_valid_before_utc).total_seconds() // 3600 == hours
+
+
+@pytest.mark.parametrize("expiry", ["", "0", "0h", "-1h", "999ms", "90", "999999d1s"])
+def test_expiry_that_is_out_of_range_or_has_no_unit_is_refused(tmp_path: Path, expiry: str) -> None:
+    with pytest.raises(CertsError, match="invalid --expiry"):
+        make(parse(["--dir", str(tmp_path), f"--expiry={expiry}", "m1"]))
 
 
 def test_commented_backup_settings_are_valid_when_uncommented() -> None:

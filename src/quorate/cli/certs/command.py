@@ -34,6 +34,7 @@ import os
 import re
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -43,6 +44,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from quorate.base.gotext import FlagValueError, parse_duration
+from quorate.base.units import HOUR, SECOND
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.flags import switch, text
 from quorate.cli.framework.terminal import columns
@@ -54,6 +57,7 @@ PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 _CURVES: Final[dict[str, type[ec.EllipticCurve]]] = {"256": ec.SECP256R1, "384": ec.SECP384R1, "521": ec.SECP521R1}
 _SKEW: Final = datetime.timedelta(minutes=5)  # backdate certificates for slow clocks, as cfssl does
 _AUTHORITY_LIFE: Final = datetime.timedelta(days=3650)
+_MAX_LIFE_NS: Final = 999_999 * 24 * HOUR
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _CLIENT_CN: Final = "client"
 
@@ -152,7 +156,7 @@ _FLAGS: Final = [
     switch("client-only", "each NAME is an application: create only a client certificate, for the etcd user NAME"),
     text("ca-cn", "common name of a new CA", "etcd"),
     text("key-type", f"one of {', '.join(_KEY_TYPES)}", "ecdsa:256"),
-    text("expiry", "validity of the certificates, in hours or days, such as 90d", "43800h"),
+    text("expiry", "validity of the certificates, such as 90d or 1d12h", "43800h"),
     text("write-out", "output format", "simple", "w").replace(completions=lambda: _FORMATS),
 ]
 _SINGLE_MEMBER_FLAGS: Final = [
@@ -232,12 +236,17 @@ def _layout_of(home: Path, mode: Mode) -> str:
     return found[0] if found else mode.default_layout
 
 
+def _lifetime(expiry: str) -> datetime.timedelta:
+    """Parse --expiry. Raises CertsError."""
+    with suppress(FlagValueError):
+        if (seconds := parse_duration(expiry, days=True, max_ns=_MAX_LIFE_NS) // SECOND) > 0:
+            return datetime.timedelta(seconds=seconds)
+    raise CertsError(f"invalid --expiry {expiry!r}: expected a duration from 1s to 999999d, such as 43800h or 90d")
+
+
 def make(wanted: argparse.Namespace) -> list[Made]:
     """Write the files; raises CertsError, OSError, ValueError."""
-    expiry = re.fullmatch(r"([1-9][0-9]{0,6})h|([1-9][0-9]{0,5})d", wanted.expiry)
-    if expiry is None:
-        raise CertsError(f"invalid --expiry {wanted.expiry!r}: expected hours or days, such as 43800h or 90d")
-    life = datetime.timedelta(hours=int(expiry[1] or 0), days=int(expiry[2] or 0))
+    life = _lifetime(wanted.expiry)
     home, layout = Path(wanted.dir), LAYOUTS[wanted.layout]
     mode: Mode = wanted.mode
     requests = mode.requests(wanted, home, layout)
