@@ -7,6 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from quorate.ops.doctor.thresholds import LAG_ENTRIES
+from quorate.ops.probe.metrics import software
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
 from quorate.ops.probe.statuses import alarms_of
@@ -55,16 +56,9 @@ def _as_json(moment: Moment, member: Reading) -> dict[str, Any]:
         "id": f"{member.id:x}",
         "leads": member is moment.leader,
         "lag": 0 if member.error else moment.lag(member),
-        "software": _software(member),
+        "software": member.version and software(member.version, None if member.proxy else member.quorate_version),
         "problems": [] if member.error else _problems(moment, member),
     }
-
-
-def _software(member: Reading) -> str:
-    """Return the server's name and version. Only a member's own metrics distinguish Quorate from upstream etcd."""
-    if member.quorate_version is None or member.proxy:
-        return member.version and f"API {member.version}"
-    return f"Quorate {member.quorate_version}" if member.quorate_version else f"etcd {member.version}"
 
 
 def _problems(moment: Moment, member: Reading) -> list[str]:

@@ -14,7 +14,7 @@ from quorate.ops.keys.space import Level, Usage, measure
 DEPTH = 3
 SHARE_MIN = 0.002  # fraction of all bytes below which a level is not listed separately
 KEPT = 8  # scans cached
-FRESH = 30  # a scan is cached for this multiple of its scan time, and at least this many seconds
+FRESH = 30  # a scan is cached for this multiple of its duration, and at least this many seconds
 
 
 class SpaceScan:

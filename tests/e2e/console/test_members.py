@@ -50,7 +50,7 @@ def test_problems_of_a_responding_member_are_named(fields, problems) -> None:
 
 @pytest.mark.parametrize("fields", [{"quorate_version": None}, {"quorate_version": "", "proxy": True}])
 def test_server_is_not_called_etcd_without_its_own_metrics(fields) -> None:
-    assert all_members(recorded([replace(LEADER, **fields)]))["members"][0]["software"] == "API 3.7.4"
+    assert all_members(recorded([replace(LEADER, **fields)]))["members"][0]["software"] == "etcd 3.7.4 or Quorate"
 
 
 def test_learner_is_unhealthy_if_the_voters_have_no_leader() -> None:

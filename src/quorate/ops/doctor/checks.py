@@ -354,7 +354,7 @@ def versions_differ(state: ClusterState) -> Found:
         if any(member.down for member in state.members):
             advice = f"Start all members first. {advice}"
         yield WARNING, f"members run different versions: {', '.join(sorted(versions))}", advice
-    elif len(releases := {member.quorate_version() for member in state.answering()} - {""}) > 1:
+    elif len(releases := {metrics.quorate_version() for _, metrics in _metrics(state)} - {""}) > 1:
         yield WARNING, f"members run different Quorate versions: {', '.join(sorted(releases))}", "Finish the upgrade."
 
 

@@ -140,6 +140,13 @@ def quota_of(status: pb.StatusResponse, metrics: Metrics | None) -> int:
     return max(int(quota), 0)
 
 
+def software(version: str, quorate_version: str | None) -> str:
+    """Name a server. `quorate_version` is None without its own metrics, which alone tell Quorate from etcd."""
+    if quorate_version is None:
+        return f"etcd {version} or Quorate"
+    return f"Quorate {quorate_version}" if quorate_version else f"etcd {version}"
+
+
 def hashed_bytes(metrics: Metrics | None) -> int:
     """Return the largest database that doctor hashes on this member."""
     return HASHED_BYTES if metrics is not None and metrics.quorate_version() else HASHED_UPSTREAM_BYTES

@@ -58,9 +58,9 @@ class MemberState:
         """The label for a finding in which the address matters."""
         return f"{self.name} at {self.endpoint}" if self.name else self.endpoint
 
-    def quorate_version(self) -> str:
-        """Return the Quorate version in the member's metrics, or "". Its status has only the etcd version."""
-        return self.metrics.quorate_version() if self.metrics else ""
+    def quorate_version(self) -> str | None:
+        """Return the member's Quorate version, "" for upstream etcd, or None if its metrics could not be read."""
+        return self.metrics.quorate_version() if self.metrics else None
 
     def waiting_reason(self) -> str:
         """Return the member's own explanation if it runs but does not serve, or ""."""

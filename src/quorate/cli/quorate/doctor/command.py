@@ -30,6 +30,7 @@ from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state, read_local_certificates
+from quorate.ops.probe.metrics import software
 from quorate.ops.probe.state import ClusterState, MemberState
 
 if TYPE_CHECKING:
@@ -171,14 +172,10 @@ def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
 def versions(state: ClusterState) -> list[tuple[str, str]]:
     """Return the name of each member that responds, and the server that it runs, such as "Quorate 0.2.0"."""
     names = {each.ID: each.name for each in state.listed()}
-
-    def server(member: MemberState) -> str:
-        if member.metrics is None:  # only the metrics tell Quorate from etcd
-            return f"etcd {member.status.version} or Quorate"
-        return f"Quorate {member.quorate_version()}" if member.quorate_version() else f"etcd {member.status.version}"
-
     return sorted(
-        (names.get(each.id) or each.endpoint, server(each)) for each in state.answering() if not each.is_proxy
+        (names.get(each.id) or each.endpoint, software(each.status.version, each.quorate_version()))
+        for each in state.answering()
+        if not each.is_proxy
     )
 
 
