@@ -104,6 +104,8 @@ minio: $(CACHE)/minio/bin/minio ## Install an S3 server for the backup tests; ne
 
 helm: $(CACHE)/helm/bin/helm ## Install Helm for the tests of the chart; needs micromamba
 
+promtool: $(CACHE)/promtool/promtool ## Install promtool for the tests of the alerts; needs apt
+
 ##@ Test in a real Kubernetes (needs root)
 
 cluster: cluster-images ## Run the manual's procedures: SUITE="kubeadm helm migration", WHEEL=1. ARGS goes to pytest
@@ -415,6 +417,15 @@ $(CACHE)/minio/bin/minio:
 
 $(CACHE)/helm/bin/helm:
 	micromamba create -q -y -p $(CACHE)/helm -c conda-forge kubernetes-helm
+
+# conda-forge's Prometheus lacks promtool. Debian 12 has it in the server's package, whose installation would start a
+# service, so the package is only unpacked.
+$(CACHE)/promtool/promtool:
+	rm -rf $(@D)
+	mkdir -p $(@D)/work
+	cd $(@D)/work && { apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; } && dpkg -x *.deb .
+	mv $(@D)/work/usr/bin/promtool $@
+	rm -rf $(@D)/work
 
 $(CACHE)/actionlint/bin/actionlint:
 	micromamba create -q -y -p $(CACHE)/actionlint -c conda-forge actionlint shellcheck
