@@ -80,6 +80,13 @@ class CorruptError(Exception):
         return type(self), (self.path, self.offset, self.text), vars(self)
 
 
+class LocalDamageError(CorruptError):
+    """This member's own files are damaged, so replacing the member repairs it. No other error allows a replacement.
+
+    Do not raise this for anything that every member would get, such as an invalid entry: another disk would not help.
+    """
+
+
 class LostEntriesError(CorruptError):
     """The Raft log lacks entries that this member has acknowledged or applied, as after a revert of its volume."""
 

@@ -28,7 +28,7 @@ from quorate.auth.tokens import Tokens
 from quorate.base.gobase64 import decode_standard
 from quorate.base.gosort import go_sorted
 from quorate.base.protowire import bytes_field, message_field, text_of, varint_field
-from quorate.errors import UNKNOWN, CorruptError, RpcError
+from quorate.errors import UNKNOWN, LocalDamageError, RpcError
 from quorate.interfaces import Log, Loop
 from quorate.proto.auth_pb2 import Permission, Role, User
 from quorate.proto.rpc_pb2 import (
@@ -120,7 +120,7 @@ class AuthStore:
             for name, value in self._backend.range(AUTH_ROLES, b"", b""):
                 self._roles[text_of(name)] = Role.FromString(value)
         except (ValueError, DecodeError) as error:
-            raise CorruptError("db", -1, f"buckets auth, authUsers, authRoles: {error}") from error
+            raise LocalDamageError("db", -1, f"buckets auth, authUsers, authRoles: {error}") from error
         self.enabled = self._backend.get(AUTH, _ENABLED_KEY) == b"\x01"
         if not self.enabled:
             self._tokens.drop_all()

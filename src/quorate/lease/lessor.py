@@ -26,7 +26,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.base.histogram import Histogram, exponential
 from quorate.base.units import SECOND
-from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, CorruptError
+from quorate.errors import LEASE_EXIST, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, LocalDamageError
 from quorate.lease.lease_queue import LeaseQueue
 from quorate.mvcc.key_leases import KeyLeases
 from quorate.mvcc.key_map import KeyMap, KeySet
@@ -142,10 +142,10 @@ class LeaseTable(KeyLeases):
             try:
                 lease_id, ttl_s, remaining_ttl_s = schema.decode_lease(value)
             except ValueError as error:
-                raise CorruptError("db", -1, f"bucket lease, key {key.hex()}: {error}") from error
+                raise LocalDamageError("db", -1, f"bucket lease, key {key.hex()}: {error}") from error
             if schema.lease_key(lease_id) != key:
                 text = f"key does not match the lease ID {lease_id:x} in the value"
-                raise CorruptError("db", -1, f"bucket lease, key {key.hex()}: {text}")
+                raise LocalDamageError("db", -1, f"bucket lease, key {key.hex()}: {text}")
             self._leases[lease_id] = Lease(lease_id, max(ttl_s, self._min_ttl_s), remaining_ttl_s)
         return rest
 

@@ -27,7 +27,7 @@ from typing import Final
 
 from quorate import errors
 from quorate.base.gotext import to_json
-from quorate.errors import CorruptError, RpcError
+from quorate.errors import CorruptError, LocalDamageError, RpcError
 from quorate.interfaces import Log
 from quorate.membership.member import (
     MalformedError,
@@ -313,9 +313,12 @@ class Cluster:
             version = backend.get(bucket, schema.CLUSTER_VERSION)
             self.version = None if version is None else parse_version(version.decode())
             self.downgrade = _parse_downgrade(backend.get(bucket, schema.DOWNGRADE))
-            check_not_downgraded(self.version)
         except ValueError as error:
-            raise CorruptError("db", -1, f"bucket {bucket.decode()}: {error}") from error
+            raise LocalDamageError("db", -1, f"bucket {bucket.decode()}: {error}") from error
+        try:
+            check_not_downgraded(self.version)
+        except ValueError as error:  # the files are intact, and a newer server can use them
+            raise CorruptError("db", -1, f"bucket cluster: {error}") from error
 
     def adopt(self, older: Membership) -> None:
         """Fill in data that older etcd versions stored only in their snapshot.

@@ -36,7 +36,7 @@ from typing import Final
 from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram, exponential
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, LocalDamageError
 from quorate.interfaces import Log, Loop, Timer
 from quorate.mvcc.hash import HASHES_KEPT, RevisionHash, RevisionHasher
 from quorate.mvcc.key_index import KeyIndex
@@ -64,7 +64,7 @@ def read_meta_revision(backend: Backend | ReadView, name: bytes) -> int:
     if stored is None:
         return -1
     if len(stored) != PUT_LENGTH:
-        raise CorruptError("db", -1, f"meta key {name.decode()}: {stored!r} is not a valid revision")
+        raise LocalDamageError("db", -1, f"meta key {name.decode()}: {stored!r} is not a valid revision")
     check_key(stored)
     return main_of(stored)
 
@@ -77,7 +77,7 @@ def _scanned(entry: Cursor) -> ScannedRevision:
         try:
             key, value_length = key_of(entry.value()), 0
         except ValueError as error:
-            raise CorruptError("db", -1, f"revision {entry.key().hex()}: {error}") from error
+            raise LocalDamageError("db", -1, f"revision {entry.key().hex()}: {error}") from error
     return ScannedRevision(entry.key(), key, value_length, entry.end_at - entry.value_at)
 
 

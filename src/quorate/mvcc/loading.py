@@ -16,7 +16,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.mvcc.compaction import read_meta_revision
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
@@ -105,12 +105,12 @@ class Loading:
                     contiguous = sub == 0 and main == (before if before > compacted else compacted) + 1
                 if not contiguous:
                     text = f"follows {before}/{sub_before}: revisions are missing"
-                    raise CorruptError("db", -1, f"revision {main}/{sub}: {text}")
+                    raise LocalDamageError("db", -1, f"revision {main}/{sub}: {text}")
                 if not follows or mod != (0 if dead else main):
                     text = f"record (version {version}, create_revision {create}) does not fit its key's history"
-                    raise CorruptError("db", -1, f"revision {main}/{sub}: {text}")
+                    raise LocalDamageError("db", -1, f"revision {main}/{sub}: {text}")
             elif mod != main and not dead and cursor.end_at > cursor.value_at:
-                raise CorruptError("db", -1, f"revision {main}/{sub}: the record has the wrong mod_revision {mod}")
+                raise LocalDamageError("db", -1, f"revision {main}/{sub}: the record has the wrong mod_revision {mod}")
             if lease != 0:
                 leases.shard(key)[key] = lease
                 self._any_lease = True
@@ -126,7 +126,7 @@ class Loading:
         try:
             return record_fields(whole or cursor.value())
         except ValueError as error:
-            raise CorruptError("db", -1, f"revision {cursor.key().hex()}: {error}") from error
+            raise LocalDamageError("db", -1, f"revision {cursor.key().hex()}: {error}") from error
 
     def _attach_some(self) -> None:
         leases = self._leases

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.base.histogram import HASH_SECONDS, Histogram
-from quorate.errors import COMPACTED, FUTURE_REV, CorruptError
+from quorate.errors import COMPACTED, FUTURE_REV, LocalDamageError
 from quorate.interfaces import Loop
 from quorate.mvcc.key_index import KeyIndex
 from quorate.mvcc.key_leases import KeyLeases
@@ -252,7 +252,7 @@ class StoreReader:
         for number, (revision, place) in enumerate(missing):
             record = stored[number]
             if record is None:
-                raise CorruptError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
+                raise LocalDamageError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
             records[place] = record
             self.read_bytes += len(record)
 
@@ -274,7 +274,7 @@ class StoreReader:
         """Return the record of a put that the index knows, from the backend."""
         record = self.lookup(revision_key(main, sub))
         if record is None:
-            raise CorruptError("db", -1, f"revision {main}_{sub} is in the index but not in the key bucket")
+            raise LocalDamageError("db", -1, f"revision {main}_{sub} is in the index but not in the key bucket")
         return record
 
     def _within_a_page(self, count: int, read: Callable[[int, int], list[bytes]]) -> list[bytes]:

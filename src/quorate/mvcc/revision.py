@@ -18,7 +18,7 @@ from typing import Final
 
 from librt.strings import read_u64_be
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 
 PUT_LENGTH: Final = 17
 TOMBSTONE_LENGTH: Final = 18
@@ -65,7 +65,7 @@ def is_tombstone(key: bytes) -> bool:
 def check_key(key: bytes) -> None:
     """Raise CorruptError unless `key` is a well-formed key of the `key` bucket."""
     if not _is_valid(key, 0, len(key)):
-        raise CorruptError("db", -1, f"bucket key: {key!r} is not a valid revision")
+        raise LocalDamageError("db", -1, f"bucket key: {key!r} is not a valid revision")
 
 
 def revision_in(data: bytes, start: int, end: int) -> tuple[int, int, bool]:

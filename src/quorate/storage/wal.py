@@ -30,7 +30,7 @@ from typing import Final
 
 from quorate.base.histogram import DISK_SECONDS, Histogram
 from quorate.base.units import SECOND
-from quorate.errors import CorruptError, storage_error
+from quorate.errors import LocalDamageError, storage_error
 from quorate.interfaces import DISK_FULL, LOCK_OFD, Disk, File, Log
 from quorate.raft.types import NO_LIMIT, Entry, HardState
 from quorate.sched.thresholds import thresholds
@@ -178,7 +178,7 @@ class Wal:
         tail = self._segments[-1]
         number = parse_wal_name(tail.path.rpartition("/")[2])
         if number is None:
-            raise CorruptError(tail.path, -1, "wal: bad wal name")
+            raise LocalDamageError(tail.path, -1, "wal: bad wal name")
         self._tail_number = number[0]
         self._metadata = contents.metadata
         self._state = contents.hard_state

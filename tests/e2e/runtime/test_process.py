@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.urls import parse_url, parse_urls
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.runtime.bind import ListenError, address_of, listen
 from quorate.runtime.embedded import MemberThread
 from quorate.runtime.listeners import Port
@@ -277,7 +277,7 @@ def test_fatal_errors_log_cause_and_file_and_set_exit_code(tmp_path: Path) -> No
     codes: list[int] = []
     loop = MemberLoop(ZapLog([FileOutput(str(path))]), codes.append, ServerConfig(data_dir="/d"))
     try:
-        loop.fatal(CorruptError("/d/member/wal/0.wal", 512, "crc mismatch"))
+        loop.fatal(LocalDamageError("/d/member/wal/0.wal", 512, "crc mismatch"))
         loop.fatal(OSError(errno.ENOSPC, "No space left on device", "/d/member/snap/db"))
         loop.fatal(OSError(errno.EIO, "Input/output error"))
         loop.fatal(KeyError("x"))

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate import errors
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, LocalDamageError
 from quorate.interfaces import NullLog
 from quorate.membership.cluster import ADD_LEARNER_NODE, ADD_NODE, REMOVE_NODE, UPDATE_NODE, Cluster
 from quorate.membership.member import Member, member_json, promote_json
@@ -226,7 +226,6 @@ def test_save_all_replaces_the_stored_membership():
         (b"members", b"7", b'{"id":"x"}'),
         (b"members_removed", b"", b"removed"),
         (b"cluster", b"clusterVersion", b"three"),
-        (b"cluster", b"clusterVersion", b"3.8.0"),
         (b"cluster", b"downgrade", b"[]"),
         (b"cluster", b"downgrade", b'{"enabled":true}'),
         (b"cluster", b"downgrade", b'{"target-version":7}'),
@@ -235,8 +234,16 @@ def test_save_all_replaces_the_stored_membership():
 def test_corrupt_membership_buckets_are_fatal(bucket, key, value):
     backend = Buckets()
     backend.put(bucket, key, value)
-    with pytest.raises(CorruptError, match=bucket.decode()):
+    with pytest.raises(LocalDamageError, match=bucket.decode()):
         Cluster(NullLog()).load(backend)
+
+
+def test_database_of_a_newer_cluster_version_is_refused_but_not_damaged():
+    backend = Buckets()
+    backend.put(b"cluster", b"clusterVersion", b"3.8.0")
+    with pytest.raises(CorruptError, match="bucket cluster: invalid downgrade") as refusal:
+        Cluster(NullLog()).load(backend)
+    assert not isinstance(refusal.value, LocalDamageError)
 
 
 def test_a_newer_cluster_version_stops_the_member():

@@ -16,7 +16,7 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.mvcc.prefetcher import UNLIMITED, Prefetcher
 from quorate.mvcc.reader import StoreReader
 from quorate.mvcc.record import key_of, record_fields
@@ -92,7 +92,7 @@ class _Changes:
         if record is not None:
             return [(revision, key, record)]
         if main_of(revision) > self._history.pins.deleted_rev:
-            raise CorruptError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
+            raise LocalDamageError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
         return []  # a compaction at this very revision keeps only the last change of each key
 
     def upcoming(self) -> list[tuple[bytes, bytes]]:
@@ -280,7 +280,7 @@ class Batches:
         try:
             cost = batch.read()
         except ValueError as error:
-            raise CorruptError("db", -1, f"a record at or after revision {batch.first}: {error}") from error
+            raise LocalDamageError("db", -1, f"a record at or after revision {batch.first}: {error}") from error
         self._window = batch.prefetcher.window
         return cost
 

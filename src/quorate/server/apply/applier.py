@@ -33,7 +33,7 @@ from collections.abc import Callable
 from typing import cast
 
 from quorate.auth.store import AuthInfo, AuthStore
-from quorate.errors import COMPACTED, NO_SPACE, CorruptError, RpcError
+from quorate.errors import COMPACTED, NO_SPACE, CorruptError, LocalDamageError, RpcError
 from quorate.interfaces import Completion
 from quorate.membership.version import V3_6
 from quorate.proto import rpc_pb2 as pb
@@ -108,12 +108,12 @@ class Applier:
             self.consistent_index = schema.decode_u64(self._backend.get(schema.META, schema.CONSISTENT_INDEX))
             self.consistent_term = schema.decode_u64(self._backend.get(schema.META, schema.TERM))
         except ValueError as error:
-            raise CorruptError("db", -1, f"bucket meta: {error}") from error
+            raise LocalDamageError("db", -1, f"bucket meta: {error}") from error
         if self.consistent_index == 0:  # never stored, as in a database that etcd 3.4 restored from a backup
             self.consistent_index = snapshot.index
         if self.consistent_index < snapshot.index:
             text = f"index {self.consistent_index} does not match with snapshot (index {snapshot.index})"
-            raise CorruptError(self._backend.path, -1, text)
+            raise LocalDamageError(self._backend.path, -1, text)
         self._stored_index = self.consistent_index
         self.membership.start(snapshot, self.consistent_index, self.consistent_term)
         self._auth.recover()

@@ -33,7 +33,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.start_error import StartError
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.interfaces import Disk, Log, Loop
 from quorate.lease.lessor import Lessor
 from quorate.membership.cluster import MEMBERS_BUCKET, Cluster
@@ -346,7 +346,8 @@ class Bootstrap:
         local_id, cluster_id = read_metadata(contents.metadata, config.wal_dir)
         if snapshot is None and self._is_unfinished(contents, index):
             if index > 0:
-                raise CorruptError(config.wal_dir, -1, f"the WAL is empty, but the database ({self.db_path}) has data")
+                text = f"the WAL is empty, but the database ({self.db_path}) has data"
+                raise LocalDamageError(config.wal_dir, -1, text)
             return self._finish_first_start(local_id, cluster_id)
         check_commit(contents, start.index, config.wal_dir)
         self._fill_log(snapshot, contents, index, local_id)
@@ -400,7 +401,7 @@ class Bootstrap:
         try:
             return decode_v2store(snapshot.data or b"")
         except ValueError as error:
-            raise CorruptError(path, -1, str(error)) from error
+            raise LocalDamageError(path, -1, str(error)) from error
 
     def _adopt_received(self, snapshot: Snapshot, index: int) -> int:
         """Install the database of a snapshot from the leader, if a crash interrupted that.
@@ -415,7 +416,7 @@ class Bootstrap:
             check_loads(tx)
             index = read_state(tx).index
         if 0 < index < snapshot.index:
-            raise CorruptError(received, -1, f"index {index} does not match with snapshot (index {snapshot.index})")
+            raise LocalDamageError(received, -1, f"index {index} does not match with snapshot (index {snapshot.index})")
         self.backend.adopt_blocking(received)
         return self._consistent_index()
 
@@ -439,7 +440,7 @@ class Bootstrap:
         try:
             return decode_u64(self.backend.get(META, key))
         except ValueError as error:
-            raise CorruptError(self.db_path, -1, f"bucket meta: {key.decode()}: {error}") from error
+            raise LocalDamageError(self.db_path, -1, f"bucket meta: {key.decode()}: {error}") from error
 
     def _fill_log(self, snapshot: Snapshot | None, contents: WalContents, index: int, local_id: int) -> None:
         """Pad a WAL that ends before the database's index, if no other member can supply the missing entries.
@@ -458,11 +459,11 @@ class Bootstrap:
         path = self.config.wal_dir
         what = f"the WAL ends at index {last}, but the database ({self.db_path}) has applied entries up to {index}"
         if index - last > FILLED_ENTRIES_MAX:
-            raise CorruptError(path, -1, f"{what}; too many entries are missing")
+            raise LocalDamageError(path, -1, f"{what}; too many entries are missing")
         stored = Cluster(self.log)
         stored.load(self.backend)
         if not self.options.force_new_cluster and {member.id for member in stored.voters()} - {local_id}:
-            raise CorruptError(path, -1, f"{what}; the missing entries changed the membership")
+            raise LocalDamageError(path, -1, f"{what}; the missing entries changed the membership")
         check_loads(self.backend.tx)  # before the WAL is changed to match it
         state = contents.hard_state
         term = max(state.term, self._meta_number(TERM))
@@ -578,7 +579,7 @@ def _configuration(backend: Backend, log: Log) -> ConfState:
     cluster.load(backend)
     voters = [member.id for member in cluster.voters()]
     if not voters:
-        raise CorruptError(backend.path, -1, "bucket members: no voting member")
+        raise LocalDamageError(backend.path, -1, "bucket members: no voting member")
     return ConfState(voters, [member.id for member in cluster.member_list() if member.is_learner])
 
 
@@ -588,7 +589,7 @@ def _stored_version(backend: Backend) -> Version:
     try:
         return V3_5 if not stored else parse_version(stored.decode("latin-1"))
     except ValueError as error:
-        raise CorruptError(backend.path, -1, f"bucket meta: storageVersion: {error}") from error
+        raise LocalDamageError(backend.path, -1, f"bucket meta: storageVersion: {error}") from error
 
 
 def _check_storage_version(backend: Backend, log: Log) -> None:

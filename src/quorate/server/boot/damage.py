@@ -6,17 +6,13 @@ The log, `etcdutl verify` and `quorate doctor` all give this advice.
 from __future__ import annotations
 
 import shlex
-from typing import Final
 
-from quorate.errors import CorruptError
-
-# These errors are about the contents of entries. Every member gets them, so another disk would not help.
-_REPLICATED: Final = ("raft log", "raft snapshot")
+from quorate.errors import LocalDamageError
 
 
 def is_damage(error: BaseException) -> bool:
     """Return whether an error proves that this member's files are damaged. An operating system error never does."""
-    return isinstance(error, CorruptError) and error.path not in _REPLICATED
+    return isinstance(error, LocalDamageError)
 
 
 def recover_command(data_dir: str, wal_dir: str) -> str:

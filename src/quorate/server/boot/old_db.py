@@ -21,7 +21,7 @@ from contextlib import ExitStack
 from itertools import pairwise
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, LocalDamageError
 from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import key_value_fields
 from quorate.proto.rpc_pb2 import PutRequest
@@ -44,7 +44,7 @@ _HIDING: Final = (kinds.COMPACTION, kinds.ALARM, kinds.AUTH_DISABLE)
 _SNAP_NAME: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
-def old_database_error(path: str, index: int, snapshot_index: int, suggest_replay: bool = False) -> CorruptError:
+def old_database_error(path: str, index: int, snapshot_index: int, suggest_replay: bool = False) -> LocalDamageError:
     """Return the error for a database that is older than the newest snapshot. It begins with etcd's text."""
     text = (
         f"database file ({path} index {index}) does not match with snapshot (index {snapshot_index}): "
@@ -55,7 +55,7 @@ def old_database_error(path: str, index: int, snapshot_index: int, suggest_repla
             "; the WAL has all missing entries, so `quorate recover` or a start with --auto-membership repairs the "
             "database without loss"
         )
-    return CorruptError(path, -1, text)
+    return LocalDamageError(path, -1, text)
 
 
 def replay_start(disk: Disk, snap_dir: str, wal_dir: str, tx: ReadTx, records: list[WalSnapshot]) -> WalSnapshot | None:
@@ -177,7 +177,7 @@ def _has_put(view: ReadView, put: PutRequest) -> bool:
             try:
                 fields = key_value_fields(record)
             except ValueError as error:
-                raise CorruptError(view.tx.pages.path, scan.base, f"bucket key: {error}") from error
+                raise LocalDamageError(view.tx.pages.path, scan.base, f"bucket key: {error}") from error
             if (fields[0], fields[4]) == (key, value):
                 return True
     return False

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.lease.lessor import LeaseTable
 from quorate.membership.member import parse_hex_id, parse_member_json
 from quorate.membership.v2store import Membership
@@ -40,7 +40,7 @@ def read_state(tx: ReadTx) -> StoredState:
         removed = {parse_hex_id(key.decode()) for key, _ in view.range(schema.MEMBERS_REMOVED, b"", b"")}
         index, term = (schema.decode_u64(view.get(schema.META, key)) for key in (schema.CONSISTENT_INDEX, schema.TERM))
     except ValueError as error:
-        raise CorruptError(tx.pages.path, -1, f"buckets meta, members, members_removed: {error}") from error
+        raise LocalDamageError(tx.pages.path, -1, f"buckets meta, members, members_removed: {error}") from error
     return StoredState(index, term, Membership({each.id: each for each in members}, removed, None))
 
 
@@ -60,4 +60,4 @@ def check_loads(tx: ReadTx) -> None:
             for _, value in view.range(bucket, b"", b""):
                 message.FromString(value)
     except (ValueError, DecodeError) as error:
-        raise CorruptError(tx.pages.path, -1, str(error)) from error
+        raise LocalDamageError(tx.pages.path, -1, str(error)) from error

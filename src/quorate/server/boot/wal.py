@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 
 from google.protobuf.message import DecodeError
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.interfaces import Disk, Log
 from quorate.proto.etcdserver_pb2 import Metadata
 from quorate.raft.types import NO_LIMIT, HardState, Snapshot
@@ -50,9 +50,9 @@ def read_metadata(metadata: bytes, path: str) -> tuple[int, int]:
     try:
         parsed.ParseFromString(metadata)
     except DecodeError as error:
-        raise CorruptError(path, -1, f"wal: metadata: {error}") from error
+        raise LocalDamageError(path, -1, f"wal: metadata: {error}") from error
     if parsed.NodeID == 0:
-        raise CorruptError(path, -1, "wal: metadata has no member ID")
+        raise LocalDamageError(path, -1, "wal: metadata has no member ID")
     return parsed.NodeID, parsed.ClusterID
 
 
@@ -66,7 +66,7 @@ def check_commit(contents: WalContents, snapshot_index: int, path: str) -> None:
         return
     if not snapshot_index <= commit <= last:
         text = f"wal: state.commit {commit} is out of range [{snapshot_index}, {last}]"
-        raise CorruptError(path, -1, text)
+        raise LocalDamageError(path, -1, text)
 
 
 def raise_commit(contents: WalContents, index: int, term: int) -> None:

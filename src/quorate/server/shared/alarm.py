@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.storage import schema
 from quorate.storage.backend import Backend
 
@@ -35,7 +35,7 @@ class Alarms:
             try:
                 member_id, alarm = schema.decode_alarm(key)
             except ValueError as error:
-                raise CorruptError("db", -1, f"bucket alarm, key {key.hex()}: {error}") from error
+                raise LocalDamageError("db", -1, f"bucket alarm, key {key.hex()}: {error}") from error
             self._raised.add((alarm, member_id))
         self._note()
 

@@ -26,7 +26,7 @@ import errno
 from collections.abc import Iterator
 
 from quorate.base.gil import let_threads_run
-from quorate.errors import CorruptError
+from quorate.errors import CorruptError, LocalDamageError
 from quorate.interfaces import LOCK_FLOCK, LOCK_FLOCK_SHARED, Disk, File, Log
 from quorate.sched.thresholds import thresholds
 from quorate.storage.bolt.check import check_state
@@ -268,7 +268,7 @@ def _choose_meta(file: File, path: str, log: Log) -> Meta:
     if isinstance(first, Meta) and isinstance(second, Meta):
         return first if first.txid >= second.txid else second
     if isinstance(first, str) and isinstance(second, str):
-        raise CorruptError(path, 0, f"{BOTH_METAS_INVALID}: {first}; {second}")
+        raise LocalDamageError(path, 0, f"{BOTH_METAS_INVALID}: {first}; {second}")
     if isinstance(first, Meta):
         log.warn(_SOURCE, "ignored an invalid meta page", path=path, page=1, error=str(second))
         return first
@@ -296,13 +296,15 @@ def _check_bounds(file: File, path: str, meta: Meta) -> None:
     at = (meta.txid % 2) * meta.page_size + PAGE_HEADER_SIZE
     size = file.size()
     if meta.high_water * meta.page_size > size:
-        raise CorruptError(
+        raise LocalDamageError(
             path, size, f"the file is truncated: expected {meta.high_water} pages of {meta.page_size} bytes"
         )
     if not 2 <= meta.root < meta.high_water:
-        raise CorruptError(path, at, f"the root page {meta.root} is out of bounds: 2 to {meta.high_water - 1}")
+        raise LocalDamageError(path, at, f"the root page {meta.root} is out of bounds: 2 to {meta.high_water - 1}")
     if meta.freelist != NO_FREELIST and not 2 <= meta.freelist < meta.high_water:
-        raise CorruptError(path, at, f"the freelist page {meta.freelist} is out of bounds: 2 to {meta.high_water - 1}")
+        raise LocalDamageError(
+            path, at, f"the freelist page {meta.freelist} is out of bounds: 2 to {meta.high_water - 1}"
+        )
 
 
 def _freelist_of(states: bytearray, pages: Pages, meta: Meta, log: Log) -> Freelist:

@@ -46,7 +46,7 @@ from typing import Final
 from librt.strings import read_u32_le, read_u64_be, read_u64_le
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import CorruptError
+from quorate.errors import LocalDamageError
 from quorate.sched.thresholds import thresholds
 
 PAGE_SIZE: Final = 4096
@@ -149,9 +149,9 @@ class Pages:
         self.branches: dict[int, bytes] = {}  # cached branch pages by id
         self.leaf_bytes = page_size  # the moving average of the leaves that `Misses` has seen
 
-    def fault(self, offset: int, why: str) -> CorruptError:
+    def fault(self, offset: int, why: str) -> LocalDamageError:
         """Return the error for corruption at an offset in the file."""
-        return CorruptError(self.path, offset, why)
+        return LocalDamageError(self.path, offset, why)
 
     def read(self, start: int, end: int) -> bytes:
         """Return a copy of a part of the file."""
