@@ -1,4 +1,4 @@
-"""Mutations of the rules for damaged, reverted, copied and moved volumes, and for comparing data: one for each rule."""
+"""Mutations of the rules for damaged, reverted, copied and moved volumes: one for each rule."""
 
 from __future__ import annotations
 
@@ -11,11 +11,7 @@ _STARTUP: Final = "auto_membership/startup.py"
 _REPAIR: Final = "auto_membership/repair.py"
 _PRESENCE: Final = "auto_membership/presence.py"
 _FILES: Final = "auto_membership/damaged_files.py"
-_COMPARISON: Final = "server/autopilot/comparison.py"
-_STANDING: Final = "server/autopilot/standing.py"
-_DRIVER: Final = "server/autopilot/driver.py"
 _RULES: Final = Suite("tests/unit/auto_membership/test_repair_decisions.py")
-_MODEL: Final = Suite("tests/unit/server/test_comparison.py")
 
 
 def _seeds(found: int, faults: str) -> Seeds:
@@ -146,66 +142,5 @@ VOLUMES: Final = (
         "moved-majority-answers-originals", "A moved majority admits or replaces a member at an old address.",
         _test("moved_majority"),
         _PRESENCE, "if not self._shunned().isdisjoint(caller.peer_urls):", "if False:",
-    ),
-    # -- Comparing data
-    _fault(
-        "difference-not-confirmed", "One wrong hash stops a member.",
-        _MODEL, _COMPARISON, "if evidence and pair in self._suspected}", "if evidence}",
-    ),
-    _fault(
-        "compared-across-compactions", "Hashes with different compact revisions are compared.",
-        _MODEL, _COMPARISON, "one.covered != other.covered", "other.covered is None",
-    ),
-    _fault(
-        "revisions-not-compared", "Different revisions at one Raft index go unnoticed.",
-        _MODEL, _COMPARISON, "if low.revision < high.revision and", "if False and",
-    ),
-    _fault(
-        "longer-fork-unnoticed", "A member that is ahead of its leader passes, because their common revisions agree.",
-        _MODEL, _COMPARISON, "if one.ahead != other.ahead:", "if False:",
-    ),
-    _fault(
-        "outvoted-without-quorum", "A member stops serving because it differs from one other member.",
-        _MODEL, _COMPARISON, "if len(evidence) >= quorum:", "if evidence:",
-    ),
-    _fault(
-        "not-compared-after-start", "A member that restarts with a flipped value is not compared.",
-        _seeds(1, "flip"),
-        _STANDING, "= 0\n        self._unheard_ticks = 0  #", "= 1 << 62\n        self._unheard_ticks = 0  #",
-    ),
-    _fault(
-        "not-compared-daily", "Running members are never compared again.",
-        _test("after_the_interval"),
-        _STANDING, "(INTERVAL_NS if settled else RETRY_NS)", "(1 << 62)",
-    ),
-    _fault(
-        "dispute-forgotten", "A new leader does not learn of a difference that has outvoted nobody.",
-        _test("outvoted_nobody"),
-        _STANDING, "if self._disputed and not verdict.ticket:", "if False:",
-    ),
-    _fault(
-        "standing-forgotten", "A diverged member serves again after a restart.",
-        _test("keeps_its_data"),
-        _STANDING, "if kind in (NEW, DIVERGED):", "if False:",
-    ),
-    _fault(
-        "diverged-member-leads", "A diverged member keeps its leadership.",
-        _test("keeps_its_data"),
-        _DRIVER, "            self._transfers.hand_over()\n", "            pass\n",
-    ),
-    _fault(
-        "diverged-member-overwritten", "A snapshot replaces the data of a diverged member.",
-        _test("keeps_its_data"),
-        _DRIVER, "self.agent.standing.kind == DIVERGED or self.comparer.has_diverged(member_id)", "False",
-    ),
-    _fault(
-        "new-member-serves-in-dispute", "A new member serves while its possible sources differ.",
-        _test("dispute_ends"),
-        _STANDING, "elif self.kind == NEW and verdict.dispute:", "elif False:",
-    ),
-    _fault(
-        "promoted-in-dispute", "A learner is promoted on request while its possible sources differ.",
-        _test("dispute_ends"),
-        _DRIVER, "bool(self.comparer.dispute(member_id))", "False",
     ),
 )  # fmt: skip

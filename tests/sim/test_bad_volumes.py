@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.auto_membership.calls import ask_all
-from quorate.auto_membership.report import DAMAGED, SILENT, Report
+from quorate.auto_membership.report import DAMAGED, SILENT, PeerReport
 from quorate.auto_membership.state import load_state
 from quorate.base.units import HOUR, SECOND
 from quorate.server.autopilot import standing
@@ -239,7 +239,7 @@ def test_moved_majority_does_not_dial_the_remaining_original_even_after_a_restar
     assert movers[0].server.raft.leader != 0
     assert remaining.server.raft.leader == 0
     asked = []
-    own = Report(DAMAGED, remaining.name, [remaining.url])
+    own = PeerReport(DAMAGED, remaining.name, [remaining.url])
     remaining.loop.call(lambda: ask_all(remaining.loop, run.ports[remaining.url], [movers[0].url], own, asked.append))
     eventually(run, lambda: asked)
     assert asked[0][movers[0].url].phase == SILENT

@@ -12,7 +12,7 @@ from typing import Final
 from quorate import errors
 from quorate.auto_membership.calls import ask_all
 from quorate.auto_membership.decisions import Action, Reports, decide_admission, urls_to_confirm
-from quorate.auto_membership.report import DAMAGED, RUNNING, Report
+from quorate.auto_membership.report import DAMAGED, RUNNING, PeerReport
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member, hex_id
@@ -35,7 +35,7 @@ class Admission:
         self._server = server
         self._network = network
         self._dialer = dialer
-        self._joiners: dict[int, Report] = {}  # in order of arrival, so that one who is refused delays no other
+        self._joiners: dict[int, PeerReport] = {}  # in order of arrival, so that one who is refused delays no other
         self._refusals: dict[int, str] = {}
         self._leading_ns = _NEVER  # since when it leads; before that, the other members had no reason to send to it
         self._removed_ns = -REJOIN_NS
@@ -45,7 +45,7 @@ class Admission:
         """Begin to act on requests whenever this member leads."""
         self._step()
 
-    def asked_by(self, caller: Report) -> str:
+    def asked_by(self, caller: PeerReport) -> str:
         """Note a request to join or to be replaced. Return why the caller's previous one was refused, or ""."""
         if caller.joining and caller.cluster_id == self._server.cluster_id and len(self._joiners) < JOINERS_MAX:
             self._joiners[caller.member_id] = caller
@@ -69,16 +69,16 @@ class Admission:
             # A linearizable read shows that there is a quorum, and that the member list is current.
             server.reads.when_current(partial(self._confirm, joiner), lambda error: self._end(joiner, error.text))
 
-    def _confirm(self, joiner: Report) -> None:
+    def _confirm(self, joiner: PeerReport) -> None:
         urls = urls_to_confirm(joiner, self._server.cluster.member_list())
-        ask_all(self._server.loop, self._dialer, urls, Report(RUNNING), partial(self._change, joiner))
+        ask_all(self._server.loop, self._dialer, urls, PeerReport(RUNNING), partial(self._change, joiner))
 
     def _objection(self, member_id: int) -> str:
         if self._server.loop.monotonic_ns() < self._removed_ns + REJOIN_NS:
             return "another member is being replaced"
         return self._server.autopilot.comparer.check_voters(member_id)
 
-    def _change(self, joiner: Report, reports: Reports) -> None:
+    def _change(self, joiner: PeerReport, reports: Reports) -> None:
         server = self._server
         if not self._leads():
             self._end(joiner, "")
@@ -105,7 +105,7 @@ class Admission:
             learner = Member(joiner.member_id, joiner.peer_urls, joiner.name, is_learner=True)
             server.members.add_member(learner, partial(changed, "added an empty member as a learner", learner.id))
 
-    def _end(self, joiner: Report, refusal: str) -> None:
+    def _end(self, joiner: PeerReport, refusal: str) -> None:
         if len(self._refusals) >= JOINERS_MAX:
             self._refusals.clear()
         self._refusals[joiner.member_id] = refusal

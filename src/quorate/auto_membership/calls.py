@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from quorate.auto_membership.decisions import Reports
-from quorate.auto_membership.report import RUNNING, URLS_MAX, Report, decode, encode
+from quorate.auto_membership.report import RUNNING, URLS_MAX, PeerReport, decode, encode
 from quorate.base.units import SECOND
 from quorate.interfaces import Loop
 from quorate.membership.member import decode_members, parse_hex_id
@@ -44,12 +44,12 @@ class Contacts:
         return list(self._heard_ns)
 
 
-def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: Report, then: Callable[[Reports], None]) -> None:
+def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: PeerReport, then: Callable[[Reports], None]) -> None:
     """Send `own` to all URLs concurrently, and call back once each has responded or failed."""
     wanted = sorted(set(urls))
-    reports: dict[str, Report] = {}
+    reports: dict[str, PeerReport] = {}
 
-    def answered(url: str, report: Report) -> None:
+    def answered(url: str, report: PeerReport) -> None:
         reports[url] = report
         if len(reports) == len(wanted):
             then({each: reports[each] for each in wanted})
@@ -60,7 +60,7 @@ def ask_all(loop: Loop, dialer: Dialer, urls: Iterable[str], own: Report, then: 
         loop.soon(lambda: then({}))
 
 
-def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Report], Report | None]) -> None:
+def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[PeerReport], PeerReport | None]) -> None:
     """Respond to a request for PATH with the result of `answer` for the caller's report. None hides the route."""
     if request.method != b"POST":
         reply.error(405, "Method Not Allowed", [(b"Allow", b"POST")])
@@ -68,7 +68,7 @@ def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Repor
         reply.error(413, f"a report may have at most {REPORT_BYTES_MAX} bytes")
     else:
         try:
-            caller = decode(Report, request.body)
+            caller = decode(PeerReport, request.body)
         except ValueError as error:
             reply.error(400, f"invalid report: {error}")
         else:
@@ -82,7 +82,7 @@ def serve_report(request: HttpRequest, reply: HttpReply, answer: Callable[[Repor
 class _Call(Reply):
     """Gets the report of one URL."""
 
-    def __init__(self, loop: Loop, dialer: Dialer, url: str, then: Callable[[Report], None]) -> None:
+    def __init__(self, loop: Loop, dialer: Dialer, url: str, then: Callable[[PeerReport], None]) -> None:
         self._loop = loop
         self._dialer = dialer
         self._url = url
@@ -104,19 +104,19 @@ class _Call(Reply):
 
     def on_end(self, error: str) -> None:
         if error or len(self._body) > REPORT_BYTES_MAX:
-            self._then(Report(note=error or TOO_LONG))
+            self._then(PeerReport(note=error or TOO_LONG))
         elif self._status == 404 and self._path == PATH:
             self.send(b"GET", "/members")
         else:
             self._then(self._report())
 
-    def _report(self) -> Report:
+    def _report(self) -> PeerReport:
         if self._status != 200:
-            return Report(note=f"HTTP status {self._status}")
+            return PeerReport(note=f"HTTP status {self._status}")
         try:
             if self._path == PATH:
-                return decode(Report, self._body)
+                return decode(PeerReport, self._body)
             cluster_id = parse_hex_id(self._cluster_id.decode("latin-1"))
-            return Report(RUNNING, cluster_id=cluster_id, members=decode_members(self._body))
+            return PeerReport(RUNNING, cluster_id=cluster_id, members=decode_members(self._body))
         except ValueError as error:
-            return Report(note=f"invalid response: {error}")
+            return PeerReport(note=f"invalid response: {error}")

@@ -50,13 +50,13 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
-from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, Report
+from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, PeerReport
 from quorate.base.promotion_mark import wants_promotion
 from quorate.membership.member import Member, compute_cluster_id, hex_id, parse_initial_cluster
 from quorate.server.boot.initial_cluster import parking_url
 from quorate.server.history.evidence import differ
 
-Reports = Mapping[str, Report]
+Reports = Mapping[str, PeerReport]
 """The responses of one round of requests, by peer URL."""
 
 Listed = Mapping[str, list[str]]
@@ -95,7 +95,7 @@ class Decision:
 # -- An empty member
 
 
-def decide_empty(own: Report, listed: Listed, reports: Reports) -> Decision:
+def decide_empty(own: PeerReport, listed: Listed, reports: Reports) -> Decision:
     """Return the next step of an empty member. `reports` also has unlisted peers that have contacted it."""
     running = {url: report for url, report in reports.items() if report.phase == RUNNING}
     if len({report.cluster_id for report in running.values()}) > 1:
@@ -114,7 +114,7 @@ def decide_empty(own: Report, listed: Listed, reports: Reports) -> Decision:
     return _found(own, listed, list(founders.values()), list(unlisted.values()))
 
 
-def _join(own: Report, running: list[Report]) -> Decision:
+def _join(own: PeerReport, running: list[PeerReport]) -> Decision:
     cluster_id = running[0].cluster_id
     if any(report.caller_removed for report in running):
         return Decision(Action.NEW_ID, "the cluster removed this member before its first start", cluster_id)
@@ -140,24 +140,24 @@ def _join(own: Report, running: list[Report]) -> Decision:
     return Decision(Action.ASK, f"cluster {hex_id(cluster_id)} {reason}", cluster_id)
 
 
-def _added_by_hand(own: Report, report: Report) -> int:
+def _added_by_hand(own: PeerReport, report: PeerReport) -> int:
     """Return the unused ID that `member add` gave to this member's URLs, or 0. Automatic additions have a name."""
     return next((each.id for each in report.members if not each.name and sorted(each.peer_urls) == own.peer_urls), 0)
 
 
-def _response(urls: Iterable[str], reports: Reports) -> Report:
+def _response(urls: Iterable[str], reports: Reports) -> PeerReport:
     """Return the report of a member that may have several URLs."""
     responses = [reports[url] for url in urls if url in reports]
-    return min(responses, key=lambda report: report.phase == SILENT, default=Report())
+    return min(responses, key=lambda report: report.phase == SILENT, default=PeerReport())
 
 
-def _not_empty(name: str, report: Report) -> str:
+def _not_empty(name: str, report: PeerReport) -> str:
     if report.phase == SILENT:
         return f"{name} does not respond ({report.note})"
     return "" if report.phase == EMPTY else report.note or f"{name} has data ({report.phase})"
 
 
-def _mismatch(own: Report, name: str, report: Report) -> str:
+def _mismatch(own: PeerReport, name: str, report: PeerReport) -> str:
     if report.name != name:
         return f"the peer URL of {name} leads to {report.name}"
     if report.initial_cluster != own.initial_cluster:
@@ -167,7 +167,7 @@ def _mismatch(own: Report, name: str, report: Report) -> str:
     return ""
 
 
-def _found(own: Report, listed: Listed, founders: list[Report], unlisted: list[Report]) -> Decision:
+def _found(own: PeerReport, listed: Listed, founders: list[PeerReport], unlisted: list[PeerReport]) -> Decision:
     """Decide for a member whose peers are all empty."""
     if not own.archive_checked:
         return Decision(Action.CHECK_ARCHIVE, "all members are empty; checking --backup-url for backups")
@@ -178,9 +178,9 @@ def _found(own: Report, listed: Listed, founders: list[Report], unlisted: list[R
     if newest.backup and not newest.may_restore:
         advice = "set --backup-restore-if-empty to restore it, or use another --backup-url to start empty"
         return Decision(Action.WAIT, f"all members are empty, but --backup-url holds a backup; {advice}")
-    witness = next((report for report in (*founders, *unlisted) if report.cluster_id), None)
-    if witness is not None and not newest.backup:
-        seen = f"{witness.name} has seen cluster {hex_id(witness.cluster_id)}"
+    reporter = next((report for report in (*founders, *unlisted) if report.cluster_id), None)
+    if reporter is not None and not newest.backup:
+        seen = f"{reporter.name} has seen cluster {hex_id(reporter.cluster_id)}"
         advice = "bring back its data, or to start empty, stop all members and empty their data directories"
         return Decision(Action.WAIT, f"all members are empty, but {seen}; {advice}")
     cluster_id = compute_cluster_id([report.member_id for report in founders])
@@ -197,7 +197,7 @@ def _found(own: Report, listed: Listed, founders: list[Report], unlisted: list[R
 # -- A member with data and --force-new-cluster
 
 
-def has_quorum(own: Report, listed: Listed, reports: Reports) -> bool:
+def has_quorum(own: PeerReport, listed: Listed, reports: Reports) -> bool:
     """Return whether a cluster lists this member, and a majority of its voters is up with data, counting this one."""
     alive = {*own.peer_urls, *(url for url, report in reports.items() if report.phase in (RUNNING, STARTING))}
     views = [report.members for report in reports.values() if report.members]
@@ -213,7 +213,9 @@ def has_quorum(own: Report, listed: Listed, reports: Reports) -> bool:
 # -- A damaged or removed member
 
 
-def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], reports: Reports, advice: str) -> Decision:
+def decide_damaged(
+    own: PeerReport, asked: bool, obstacle: Callable[[int], str], reports: Reports, advice: str
+) -> Decision:
     """Return the next step of a damaged member. Its IDs are 0 if they are unreadable.
 
     `asked` says whether it has asked for the removal of `own.member_id`. `obstacle` gets the size of the leader's
@@ -238,13 +240,13 @@ def decide_damaged(own: Report, asked: bool, obstacle: Callable[[int], str], rep
     return Decision(Action.ASK, reason, leader.cluster_id, listed.id)
 
 
-def has_successor(own: Report, reports: Reports) -> bool:
+def has_successor(own: PeerReport, reports: Reports) -> bool:
     """Return whether a removed member's name and URL have served under another ID since its removal."""
     leaders = [report for report in _same_cluster(own, reports).values() if report.leading and report.caller_removed]
     return any(listed.client_urls for report in leaders if (listed := _entry_of(own, report)) is not None)
 
 
-def _same_cluster(own: Report, reports: Reports) -> dict[str, Report]:
+def _same_cluster(own: PeerReport, reports: Reports) -> dict[str, PeerReport]:
     return {
         url: report
         for url, report in reports.items()
@@ -253,7 +255,7 @@ def _same_cluster(own: Report, reports: Reports) -> dict[str, Report]:
     }
 
 
-def _entry_of(own: Report, report: Report) -> Member | None:
+def _entry_of(own: PeerReport, report: PeerReport) -> Member | None:
     """Return the member at a damaged member's URL that has its name or, if a copy has renamed it, its ID."""
     there = [member for member in report.members if _shares_url(member, own)]
     return next((member for member in there if member.name == own.name or member.id == own.member_id), None)
@@ -262,17 +264,17 @@ def _entry_of(own: Report, report: Report) -> Member | None:
 # -- A running member's addresses
 
 
-def is_at_home(own: Report, registered: list[str], reports: Reports) -> bool:
+def is_at_home(own: PeerReport, registered: list[str], reports: Reports) -> bool:
     """Return whether one of a member's registered URLs leads to this process."""
     return any(reports[url].token == own.token for url in registered if url in reports)
 
 
-def is_copy(own: Report, registered: list[str], reports: Reports) -> bool:
+def is_copy(own: PeerReport, registered: list[str], reports: Reports) -> bool:
     """Return whether a member's registered URLs lead to another process with its ID, and not to this one."""
     return not is_at_home(own, registered, reports) and _answers_at(registered, own.member_id, own, reports)
 
 
-def _answers_at(urls: list[str], member_id: int, own: Report, reports: Reports) -> bool:
+def _answers_at(urls: list[str], member_id: int, own: PeerReport, reports: Reports) -> bool:
     claims = [(each.member_id, each.cluster_id) for url, each in reports.items() if url in urls and each.phase != EMPTY]
     return (member_id, own.cluster_id) in claims
 
@@ -291,7 +293,7 @@ class Moves:
     """The leader's next change of the member list."""
 
 
-def decide_moves(own: Report, members: list[Member], outdated: list[Member], reports: Reports) -> Moves:
+def decide_moves(own: PeerReport, members: list[Member], outdated: list[Member], reports: Reports) -> Moves:
     """Return what follows from the responses of all registered, listed and announced URLs."""
     peers = _same_cluster(own, reports)
     agreed = _agreed_urls(members, {report.member_id: report for report in (*peers.values(), own)})
@@ -332,7 +334,7 @@ def redirects(members: list[Member], outdated: list[Member], listed: Listed) -> 
     return {m.id: sorted(listed[m.name]) for m in members if m.name in listed and Member(m.id, m.peer_urls) in outdated}
 
 
-def _agreed_urls(members: list[Member], reports: Mapping[int, Report]) -> dict[int, list[str]]:
+def _agreed_urls(members: list[Member], reports: Mapping[int, PeerReport]) -> dict[int, list[str]]:
     """Return the URLs that a quorum's --initial-cluster gives to members instead of their registered ones, by ID."""
     voters = [member.id for member in members if not member.is_learner]
     lists = [parse_listed(reports[voter].initial_cluster) for voter in voters if voter in reports]
@@ -369,13 +371,13 @@ def _next_update(members: list[Member], moved: Mapping[int, list[str]]) -> Membe
 # -- The leader
 
 
-def urls_to_confirm(joiner: Report, members: list[Member]) -> list[str]:
+def urls_to_confirm(joiner: PeerReport, members: list[Member]) -> list[str]:
     """Return the URLs that must confirm a joiner: those of the member that it replaces, or else its own."""
     return (_replaced(joiner, members) or joiner).peer_urls
 
 
 def decide_admission(
-    joiner: Report,
+    joiner: PeerReport,
     members: list[Member],
     max_learners: int,
     reports: Reports,
@@ -404,7 +406,7 @@ def decide_admission(
     return Decision(Action.REMOVE, member_id=old.id)
 
 
-def _not_confirmed(joiner: Report, old: Member | None, reports: Reports) -> str:
+def _not_confirmed(joiner: PeerReport, old: Member | None, reports: Reports) -> str:
     urls = (old or joiner).peer_urls
     responses = [each for url, each in reports.items() if url in urls and each.phase != SILENT]
     answers = {(each.phase, each.member_id, each.token) for each in responses}
@@ -419,7 +421,7 @@ def _removal_advice(old: Member) -> str:
     return f"if the member named {old.name} there is gone, run `etcdctl member remove {hex_id(old.id)}`"
 
 
-def _lives_elsewhere(joiner: Report, old: Member, heard: Collection[int]) -> str:
+def _lives_elsewhere(joiner: PeerReport, old: Member, heard: Collection[int]) -> str:
     if old.id in heard:
         return f"the leader is checking that no other process acts as member {hex_id(old.id)}"
     if joiner.phase == EMPTY and old.name != joiner.name and old.name in parse_listed(joiner.initial_cluster):
@@ -432,10 +434,10 @@ def _not_in_turn(old: Member, members: list[Member], objection: Callable[[int], 
     return f"{', '.join(joining)} must be promoted first" if joining else objection(old.id)
 
 
-def _replaced(joiner: Report, members: list[Member]) -> Member | None:
+def _replaced(joiner: PeerReport, members: list[Member]) -> Member | None:
     matching = [member for member in members if member.name == joiner.name or _shares_url(member, joiner)]
     return max(matching, key=lambda member: _shares_url(member, joiner), default=None)
 
 
-def _shares_url(member: Member, report: Report) -> bool:
+def _shares_url(member: Member, report: PeerReport) -> bool:
     return not set(member.peer_urls).isdisjoint(report.peer_urls)

@@ -27,7 +27,7 @@ class Backups(Protocol):
     may_restore: bool
 
     def find(self, then: Callable[[str, str], None]) -> None:
-        """Call `then(backup, error)`, with `backup` as in `Report`."""
+        """Call `then(backup, error)`, with `backup` as in `PeerReport`."""
 
     def restore(self, token: str, then: Callable[[str], None]) -> None:
         """Restore the data directory as a cluster of this member alone, with IDs that derive from `token`."""

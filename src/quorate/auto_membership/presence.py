@@ -24,7 +24,7 @@ from quorate.auto_membership.decisions import (
     redirects,
     sift_settings,
 )
-from quorate.auto_membership.report import RUNNING, Report
+from quorate.auto_membership.report import RUNNING, PeerReport
 from quorate.auto_membership.state import StateFile
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
@@ -87,7 +87,9 @@ class Presence(HttpHandler):
         self._file = file
         self._quarantine = Quarantine(components.disk, server.config.snap_dir)
         self._admission = None if file is None else Admission(server, network, gate.dialer)
-        self._own = Report(RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id)
+        self._own = PeerReport(
+            RUNNING, server.config.name, sorted(options.peer_urls), server.member_id, server.cluster_id
+        )
         self._own.token = server.loop.random_bits(63) + 1
         self._movers = Contacts(server.loop)
         self._checked: list[str] = []  # the registered URLs at the latest check
@@ -117,14 +119,14 @@ class Presence(HttpHandler):
         """Answer a request for a report."""
         serve_report(request, reply, self._answer)
 
-    def _answer(self, caller: Report) -> Report | None:
+    def _answer(self, caller: PeerReport) -> PeerReport | None:
         server = self._server
         if server.raft.dead:  # a successor may have its files already
             return None
         if self._admission is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
         if not self._shunned().isdisjoint(caller.peer_urls):
-            return Report(note="a majority has moved, and no longer talks to this address")
+            return PeerReport(note="a majority has moved, and no longer talks to this address")
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
         return replace(
@@ -138,7 +140,7 @@ class Presence(HttpHandler):
             database_bytes=server.backend.size(),
         )
 
-    def _report(self) -> Report:
+    def _report(self) -> PeerReport:
         return replace(self._own, history=self._server.history.id, moving=self._is_moving())
 
     def _registered(self) -> list[str]:

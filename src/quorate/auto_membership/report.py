@@ -23,7 +23,7 @@ _Record = TypeVar("_Record")
 
 
 @dataclass
-class Report:
+class PeerReport:
     """What a member knows about itself and its cluster."""
 
     phase: str = SILENT

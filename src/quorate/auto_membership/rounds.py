@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
 from quorate.auto_membership.decisions import Reports
-from quorate.auto_membership.report import COPY, REMOVED, Report, check_urls
+from quorate.auto_membership.report import COPY, REMOVED, PeerReport, check_urls
 from quorate.auto_membership.state import StateFile
 from quorate.base.throttle import Throttle
 from quorate.base.units import MILLISECOND, SECOND
@@ -48,7 +48,7 @@ class Rounds(HttpHandler):
         self._options = options
         self._decide = decide
         self._contacts = Contacts(loop)
-        self.own = Report()
+        self.own = PeerReport()
         """The member's report, without the IDs that only its state has."""
 
         self.reason = "contacting the other members"
@@ -82,11 +82,11 @@ class Rounds(HttpHandler):
             self._contacts.add(urls)
         reply.error(503, "member has not started")
 
-    def _answer(self, caller: Report) -> Report:
+    def _answer(self, caller: PeerReport) -> PeerReport:
         self._contacts.add(caller.peer_urls)
         return self.report()
 
-    def report(self) -> Report:
+    def report(self) -> PeerReport:
         """Return what the member tells its peers."""
         own, state = self.own, self.file.state
         member_id = state.replacing or own.member_id or state.member_id

@@ -13,7 +13,7 @@ from typing import Final
 from quorate.auto_membership.decisions import Reports, has_quorum
 from quorate.auto_membership.empty import Backups, Empty
 from quorate.auto_membership.repair import Repair
-from quorate.auto_membership.report import EMPTY, STARTING, Report
+from quorate.auto_membership.report import EMPTY, STARTING, PeerReport
 from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State, StateFile
 from quorate.base.start_error import StartError
@@ -48,7 +48,7 @@ class Startup:
 
     def _begin(self) -> None:
         config, options = self._config, self._options
-        self.rounds.own = Report(STARTING, config.name, sorted(options.peer_urls), token=self._token)
+        self.rounds.own = PeerReport(STARTING, config.name, sorted(options.peer_urls), token=self._token)
         self.file.load(lambda: has_data(self._loop, self._disk, config))
         if self.repair.resume_move():
             return

@@ -7,7 +7,7 @@ from collections import deque
 from typing import Final
 
 from quorate.sim.clock import Clock
-from quorate.sim.history import History
+from quorate.sim.history import ClientRecords
 from quorate.sim.membership import Membership
 from quorate.sim.model import Model
 from quorate.sim.network import Network
@@ -30,7 +30,7 @@ class Environment:
         self.lines: deque[str] = deque(maxlen=_LINES)
         self.network = Network(self.clock, self.stream("network"))
         self.network.faults = plan.links
-        self.history = History()
+        self.history = ClientRecords()
         self.model = Model(plan.server_config("").min_lease_ttl_s)
         self.membership = Membership(MAX_LEARNERS)
         self.listening: dict[str, str] = {}

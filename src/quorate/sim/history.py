@@ -75,7 +75,7 @@ class Watched:
         return f"watch of {self.client}@{self.node} {_short(self.request)}"
 
 
-class History:
+class ClientRecords:
     """Everything that clients did and saw."""
 
     def __init__(self) -> None:

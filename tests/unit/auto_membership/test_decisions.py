@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 
 from quorate.auto_membership.decisions import Action, decide_admission, decide_empty
-from quorate.auto_membership.report import EMPTY, REMOVED, RUNNING, Report, decode, encode
+from quorate.auto_membership.report import EMPTY, REMOVED, RUNNING, PeerReport, decode, encode
 from quorate.membership.member import Member
 
 A, B, C = (f"http://{name}:2380" for name in "abc")
 LISTED = {"a": [A], "b": [B]}
-OWN = Report(EMPTY, "a", [A], member_id=1, initial_cluster="a,b", archive_checked=True)
+OWN = PeerReport(EMPTY, "a", [A], member_id=1, initial_cluster="a,b", archive_checked=True)
 PEER = replace(OWN, name="b", peer_urls=[B], member_id=2)
 
 
 def running(*members, cluster_id=9):
-    return Report(RUNNING, cluster_id=cluster_id, members=[Member(7, [B], "b"), *members])
+    return PeerReport(RUNNING, cluster_id=cluster_id, members=[Member(7, [B], "b"), *members])
 
 
 def test_cluster_forms_only_after_all_members_promise_the_plan():
@@ -50,7 +50,7 @@ def test_id_from_member_add_is_used_unless_a_peer_has_seen_it_start():
     assert decide_empty(OWN, LISTED, {B: added, C: started}).action is Action.ASK
 
 
-@pytest.mark.parametrize("old_address", [Report(), running(), PEER])
+@pytest.mark.parametrize("old_address", [PeerReport(), running(), PEER])
 def test_leader_keeps_a_member_whose_name_is_claimed_from_another_address(old_address):
     decision = decide_admission(OWN, [Member(5, [C], "a")], 1, {A: OWN, C: old_address}, [], str)
     assert decision.action is Action.WAIT
@@ -59,7 +59,7 @@ def test_leader_keeps_a_member_whose_name_is_claimed_from_another_address(old_ad
 
 def test_report_round_trips_and_ignores_unknown_fields():
     report = running(Member(5, [A], is_learner=True))
-    assert decode(Report, encode(report).replace(b"{", b'{"later":1,', 1)) == report
+    assert decode(PeerReport, encode(report).replace(b"{", b'{"later":1,', 1)) == report
 
 
 @pytest.mark.parametrize(
@@ -69,4 +69,4 @@ def test_report_round_trips_and_ignores_unknown_fields():
 )
 def test_invalid_report_is_refused(data):
     with pytest.raises(ValueError, match=r"Expecting|unexpected JSON|invalid|URL|JSON object"):
-        decode(Report, data)
+        decode(PeerReport, data)

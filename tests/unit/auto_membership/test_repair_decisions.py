@@ -12,15 +12,15 @@ from quorate.auto_membership.decisions import (
     has_successor,
     is_copy,
 )
-from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, Report
+from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, PeerReport
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.membership.member import Member
 
 A, B, C, X, Y, Z = (f"http://{name}:2380" for name in "abcxyz")
 MEMBERS = [Member(1, [A], "a", ["client"]), Member(2, [B], "b", ["client"]), Member(3, [C], "c", ["client"])]
 HISTORY = "5-0123456789abcdef"
-OWN = Report(DAMAGED, "a", [A], member_id=1, cluster_id=9, token=11, history=HISTORY)
-LEADER = Report(RUNNING, "b", [B], 2, 9, token=22, history=HISTORY, members=MEMBERS, leading=True)
+OWN = PeerReport(DAMAGED, "a", [A], member_id=1, cluster_id=9, token=11, history=HISTORY)
+LEADER = PeerReport(RUNNING, "b", [B], 2, 9, token=22, history=HISTORY, members=MEMBERS, leading=True)
 
 
 def fit(_):
@@ -71,7 +71,7 @@ LEARNER = Member(with_promotion_mark(4, True), [X], "x", is_learner=True)
 @pytest.mark.parametrize(
     ("members", "answer", "heard", "objection", "reason"),
     [
-        (MEMBERS, Report(), [], "", "does not respond"),
+        (MEMBERS, PeerReport(), [], "", "does not respond"),
         (MEMBERS, replace(OWN, token=12), [], "", "leads to another member"),
         (MEMBERS, OWN, [1], "", "no other process"),
         (MEMBERS, OWN, [], "the voters differ", "the voters differ"),
@@ -86,12 +86,12 @@ def test_leader_keeps_a_damaged_member(members, answer, heard, objection, reason
 
 
 def test_empty_member_at_a_reused_address_does_not_evict_a_member_that_has_moved():
-    joiner = Report(EMPTY, "new", [A], member_id=7, initial_cluster=f"a={X},new={A}")
+    joiner = PeerReport(EMPTY, "new", [A], member_id=7, initial_cluster=f"a={X},new={A}")
     assert "may have moved" in decide_admission(joiner, MEMBERS, 1, {A: joiner}, [], fit).reason
 
 
 def running(member_id, url, listed, moving=False):
-    return Report(RUNNING, "", [url], member_id, 9, token=member_id, initial_cluster=listed, moving=moving)
+    return PeerReport(RUNNING, "", [url], member_id, 9, token=member_id, initial_cluster=listed, moving=moving)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def running(member_id, url, listed, moving=False):
         ({A: replace(running(1, A, ""), token=5)}, True),
         ({A: OWN}, True),
         ({A: running(1, A, "")}, False),
-        ({A: Report()}, False),
+        ({A: PeerReport()}, False),
         ({A: running(2, A, "")}, False),
         ({A: replace(running(1, A, ""), token=5, cluster_id=8)}, False),
     ],

@@ -23,7 +23,7 @@ RESTORE_MODULE: Final = "quorate.cli.etcd.self_restore"
 class Result(NamedTuple):
     """What the child reports last, in the line `{"result": {"backup": ..., "error": ...}}`."""
 
-    backup: str = ""  # of the task "find": as in `auto_membership.report.Report`, or "" if the archive has none
+    backup: str = ""  # of the task "find": as in `PeerReport.backup`, or "" if the archive has none
     error: str = ""
 
 

@@ -41,14 +41,14 @@ from quorate.proto.rpc_pb2 import (
     TxnRequest,
     TxnResponse,
 )
-from quorate.sim.history import History, Op
+from quorate.sim.history import ClientRecords, Op
 from quorate.sim.model import Applied, Model, operations
 
 _KINDS = (PutRequest, DeleteRangeRequest, TxnRequest, RangeRequest)
 _REFUSALS = (LEASE_NOT_FOUND, KEY_NOT_FOUND, NO_SPACE, PERMISSION_DENIED_ERROR, AUTH_OLD_REVISION, USER_EMPTY)
 
 
-def check_kv(model: Model, history: History, small_quota: bool = False) -> list[str]:
+def check_kv(model: Model, history: ClientRecords, small_quota: bool = False) -> list[str]:
     """Return the problems found. With `small_quota`, members may have exceeded their quotas."""
     ops = [op for op in history.ops if isinstance(op.request, _KINDS) and op.done]
     problems = _check_log(model, history)
@@ -64,7 +64,7 @@ def check_kv(model: Model, history: History, small_quota: bool = False) -> list[
     return problems + _check_order(model, ops)
 
 
-def _check_log(model: Model, history: History) -> list[str]:
+def _check_log(model: Model, history: ClientRecords) -> list[str]:
     """Check that no request was executed twice, and that a client sent every request in the log."""
     problems = []
     asked = {_key(op.request) for op in history.ops if _is_unique(op.request)}

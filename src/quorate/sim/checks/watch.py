@@ -14,12 +14,12 @@ from itertools import groupby
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import WatchCreateRequest
 from quorate.sim.auth_model import within
-from quorate.sim.history import History, Received, Watched
+from quorate.sim.history import ClientRecords, Received, Watched
 from quorate.sim.model import Model
 from quorate.sim.workload.watchers import Stream
 
 
-def check_watches(model: Model, history: History, streams: list[Stream], members: list[str]) -> list[str]:
+def check_watches(model: Model, history: ClientRecords, streams: list[Stream], members: list[str]) -> list[str]:
     """Return the problems found. Watches on removed members need not have received every event."""
     problems = []
     for watched in history.watches:

@@ -105,7 +105,7 @@ class Repair:
     def _start_over(self) -> None:
         site = self._site
         if site.backup is not None and not site.may_restore:
-            site.reach("refusals to start empty beside a backup")
+            site.reach("refusals to start empty despite a backup")
             site.may_restore = True
             for machine in self._machines:
                 machine.kill()

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from quorate.auto_membership.calls import ask_all
-from quorate.auto_membership.report import EMPTY, Report
+from quorate.auto_membership.report import EMPTY, PeerReport
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import PutRequest
@@ -237,7 +237,7 @@ class LossRun(Site):
         for leader in self._leaders() if self.plan.auto else ():
             self.reach("stale requests to join")
             sender, member_id = self._one(), self._rng.getrandbits(64)
-            report = Report(EMPTY, sender.name, [sender.url], member_id, leader.volume.cluster_id, joining=True)
+            report = PeerReport(EMPTY, sender.name, [sender.url], member_id, leader.volume.cluster_id, joining=True)
             ask_all(leader.loop, self.ports[leader.url], [leader.url], report, lambda _reports: None)
 
     def _force_flag(self) -> None:

@@ -128,7 +128,7 @@ class VolumeRun(LossRun):
             self._empty([emptied])
 
     def _clone(self) -> None:
-        """Start copies beside their originals: with new addresses in all settings, or with unchanged settings."""
+        """Start copies while their originals run: with new addresses in all settings, or with unchanged settings."""
         originals = [self._rng.choice(self.machines)] if self.plan.one_volume else self._some()
         prefix, same_settings = f"copy{len(self._copies)}", self._rng.random() < 0.3
         listed = {name: [f"http://{prefix}-{name}:2380"] for name in self.initial}
@@ -205,7 +205,7 @@ class VolumeRun(LossRun):
             if copy.activity() == "copy":
                 self.reach("copies that stayed out")
             elif self.plan.one_volume and len(self.machines) > 1 and copy.volume.member_id in self._running_ids():
-                raise Violation(f"the copy {copy.name} runs beside its original")
+                raise Violation(f"the copy {copy.name} runs at the same time as its original")
             copy.empty()
             copy.gone = copy in self._copies
 
