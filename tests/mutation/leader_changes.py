@@ -120,7 +120,7 @@ LEADER_CHANGES: Final = (
         "mute-follower-keeps-watches",
         "A follower that cannot reach the leader keeps its watches open.",
         _tests("cannot_reach"),
-        (Edit(_CONTACT, "self.on_cut_off()", "pass"),),
+        (Edit(_CONTACT, "if self.on_lost is not None:", "if False:"),),
     ),
     Fault(
         "own-disk-counts-as-silence",

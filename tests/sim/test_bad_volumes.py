@@ -154,7 +154,7 @@ def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
     run, leader, flipped, emptied = whole_cluster()
     flip(run, flipped)
     emptied.empty()
-    eventually(run, lambda: emptied.server is not None and "differ" in str(emptied.server.refusals.error))
+    eventually(run, lambda: emptied.server is not None and "differ" in str(emptied.server.state.error))
     refusals = []
     leader.loop.call(lambda: leader.server.members.promote(emptied.volume.member_id, refusals.append))
     sleep(run, 15)

@@ -10,7 +10,7 @@ Reading order:
     procedures, lock_queue      multi-request procedures and the queue of waiters, for the next two
     lock, election
     insight                     Quorate's own service, for `quorate du` and `quorate history`
-    no_quorum                   what a member serves if it restarts and finds no leader
+    served_calls                what a member serves in each state
     clients, slow_calls         Quorate's own service, for `quorate clients` and `quorate slow`
     callstats                   the log line for slow calls
 """

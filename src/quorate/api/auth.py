@@ -31,7 +31,7 @@ from quorate.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from quorate.server.audit.origin import OnBehalf
 from quorate.server.core import Server
 from quorate.server.shared import entry as kinds
-from quorate.server.shared.refusals import DIVERGED, FILES_GONE
+from quorate.server.shared.state import DIVERGED, FILES_GONE, SERVING
 from quorate.wire.rpc import Router, ServerCall
 
 M = TypeVar("M", bound=Message)
@@ -189,8 +189,8 @@ class AuthService:
 
 def _logs_in_locally(server: Server) -> bool:
     """Return whether a login must do without Raft, so that an operator can save this member's data."""
-    cause = server.refusals.cause
-    return cause == FILES_GONE or (cause == DIVERGED and not server.members.published)
+    state = server.state
+    return state.value == FILES_GONE or (state.value == DIVERGED and state.phase < SERVING)
 
 
 class _Login(OnBehalf):

@@ -10,7 +10,7 @@ again.
 A call with `hasleader: true` is refused or closed with NO_LEADER if this member has no leader or cannot reach it, so
 that the client fails over to a member on the majority side of a partition. See `server.consensus.contact`.
 
-A member that has stopped serving (`server.shared.refusals`) refuses all calls except its `local_calls`.
+A member whose state is not SERVING refuses all calls except its `served_calls`.
 
 etcd first checks that the cluster version has the capability "v3rpc". That check is omitted: every version from 3.0 to
 3.7 has it, and a member does not run in a newer cluster.
@@ -31,13 +31,14 @@ from google.protobuf.message import DecodeError, Message
 
 from quorate import errors
 from quorate.api.decode_errors import strict_error, unary_error
-from quorate.api.local_calls import is_still_served
+from quorate.api.served_calls import failover_error, state_error
 from quorate.auth.access import ANONYMOUS, NEEDS_NOTHING
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.thresholds import thresholds
 from quorate.server.core import Server
+from quorate.server.shared.state import NO_QUORUM, SERVING
 from quorate.wire.rpc import Router, ServerCall
 
 M = TypeVar("M", bound=Message)
@@ -67,13 +68,13 @@ class Guard:
         self.stream_calls: dict[bytes, int] = {}
         self._needing_leader: dict[ServerCall, None] = {}
         self._sweep_at = _SWEEP_MIN
-        server.contact.on_leaderless.append(self._close_leaderless)
-        server.contact.on_cut_off = self._close_leaderless
-        server.contact.is_required = self._requires_leader
 
-    def refuse(self, call: ServerCall, learner: int, raw: bytes, counts: dict[bytes, int]) -> RpcError | None:
-        """Return the error that refuses a call, or None."""
-        server = self.server
+    def refuse(self, call: ServerCall, learner: int, raw: bytes | None, counts: dict[bytes, int]) -> RpcError | None:
+        """Return the error that refuses a call, or None. `raw` is None for a stream."""
+        server, state = self.server, self.server.state
+        refusal = None if state.value == SERVING else state_error(state, call.path, raw)
+        if refusal is not None and refusal is not state.error:
+            return failover_error(call, refusal)  # where etcd has not opened its ports, so its checks do not come first
         if learner != LEARNER_ALWAYS and server.cluster.is_local_learner() and not _learner_may(learner, raw):
             return errors.NOT_SUPPORTED_FOR_LEARNER
         version = call.metadata(b"client-api-version")
@@ -84,19 +85,16 @@ class Guard:
             counts[version] = count + 1
         elif not _count_first(counts, version):
             return errors.INVALID_CLIENT_API_VERSION
-        refusal = server.refusals.error
         if refusal is not None:
-            if is_still_served(server.refusals.cause, call.path, raw):
-                return None
             # Calls about this member, such as Status, do not fail over.
             return refusal if learner == LEARNER_ALWAYS else failover_error(call, refusal)
-        if server.contact.has_leader() or call.metadata(b"hasleader") != b"true":
+        if server.contact.has_leader() or state.error is not None or call.metadata(b"hasleader") != b"true":
             return None
         return None if server.contact.expects_leader() else errors.NO_LEADER
 
     def refuse_stream(self, call: ServerCall, learner: int) -> RpcError | None:
         """Return the error that refuses a stream, or None. An accepted stream that needs a leader is tracked."""
-        error = self.refuse(call, learner, b"", self.stream_calls)
+        error = self.refuse(call, learner, None, self.stream_calls)
         if error is None and call.metadata(b"hasleader") == b"true":
             if len(self._needing_leader) >= self._sweep_at:
                 self._needing_leader = {one: None for one in self._needing_leader if not one.ended}
@@ -106,7 +104,8 @@ class Guard:
 
     def token_pending(self, call: ServerCall) -> bool:
         """Return whether a call must `wait`, because this member has not applied its token yet."""
-        return self.server.access.token_index(call, self.server.applier.applied_index) > 0
+        server = self.server
+        return server.access.token_index(call, server.applier.applied_index) > 0 and server.state.phase != NO_QUORUM
 
     def wait(self, call: ServerCall, size: int, then: Callable[[], None]) -> None:
         """Call `then` once the call's token is applied. Until then, `size` bytes are charged to `token_waits`."""
@@ -120,10 +119,12 @@ class Guard:
 
         access.wait(access.token_index(call, self.server.applier.applied_index), call.peer(), size, call.guarded(known))
 
-    def _requires_leader(self) -> bool:
+    def requires_leader(self) -> bool:
+        """Return whether an open stream requires a leader."""
         return any(not call.ended for call in self._needing_leader)
 
-    def _close_leaderless(self) -> None:
+    def close_leaderless(self) -> None:
+        """End the streams that require a leader."""
         calls = list(self._needing_leader)
         self._needing_leader = {}
         for call in calls:
@@ -131,13 +132,8 @@ class Guard:
                 call.guarded(call.abort)(errors.NO_LEADER)
 
 
-def failover_error(call: ServerCall, error: RpcError) -> RpcError:
-    """Return `error`, or for etcd's Go client the only error after which it tries another endpoint."""
-    return error if call.metadata(b"client-api-version") is None else errors.NOT_READY_GO
-
-
-def _learner_may(learner: int, raw: bytes) -> bool:
-    if learner != LEARNER_SERIALIZABLE:
+def _learner_may(learner: int, raw: bytes | None) -> bool:
+    if learner != LEARNER_SERIALIZABLE or raw is None:
         return False
     try:
         return RangeRequest.FromString(raw).serializable
@@ -292,6 +288,10 @@ def add_server_stream(
 
     def begin(call: ServerCall) -> None:
         def take(raw: bytes) -> None:
+            refusal = state_error(guard.server.state, call.path, raw)
+            if refusal is not None:
+                call.fail(failover_error(call, refusal))
+                return
             try:
                 request = message.FromString(raw)
             except DecodeError:

@@ -64,8 +64,8 @@ class MaintenanceService:
     def status(self, call: ServerCall, _: pb.StatusRequest) -> None:
         server = self._server
         problems: list[str] = []
-        if server.refusals.error is not None:
-            problems.append(server.refusals.error.text)
+        if server.state.error is not None:
+            problems.append(server.state.error.text)
         elif server.raft.leader == 0:
             problems.append("etcdserver: no leader")
         for alarm, member_id in server.alarms.list():

@@ -24,6 +24,7 @@ class Services:
     """The services over one server. `guard` has the counts of calls by client version, for the metrics."""
 
     def __init__(self, server: Server, watch_progress_ns: int = DEFAULT_PROGRESS_NS) -> None:
+        self._server = server
         self.guard = Guard(server)
         self.kv = KVService(server)
         self.watch = WatchService(server, watch_progress_ns)
@@ -46,7 +47,11 @@ class Services:
         return unary + [("stream", version, count) for version, count in guard.stream_calls.items()]
 
     def register(self, router: Router) -> None:
-        guard = self.guard
+        """Add the methods to the router, and subscribe to the server's events that end streams."""
+        guard, server = self.guard, self._server
+        server.contact.on_lost = guard.close_leaderless
+        server.contact.is_required = guard.requires_leader
+        server.state.on_change.append(self.watch.follow_state)
         self.kv.register(router, guard)
         self.watch.register(router, guard)
         self.lease.register(router, guard)

@@ -30,7 +30,7 @@ from google.protobuf.message import DecodeError
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
-from quorate.api.local_calls import is_still_served
+from quorate.api.served_calls import is_served
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
@@ -67,16 +67,15 @@ class WatchService:
         self.server = server
         self.progress_ns = max(progress_ns, MIN_PROGRESS_NS)
         self.calls: dict[ServerCall, None] = {}  # the open ones
-        server.refusals.on_change.append(self._close_all)
 
     def register(self, router: Router, guard: Guard) -> None:
         add_bidi_stream(router, guard, "/etcdserverpb.Watch/Watch", self.watch)
 
-    def _close_all(self) -> None:
+    def follow_state(self) -> None:
         """Make clients fail over, if the member has stopped serving."""
-        cause, refusal = self.server.refusals.cause, self.server.refusals.error
+        value, refusal = self.server.state.value, self.server.state.error
         for call in list(self.calls):
-            if refusal is not None and not call.ended and not is_still_served(cause, call.path, b""):
+            if refusal is not None and not call.ended and not is_served(value, call.path, None):
                 call.guarded(call.abort)(refusal)
 
     def watch(self, call: ServerCall) -> None:

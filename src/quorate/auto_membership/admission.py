@@ -52,11 +52,11 @@ class Admission:
         return self._refusals.get(caller.member_id, "")
 
     def _leads(self) -> bool:
-        return self._server.raft.leading and not self._server.raft.stopping
+        return self._server.raft.leading and not self._server.state.is_stopping()
 
     def _step(self) -> None:
         server = self._server
-        if server.raft.stopping:
+        if server.state.is_stopping():
             return
         server.loop.later(STEP_NS, self._step)
         if not self._leads():

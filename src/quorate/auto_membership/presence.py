@@ -35,6 +35,7 @@ from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.state import STOPPED
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
 STEP_NS: Final = 1 * SECOND
@@ -121,7 +122,7 @@ class Presence(HttpHandler):
 
     def _answer(self, caller: PeerReport) -> PeerReport | None:
         server = self._server
-        if server.raft.dead:  # a successor may have its files already
+        if server.state.phase == STOPPED:  # a successor may have its files already
             return None
         if self._admission is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
@@ -168,7 +169,7 @@ class Presence(HttpHandler):
 
     def _step(self) -> None:
         server, registered = self._server, self._registered()
-        if server.raft.stopping or server.raft.dead:
+        if server.state.is_stopping():
             return
         members, movers = server.cluster.member_list(), self._movers.urls()
         due = registered != self._checked or server.loop.monotonic_ns() >= self._due_ns
@@ -181,7 +182,7 @@ class Presence(HttpHandler):
 
     def _decide(self, registered: list[str], searching: bool, reports: Reports) -> None:
         server, own = self._server, self._report()
-        if server.raft.stopping or server.raft.dead:
+        if server.state.is_stopping():
             return
         if registered != self._left_behind:
             self._left_behind = []
@@ -201,7 +202,7 @@ class Presence(HttpHandler):
     def _act(self, moves: Moves | None) -> None:
         """End a round. Its decisions are durable, so a restart cannot lead a moved majority back to the originals."""
         server = self._server
-        if server.raft.stopping or server.raft.dead:
+        if server.state.is_stopping():
             return
         if moves is not None:
             self._follow(moves)

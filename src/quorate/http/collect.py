@@ -20,6 +20,7 @@ from quorate.membership.member import hex_id
 from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.server.core import Server
 from quorate.server.shared import entry as kinds
+from quorate.server.shared.state import NAMES
 from quorate.server.shared.stats import READONLY_TXN
 from quorate.version import ETCD_VERSION, VERSION
 from quorate.wire.endpoint import TransportStats
@@ -86,6 +87,7 @@ FAMILIES = {
         "counter",
         "The total number of proposals that were lost in a leader change, and were proposed again.",
     ),
+    "quorate_server_state": ("gauge", "Whether the member serves, or why not. 1 for its current 'state', otherwise 0."),
     "quorate_server_syncs_total": (
         "counter",
         "The total number of WAL fsyncs. The 'where' label is inline (ended while the loop waited) or worker.",
@@ -247,6 +249,8 @@ class Metrics:
         for name, enabled in sorted(self.features.items()):
             stage = "BETA" if name in BETA or name == "AllBeta" else "ALPHA"
             out.add("etcd_server_feature_enabled", int(enabled), (("name", name), ("stage", stage)))
+        for name in sorted(set(NAMES.values())):
+            out.add("quorate_server_state", int(name == NAMES[self.server.state.value]), (("state", name),))
         out.add("etcd_server_health_success", self.health.success)
         out.add("etcd_server_health_failures", self.health.failures)
         for (kind, name), result in sorted(self.health.results.items()):

@@ -19,6 +19,7 @@ from quorate.interfaces import Completion, Log
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
+from quorate.server.shared.state import ENABLING_AUTH
 
 ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 _CALLER: Final = "etcdhttp/health.go"
@@ -77,7 +78,6 @@ class Health:
         self.log = log
         self.server = server
         self.stats = HealthStats()
-        self.not_ready = ""  # if set, the linearizable checks fail with this reason
         self.suites: dict[str, dict[str, Callable[[Callback], None]]] = {
             "livez": {"serializable_read": partial(self._read, True)},
             "readyz": {
@@ -115,7 +115,7 @@ class Health:
 
     def _find_reason(self, excluded: set[str], serializable: bool, then: Callback) -> None:
         server = self.server
-        refusal = self.server.refusals.error
+        refusal = self.server.state.error
         if not serializable and refusal is not None:
             then(refusal.text)
             return
@@ -183,12 +183,15 @@ class Health:
         reply(response)
 
     def _read(self, serializable: bool, then: Callback) -> None:
-        refusal = self.server.refusals.error
+        refusal = self.server.state.error
         if refusal is not None and not serializable:  # the member stays alive, because a restart would not help
             then(refusal.text)
             return
         request = RangeRequest(key=b"\0", limit=1, keys_only=True, serializable=serializable)
-        self.server.reads.range(request, _Read(then if serializable else lambda error: then(error or self.not_ready)))
+        self.server.reads.range(request, _Read(then if serializable else partial(self._after_read, then)))
+
+    def _after_read(self, then: Callback, error: str) -> None:
+        then(error or ("waiting until authentication is enabled" if self.server.state.phase == ENABLING_AUTH else ""))
 
     def _data_corruption(self, then: Callback) -> None:
         then("alarm activated: CORRUPT" if self.server.alarms.list(CORRUPT) else "")

@@ -31,7 +31,7 @@ from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
 from quorate.server.cluster.members import MEMBERSHIP_TEXTS
 from quorate.server.core import Server
-from quorate.server.shared import refusals
+from quorate.server.shared import state
 from quorate.server.shared.lease_lists import LeaseView
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
@@ -168,7 +168,7 @@ class PeerWeb(HttpHandler):
         if cluster and cluster != self._identity.cluster_text:
             reply.error(412, MISMATCH)
             return
-        if self._server.refusals.cause == refusals.OTHER_HISTORY:  # its hash would stop a healthy starting member
+        if self._server.state.value == state.OTHER_HISTORY:  # its hash would stop a healthy starting member
             reply.error(503, OTHER_HISTORY)
             return
         try:
@@ -206,8 +206,7 @@ class PeerWeb(HttpHandler):
         except DecodeError:
             reply.error(400, "error unmarshalling request")
             return
-        raft = self._server.raft
-        report = None if raft.stopping or raft.dead else self._server.autopilot.agent.respond(poll)
+        report = None if self._server.state.is_stopping() else self._server.autopilot.agent.respond(poll)
         if report is None:
             reply.error(412, "the poll is for another member or term, or this member is stopping")
         else:

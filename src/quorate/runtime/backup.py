@@ -26,7 +26,6 @@ from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.server.core import Server
-from quorate.server.shared.refusals import DIVERGED, NOT_COMPARED
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 
@@ -94,19 +93,15 @@ class BackupAgent(Child):
         self._stop_polls = 0
         self._stopped: Callable[[], None] | None = None
         self._wanted = False  # from `start` until `stop`
-        server.refusals.on_change.append(self._follow_refusals)
-
-    def _is_suspended(self) -> bool:
-        """Return whether the member's data is in doubt, so that none of it may reach the archive."""
-        return self._server.refusals.cause in (DIVERGED, NOT_COMPARED)
 
     def start(self) -> None:
         self._wanted = True
-        if not self._is_suspended():
+        if not self._server.state.doubts_data():
             super().start()
 
-    def _follow_refusals(self) -> None:
-        if self.process is not None and self._is_suspended():
+    def follow_state(self) -> None:
+        """Run the agent only while the member's data is not in doubt, so that no such data reaches the archive."""
+        if self.process is not None and self._server.state.doubts_data():
             self.process.kill()
         elif self.process is None and self._wanted:
             self.stop_monitoring()
@@ -166,7 +161,7 @@ class BackupAgent(Child):
             self._finish_stop()
             return False
         self._status["active"] = 0
-        if self._is_suspended():
+        if self._server.state.doubts_data():
             self.log.warn(CALLER, "stopped the backup agent, because this member's data is in doubt")
         else:
             self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)

@@ -35,6 +35,7 @@ from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, Limits, streams_allowed
 from quorate.sched.scheduler import CONSENSUS
+from quorate.server.shared.state import ServingState
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
@@ -167,7 +168,7 @@ class Listeners:
 
     def leave_metrics(self, reason: str) -> None:
         """Give the metrics ports back to `Probes`, which outlives this member."""
-        self._probes.answer(lambda: reason)
+        self._probes.answer(ServingState(lambda: reason))
         for port in self.metrics:
             if port.listener is not None and port.url in self._probes.sockets:
                 port.listener.stop_accepting()

@@ -6,8 +6,8 @@
             commits and closes -> close the other ports
 
 As in etcd, clients can connect before the member is ready, but get no response until then. The exception is a member
-that restarts and finds no leader (api.no_quorum). To embed a member, give `Member` its own loop, or use `MemberThread`
-(runtime.embedded).
+that restarts and finds no leader (server.cluster.readiness). To embed a member, give `Member` its own loop, or use
+`MemberThread` (runtime.embedded).
 
 With --auto-membership, an empty, damaged or removed member waits after it has bound its ports (`Startup`).
 
@@ -23,7 +23,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 from quorate.api.callstats import CallStats
-from quorate.api.no_quorum import NoQuorumMode
+from quorate.api.served_calls import refuse_while_waiting
 from quorate.api.services import Services
 from quorate.auto_membership.presence import Gate, Presence
 from quorate.base.histogram import RPC_SECONDS, Histogram
@@ -55,7 +55,8 @@ from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.core import Server
 from quorate.server.history.quarantine import Quarantine
 from quorate.server.shared.components import ServerComponents
-from quorate.wire.rpc import Router
+from quorate.server.shared.state import REMOVED, SERVING, ServingState
+from quorate.wire.rpc import Method, Router
 
 if TYPE_CHECKING:
     from quorate.auto_membership.startup import Startup
@@ -86,6 +87,7 @@ class Member:
         self.on_removed: Callable[[], None] | None = None
         """Called when the cluster has removed this member. The callback should stop the member."""
 
+        self.state = ServingState()
         self.ready = False
         self.stopping = False
         self._serves_clients = False
@@ -150,10 +152,11 @@ class Member:
                     raise
             else:
                 return
-        self._probes.answer(lambda: startup.rounds.reason)
-        answers = Waiting(lambda: startup.rounds.reason)
+        self.state.waits_for = lambda: startup.rounds.reason
+        self._probes.answer(self.state)
+        self.router.until_registered = Method(b"", "bidi_stream", None, partial(refuse_while_waiting, self.state))
         waiting = self._open.enter_context(ExitStack())
-        waiting.callback(self.listeners.serve_while_waiting(startup.rounds, answers.router, answers))
+        waiting.callback(self.listeners.serve_while_waiting(startup.rounds, self.router, Waiting(self.state)))
         waiting.callback(startup.rounds.stop)
 
         def start() -> None:
@@ -166,7 +169,8 @@ class Member:
         startup.rounds.run(self._dialer, start)
 
     def _start_server(self, options: BootstrapOptions) -> None:
-        self._probes.answer(lambda: "loading its data, or looking for its cluster; see its log")
+        self.state.waits_for = lambda: "loading its data, or looking for its cluster; see its log"
+        self._probes.answer(self.state)
         with ExitStack() as failed:
             audit = open_audit_log(self.settings, self.loop, self.log)
             if audit is not None:
@@ -175,6 +179,7 @@ class Member:
                 self._startup.configure()
             components = boot(self.settings, self.loop, self._disk, self.log, self._security, options)
             failed.callback(components.close)
+            components.state = self.state
             if self._startup is not None:
                 self._startup.started(components)
             gate = Gate(self._dialer)
@@ -197,11 +202,14 @@ class Member:
         if self.settings.backup_url:
             self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
             handlers.metrics.add_families(FAMILIES, self._backup.metrics)
+            self.state.on_change.append(self._backup.follow_state)
         elif lacks_url(self.settings):
             handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
         self._time_calls()
         presence = Presence(server, components, gate, options, self._startup.file if self._startup else None)
         server.autopilot.admits_members = self.settings.auto_membership
+        server.readiness.needs_auth = bool(self._root_password)
+        server.readiness.open_ports = partial(self._serve_clients, handlers)
         network.start(server)
         server.start()
         presence.start()
@@ -210,15 +218,10 @@ class Member:
         text = "now serving peer/client/metrics"
         self.log.info(_EMBED, text, local_member_id=hex_id(server.member_id), **self.settings.shown_urls())
         self._security.log_clients()
-        self._serve_when_ready(server, handlers)
-
-    def _serve_when_ready(self, server: Server, handlers: Handlers) -> None:
-        password = self._root_password
-        no_quorum = NoQuorumMode(server, self.router, lambda: self._serve_clients(handlers), bool(password))
-        ready = partial(self._published, handlers, no_quorum)
-        if password:
-            handlers.health.not_ready = "waiting until authentication is enabled"
-        server.members.call_when_published(RootUser(server, password, ready).start if password else ready)
+        if self._root_password:
+            server.members.call_when_published(RootUser(server, self._root_password).start)
+        self.state.on_change.append(partial(self._follow_state, handlers))
+        self._follow_state(handlers)  # a sole member may be ready already
 
     def _start_tracing(self) -> None:
         wanted = self.settings.tracing
@@ -260,15 +263,13 @@ class Member:
             if extensive and method.seconds is None and not path.startswith(UNTIMED_SERVICES):
                 method.seconds = Histogram(RPC_SECONDS)
 
-    def _published(self, handlers: Handlers, no_quorum: NoQuorumMode) -> None:
-        """Start serving clients, now that the member has published its attributes to the cluster."""
-        if self.stopping or self.ready:
+    def _follow_state(self, handlers: Handlers) -> None:
+        """Start serving clients when the member becomes ready."""
+        if self.state.phase != SERVING or self.stopping or self.ready:
             return
         self.ready = True
         self.log.info("embed/serve.go", "ready to serve client requests")
         self.loop.steps.log = self.log
-        no_quorum.end()
-        handlers.health.not_ready = ""
         self._serve_clients(handlers)
         if self._backup is not None:
             self._backup.start()
@@ -294,7 +295,7 @@ class Member:
     def _leave(self) -> None:
         """Leave the cluster, whose members no longer respond to this one."""
         server = self.server
-        if self.stopping or server is None or server.left:
+        if self.stopping or server is None:
             return
         reason = "the member has been permanently removed from the cluster"
         self.log.warn("etcdserver/server.go", "server error", error=reason)
@@ -340,7 +341,7 @@ class Member:
         if self.server is not None:
             # Only once, because members that all drain slowly would otherwise pass leadership around.
             self.loop.later(_HAND_OVER_NS, self.server.transfers.hand_over)
-        left = self.server is not None and self.server.left
+        left = self.state.phase == REMOVED
         self.listeners.drain_clients(_REMOVED_DRAIN_NS if left else config.request_timeout_ns, after_clients)
 
 

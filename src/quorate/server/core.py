@@ -1,5 +1,6 @@
 """The `Server`: builds a member from its components, and handles its start, ticks and shutdown.
 
+    state       whether the member serves; `readiness` takes it there, and this class ends it
     raft        tracks the leader, and takes entries from proposal to the WAL to the applier
     applier     tracks the applied index; owns the state machine and Raft's configuration
     snapshots   takes, sends and installs snapshots
@@ -17,6 +18,7 @@ RpcError. A write is acknowledged only after its entry is durable on a quorum an
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate import errors
@@ -36,6 +38,7 @@ from quorate.server.apply.state_machine import StateMachine
 from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
+from quorate.server.cluster.readiness import Readiness
 from quorate.server.cluster.versions import MONITOR_NS, Versions
 from quorate.server.consensus.contact import LeaderContact
 from quorate.server.consensus.durable_log import DurableLog
@@ -59,7 +62,7 @@ from quorate.server.read.responses import Responses
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.entry import RequestIds
-from quorate.server.shared.refusals import FILES_GONE
+from quorate.server.shared.state import DRAINING, FILES_GONE, HALTED, REMOVED, STARTING, STOPPED
 
 ADVANCE_POLL_NS: Final = 50_000_000
 DRAIN_NS: Final = 5_000_000_000
@@ -89,7 +92,7 @@ class Server(RaftEvents):
         self._transport = components.transport
         self.stats = components.stats
         self.budgets = components.budgets
-        self.refusals = components.refusals
+        self.state = components.state
 
         self.tokens = _make_tokens(components)
         self.passwords = Passwords(components.loop, config.bcrypt_cost)
@@ -137,6 +140,7 @@ class Server(RaftEvents):
         self.transfers = Transfers(components, self.raft)
         self.failover = Failover(components, self.raft)
         self.contact = LeaderContact(components, self.raft, self.reads.linearizable)
+        self.readiness = Readiness(components, self.raft, self.applier, self.members, self.auth)
         self._auto_compaction = AutoCompaction(components, self.proposer)
         self.autopilot = Autopilot(
             components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers
@@ -147,15 +151,14 @@ class Server(RaftEvents):
         self.times = self._notes.times
 
         self.on_removed: Callable[[], None] | None = None  # called when this member was removed and should stop
-        self.left = False
         self._ticks = 0
         self._tick_due_ns = 0
         self._ticked_ns = 0
         self._advance_until_ns = 0
         self._drain_until_ns = 0
-        self._then_stopped: Callable[[], None] | None = None
-        self._closing = False
+        self._then_stopped: Callable[[], None] | None = None  # from `stop` until the files begin to close
         self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
+        self.snapshots.events = self.raft
         components.backend.before_commit = self._before_commit
         self.applier.start(components.raft_storage.snapshot())
 
@@ -168,8 +171,10 @@ class Server(RaftEvents):
     def start(self) -> None:
         """Start ticking, replay the entries that are not applied yet, and publish this member's attributes."""
         raft = self.raft
+        self.state.enter(STARTING)
+        self.readiness.update()
         raft.run()
-        if raft.dead:
+        if self.state.phase == STOPPED:
             return
         self._auto_compaction.start(self.store.current_rev)
         self._corruption.start()
@@ -194,7 +199,7 @@ class Server(RaftEvents):
 
         Without a snapshot, a member learns that it is the sole voter only by replaying its log.
         """
-        if self.raft.stopping or self.raft.dead or self.raft.leader != 0:
+        if self.state.is_stopping() or self.raft.leader != 0:
             return
         raft_log = self.node.raft.log
         if self.raft.sole_voter and raft_log.applied >= raft_log.committed:
@@ -210,7 +215,7 @@ class Server(RaftEvents):
             self.loop.later(ADVANCE_POLL_NS, self._advance)
 
     def _tick(self) -> None:
-        if self.raft.dead:
+        if self.state.phase == STOPPED:
             return
         # Keep the schedule even if this tick is late. Ticks that were missed entirely are not made up.
         now_ns = self.loop.monotonic_ns()
@@ -230,9 +235,11 @@ class Server(RaftEvents):
             self._log_rejections()
         if config.downgrade_check_ns > 0 and self._ticks % max(1, config.downgrade_check_ns // config.tick_ns) == 0:
             self.versions.end_downgrade()
-        if not self.raft.stopping and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
+        if not self.state.is_stopping() and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
             self.snapshots.purge()  # not during a shutdown, which waits for it
         self.contact.tick()
+        if self._ticks % config.election_ticks == 0:
+            self.readiness.open_if_stuck(self.contact.is_leaderless())
         if self.on_removed is not None and self.members.may_leave():
             call = self.on_removed
             self.on_removed = None
@@ -276,9 +283,10 @@ class Server(RaftEvents):
         """
         if self._drain_until_ns > 0:
             return
-        self.raft.stopping = True
+        if not self.state.is_stopping():
+            self.state.enter(DRAINING)
         self._notes.pause()
-        self._then_stopped = then
+        self._then_stopped = then or (lambda: None)
         # A transfer to a voter that hangs is aborted after one election timeout, and the next voter needs time too.
         self._drain_until_ns = self.loop.monotonic_ns() + max(DRAIN_NS, 2 * self.config.election_ns)
         self._corruption.stop()
@@ -291,55 +299,51 @@ class Server(RaftEvents):
 
         The caller should then call `stop`, which no longer waits for requests.
         """
-        self.raft.stopping = self.left = True
+        if not self.state.is_stopping():
+            self.state.enter(REMOVED)
         self._fail_all(errors.STOPPED)
 
     def detach(self, path: str) -> None:
         """Serve only what needs no Raft, because the member's files are gone. See `maintenance.lost_files`."""
-        if self.raft.detached_ns or self.raft.dead:
+        if self.state.phase >= FILES_GONE:
             return
         self.log.error(_CALLER, "the member's files are gone", path=path, advice=errors.FILES_GONE.text)
         self.raft.detach()
-        self.refusals.set(FILES_GONE, errors.FILES_GONE)
         self._fail_all(errors.FILES_GONE)
 
     def _maybe_stop(self) -> None:
         """Stop once no request is in flight, or the drain timeout has passed."""
         raft = self.raft
-        if self._closing:
+        then = self._then_stopped
+        if then is None:
             return
-        if raft.dead or raft.detached_ns:
-            self._closing = True
+        if self.state.phase >= FILES_GONE:
+            self._then_stopped = None
             raft.close()
-            self._finish_stop()
+            then()
             return
         busy = len(self.raft.proposals) > 0 or self.raft.reads.waiting() or self.transfers.needed()
-        if busy and not self.left and self.loop.monotonic_ns() < self._drain_until_ns:
+        if busy and self.state.phase == DRAINING and self.loop.monotonic_ns() < self._drain_until_ns:
             return
-        raft.halted = True
+        self.state.enter(HALTED)
         if raft.idle() and self.snapshots.idle():
-            self._closing = True
+            self._then_stopped = None
             raft.close()
             self._fail_all(errors.STOPPED)
-            self.history.when_stored(lambda: self.backend.commit(self._close))
+            self.history.when_stored(lambda: self.backend.commit(partial(self._close, then)))
 
-    def _close(self) -> None:
+    def _close(self, then: Callable[[], None]) -> None:
         """Close the files after the last commit."""
         self.wal.close()
         self.backend.close()
-        self._finish_stop()
+        then()
 
     def _fail_all(self, error: RpcError) -> None:
         self.raft.proposals.fail_all(error)
         self.raft.reads.fail_all(error)
-        self._leader_requests.stop()
         self.leasing.fail_all(error)
         self.members.fail_all(error)
         self.transfers.fail_all(error)
-
-    def _finish_stop(self) -> None:
-        if self._then_stopped is not None:
-            self._then_stopped()
 
     # -- For the gRPC services
 
@@ -362,6 +366,7 @@ class Server(RaftEvents):
         self._notes.pause()
         if self.raft.leader == 0:
             self.log.info(_CALLER, "lost the leader", **{"local-member-id": hex_id(self.member_id)})
+        self.readiness.update()
         self.contact.leader_changed()
         self.leasing.leader_changed()
         self._leader_requests.leader_changed()
@@ -375,6 +380,7 @@ class Server(RaftEvents):
         self.reads.run(reads)
 
     def applied(self) -> None:
+        self.readiness.update()
         if self.access.waiting:
             self.access.applied(self.applier.applied_index)
         if self.history.searching:

@@ -191,7 +191,7 @@ class Node:
     def stop(self, then: Callable[[], None]) -> None:
         """Stop the process as SIGTERM does: it transfers leadership, finishes its work and closes its files."""
         server, loop = self.server, self.loop
-        if server is None or server.raft.stopping:
+        if server is None or server.state.is_stopping():
             return
         self._environment.say(f"{self.name} is told to stop")
 

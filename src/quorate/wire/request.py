@@ -267,7 +267,7 @@ def _read_rpc(head: RequestHead, content_type: bytes, router: Router) -> None:
 
 
 def _find_method(head: RequestHead, reply_type: bytes, router: Router) -> None:
-    method = router.methods.get(head.path)
+    method = router.methods.get(head.path) if router.methods else router.until_registered
     if method is None:
         head.refuse(200, reply_type, _unknown(head.path, router))
         return

@@ -261,6 +261,7 @@ class Router:
     def __init__(self) -> None:
         self.methods: dict[bytes, Method] = {}
         self.clients = ClientTable()  # the connections that may call them
+        self.until_registered: Method | None = None  # gets all calls while there are no methods
 
     def unary(self, path: str, handler: UnaryHandler) -> None:
         """Add a unary method."""

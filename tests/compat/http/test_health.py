@@ -17,7 +17,7 @@ from quorate.http.health import Health
 from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import Completion, NullLog
 from quorate.proto.rpc_pb2 import RangeRequest
-from quorate.server.shared.refusals import Refusals
+from quorate.server.shared.state import ServingState
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -38,7 +38,7 @@ class FakeServer:
     learner: bool = False
     local: RpcError | None = None
     quorum: RpcError | None = None
-    refusals: Refusals = field(default_factory=Refusals)
+    state: ServingState = field(default_factory=ServingState)
 
     @property
     def raft(self) -> FakeServer:

@@ -34,7 +34,7 @@ from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.encode import Headers
 from quorate.server.shared.lease_lists import LeaseView, key_fields
-from quorate.server.shared.refusals import Refusals
+from quorate.server.shared.state import ServingState
 from quorate.server.shared.stats import ServerStats
 from quorate.wire.pieces import Piece
 from quorate.wire.rpc import Router, ServerCall
@@ -220,11 +220,9 @@ class FakeServer(Server):
         self.member_id = 7
         self.cluster_id = 99
         self.lead = 7
-        self.contact = SimpleNamespace(
-            on_leaderless=[], has_leader=lambda: self.lead != 0, expects_leader=lambda: False
-        )
+        self.contact = SimpleNamespace(has_leader=lambda: self.lead != 0, expects_leader=lambda: False)
         self.history = SimpleNamespace(refusal=None)
-        self.refusals = Refusals()
+        self.state = ServingState()
         self.headers = Headers(99, 7)
         self.headers.set_term(2)
         self.tokens = SimpleTokens(self.loop, 300_000_000_000)
@@ -242,7 +240,6 @@ class FakeServer(Server):
         self.responses = self._responses = Responses(parts, slow)
         self.times = RevisionTimes()
         self.raft = self.applier = self.proposer = self.reads = self.members = self.versions = self.transfers = self
-        self.detached_ns = 0
         self.leasing = self._applier = self.autopilot = self
         self.audit = None
         self._loop, self._lessor = self.loop, self.lessor

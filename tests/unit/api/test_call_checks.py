@@ -76,8 +76,7 @@ def test_require_leader_streams_fail_when_the_leader_is_lost(path):
     over.reset()
     api.turns()
     watchers = len(api.server.watch_hub.streams)
-    for call in api.server.contact.on_leaderless:
-        call()
+    api.server.contact.on_lost()
     assert needing.error is errors.NO_LEADER
     assert other.error is None
     assert over.error is None

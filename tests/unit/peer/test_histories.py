@@ -7,7 +7,7 @@ import pytest
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_HEARTBEAT, Entry, Message
 from quorate.server.history.evidence import UNRECORDED, contradicted_index, must_stop_serving, snapshot_doubt
 from quorate.server.history.id_file import IdFile
-from quorate.server.shared.refusals import OTHER_HISTORY
+from quorate.server.shared.state import OTHER_HISTORY
 from quorate.sim.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND
 from tests.support.peer_cluster import NAMES, PeerCluster
@@ -45,7 +45,7 @@ def test_new_id_travels_on_open_streams_and_stops_only_the_stray_member() -> Non
     common = history.id
     history.after_snapshot(OTHER)
     cluster.loop.advance(10 * SECOND)
-    assert [name for name, server in cluster.servers.items() if server.refusals.cause] == [stray]
+    assert [name for name, server in cluster.servers.items() if server.state.error] == [stray]
     cluster.networks[leader].removed(cluster.servers[stray].member_id)
     assert not cluster.networks[leader].removal_reporters()
     cluster.wait(cluster.put(leader, b"k"))
@@ -54,7 +54,7 @@ def test_new_id_travels_on_open_streams_and_stops_only_the_stray_member() -> Non
     history.after_snapshot(common)
     cluster.loop.advance(5 * SECOND)
     assert cluster.converged()
-    assert cluster.servers[stray].refusals.error is None
+    assert cluster.servers[stray].state.error is None
 
 
 def test_only_a_current_leader_that_contradicts_a_committed_entry_is_proof() -> None:
@@ -83,7 +83,7 @@ def test_member_stops_serving_if_a_leader_with_a_contradicting_log_keeps_leading
         for _ in range(30):
             network.received(sender, [Message(MSG_HEARTBEAT, server.member_id, sender, term)])
             cluster.loop.advance(100 * MS)
-        assert (server.refusals.cause == OTHER_HISTORY) == refuses
+        assert (server.state.value == OTHER_HISTORY) == refuses
     assert server.raft.term < term
 
 

@@ -488,7 +488,7 @@ def test_a_stopping_leader_tries_another_member_when_one_does_not_answer(
 ) -> None:
     leader = cluster.leader()
     unresponsive = cluster.followers()[number]
-    unresponsive.raft.dead = True  # The member ignores messages, but stays connected.
+    unresponsive.raft.close()  # The member ignores messages, but stays connected.
     stopped: list[int] = []
     began = cluster.loop.now_ns
     leader.stop(lambda: stopped.append(cluster.loop.now_ns))

@@ -6,6 +6,7 @@ import pytest
 
 from quorate.server.maintenance.lost_files import CHECK_NS, EXIT_NS
 from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.state import FILES_GONE
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Node
 from tests.unit.server.cluster import SimulatedCluster
@@ -47,7 +48,7 @@ def test_a_sole_voter_survives_a_write_that_fails_before_the_check_has_noticed()
     for _ in range(6):
         node.put(b"k", b"acknowledged")
     node.loop.advance(CHECK_NS // 2)
-    assert node.server.raft.detached_ns
+    assert node.server.state.phase == FILES_GONE
     assert b"acknowledged" in snapshot_of(node)
     node.stop()
 
@@ -60,7 +61,7 @@ def test_defragmentations_are_not_taken_for_a_deletion():
         node.server.backend.defragment(outcomes.append)
         node.loop.run_until(outcomes.__len__)
         assert outcomes == [None]
-    assert not node.server.raft.detached_ns
+    assert node.server.state.phase != FILES_GONE
 
 
 @pytest.mark.parametrize("leads", [False, True])
@@ -88,4 +89,4 @@ def test_members_stay_alive_if_a_quorum_has_lost_its_files(members):
         cluster.loop.advance(2 * SECOND)
     cluster.loop.advance(3 * EXIT_NS)
     assert cluster.loop.fatal_error is None
-    assert all(server.raft.detached_ns for server in lost)
+    assert all(server.state.phase == FILES_GONE for server in lost)

@@ -44,6 +44,7 @@ from quorate.server.consensus.read_index import Read
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, CLUSTER_VERSION_SET, COMPACTION, LEASE_CHECKPOINT, PUT
 from quorate.server.shared.lease_lists import LeaseView
+from quorate.server.shared.state import STOPPED
 from quorate.storage import schema, snapfile
 from quorate.storage.snapfile import snap_db_name
 from quorate.storage.view import ReadView
@@ -523,7 +524,7 @@ def test_member_stops_although_a_purge_is_due_at_every_tick() -> None:
     node.loop.advance(10 * SECOND)
     node.loop.run_until(lambda: not node.server.snapshots.idle())
     node.stop()
-    assert node.server.raft.dead
+    assert node.server.state.phase == STOPPED
 
 
 def test_heavy_writes_purge_old_files_before_the_interval() -> None:
@@ -695,7 +696,7 @@ def test_failed_wal_fsync_is_fatal() -> None:
         node.loop.advance(SECOND)
         assert isinstance(node.loop.fatal_error, OSError)
         assert not answer.done
-        assert node.server.raft.dead
+        assert node.server.state.phase == STOPPED
 
 
 def test_without_a_leader_requests_time_out() -> None:
@@ -709,7 +710,7 @@ def test_without_a_leader_requests_time_out() -> None:
     errors_seen: list[RpcError | None] = []
     node.server.reads.linearizable(errors_seen.append)
     called: list[int] = []
-    node.server.contact.on_leaderless.append(lambda: called.append(1))
+    node.server.contact.on_lost = lambda: called.append(1)
     assert read.done is False
     node.loop.advance(6900 * MS)
     assert not answer.done

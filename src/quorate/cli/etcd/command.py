@@ -155,6 +155,7 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
     from quorate.cli.etcd.backup import restore_if_empty
     from quorate.runtime.process import serve
     from quorate.runtime.startup.probes import Probes
+    from quorate.server.shared.state import ServingState
 
     if os.environ.get("ETCD_ROOT_PASSWORD") and not settings.initial_root_password_file:
         log.warn(
@@ -164,7 +165,7 @@ def _run_member(settings: MemberSettings, log: ZapLog) -> int:
         )
     probes = Probes()
     probes.bind(settings)
-    probes.answer(lambda: "checking or restoring its data directory")
+    probes.answer(ServingState(lambda: "checking or restoring its data directory"))
     may_start = not settings.backup_restore_if_empty or restore_if_empty(settings, log)
     status = serve(settings, log, probes) if may_start else 1
     log.flush()

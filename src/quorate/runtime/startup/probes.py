@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -20,6 +19,7 @@ from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.waiting import Waiting
+from quorate.server.shared.state import ServingState
 from quorate.wire.rpc import Router
 
 CONNECTIONS_MAX: Final = 32
@@ -33,7 +33,7 @@ class Probes:
         self.sockets: dict[Url, socket.socket] = {}
         self._loop: UvLoop | None = None
         self._listeners: list[Listener] = []
-        self._reason: Callable[[], str] = str
+        self._answers = Waiting(ServingState())
 
     def bind(self, settings: MemberSettings) -> None:
         for url in settings.listen_metrics_urls:
@@ -44,9 +44,9 @@ class Probes:
             self._loop = UvLoop()
             threading.Thread(target=self._loop.run, name="probes", daemon=True).start()
 
-    def answer(self, reason: Callable[[], str]) -> None:
-        """From now on, report that the member is alive, and is not ready for this reason."""
-        self._reason = reason
+    def answer(self, state: ServingState) -> None:
+        """From now on, report that the member is alive, and why it waits."""
+        self._answers.state = state
         if self._loop is not None and not self._listeners:
             asyncio.run_coroutine_threadsafe(self._accept(self._loop), self._loop.aio).result()
 
@@ -56,9 +56,8 @@ class Probes:
             asyncio.run_coroutine_threadsafe(self._stop_accepting(), self._loop.aio).result()
 
     async def _accept(self, loop: UvLoop) -> None:
-        answers = Waiting(lambda: self._reason())  # noqa: PLW0108
         for sock in self.sockets.values():
-            listener = Listener(loop, Router(), answers)
+            listener = Listener(loop, Router(), self._answers)
             listener.max_connections = CONNECTIONS_MAX
             self._listeners.append(listener)
             await listener.serve(sock.dup())

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import base64
 import os
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -50,19 +49,18 @@ def read_password(path: str) -> bytes:
 
 
 class RootUser:
-    """After `start`, calls `then` once the cluster has authentication enabled."""
+    """Works from `start` until the cluster has authentication enabled."""
 
-    def __init__(self, server: Server, password: bytes, then: Callable[[], None]) -> None:
+    def __init__(self, server: Server, password: bytes) -> None:
         self._server = server
         self._password = password
-        self._then = then
 
     def start(self) -> None:
         self._server.reads.when_current(self._decide, self._retry)
 
     def _retry(self, error: BaseException) -> None:
         server = self._server
-        if not server.raft.stopping:
+        if not server.state.is_stopping():
             server.log.warn(_CALLER, f"failed to apply {FLAG}; retrying", error=str(error))
             server.loop.later(server.config.election_ns, self.start)
 
@@ -78,7 +76,7 @@ class RootUser:
         return User.FromString(self._server.backend.get(AUTH_USERS, ROOT.encode()) or b"")
 
     def _hashed(self, result: object, error: BaseException | None) -> None:
-        if error is not None or self._server.raft.stopping:
+        if error is not None or self._server.state.is_stopping():
             self._retry(error or errors.STOPPED)
             return
         assert isinstance(result, bytes), "the job returns a hash"
@@ -106,7 +104,6 @@ class RootUser:
 
     def _finish(self) -> None:
         self._server.loop.compute(partial(matches, self._password, self._stored().password), self._compared)
-        self._then()
 
     def _compared(self, matched: object, _error: BaseException | None) -> None:
         if matched is False:

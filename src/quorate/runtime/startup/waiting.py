@@ -2,44 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
-from quorate.api.check import failover_error
 from quorate.base.gotext import to_json
-from quorate.errors import UNAVAILABLE, WAITING, RpcError
-from quorate.proto import rpc_pb2, v3election_pb2, v3lock_pb2
-from quorate.wire.rpc import Router, ServerCall
+from quorate.errors import UNAVAILABLE
+from quorate.server.shared.state import ServingState
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
-_STATUS: Final = "/etcdserverpb.Maintenance/Status"
 _JSON: Final[list[Field]] = [(b"Content-Type", b"application/json")]
 _TEXT: Final[list[Field]] = [(b"Content-Type", b"text/plain; charset=utf-8")]
 
 
 class Waiting(HttpHandler):
-    """Answers HTTP requests. `router` answers gRPC calls."""
+    """Answers HTTP requests. `api.served_calls` answers gRPC calls."""
 
-    def __init__(self, reason: Callable[[], str]) -> None:
-        self._reason = reason
-        self.router = Router()
-        for module in (rpc_pb2, v3election_pb2, v3lock_pb2):
-            for service in module.DESCRIPTOR.services_by_name.values():
-                for method in service.methods:
-                    path = f"/{service.full_name}/{method.name}"
-                    self.router.stream(path, "bidi_stream", self._explain if path == _STATUS else self._refuse)
-
-    def _error(self) -> RpcError:
-        return RpcError(UNAVAILABLE, WAITING + self._reason())
-
-    def _explain(self, call: ServerCall) -> None:
-        call.fail(self._error())
-
-    def _refuse(self, call: ServerCall) -> None:
-        call.fail(failover_error(call, self._error()))
+    def __init__(self, state: ServingState) -> None:
+        self.state = state
 
     def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        path, text = request.path(), self._error().text
+        path, text = request.path(), self.state.waiting_error().text
         if path == b"/livez" or path.startswith(b"/livez/"):
             reply.respond(200, _TEXT, b"ok\n")
         elif path == b"/health":

@@ -71,6 +71,7 @@ class Autopilot:
         self.agent = Agent(components, applier, quota)
         self._components = components
         self._raft = raft
+        self._state = components.state
         self._transfers = transfers
         self._promotion = Promotion(components, members, self.comparer, self.journal)
         self._leadership = Leadership(components, self.agent, transfers, self.journal)
@@ -157,7 +158,7 @@ class Autopilot:
 
     def _leading_term(self) -> int:
         raft = self._raft
-        return raft.term if raft.leads_now() and raft.term_begun and not raft.stopping else 0
+        return raft.term if raft.leads_now() and raft.term_begun and not self._state.is_stopping() else 0
 
     def _measure_growth(self, now_ns: int) -> None:
         size, took_ns = self._components.backend.size_of_data(), now_ns - self._sized_ns

@@ -18,10 +18,9 @@ from functools import partial
 from typing import Final
 
 from quorate.base.units import HOUR, MINUTE, SECOND
-from quorate.errors import UNAVAILABLE, WAITING, RpcError
 from quorate.proto.autopilot_peer_pb2 import Verdict
 from quorate.server.history.quarantine import DIVERGED, NEW, Quarantine
-from quorate.server.shared import refusals
+from quorate.server.shared import state
 from quorate.server.shared.components import ServerComponents
 
 INTERVAL_NS: Final = 24 * HOUR
@@ -94,9 +93,8 @@ class Standing:
             return
         components, changed = self._components, kind != self.kind or self._reason == _NOT_COMPARED
         self.kind, self._reason = kind, reason
-        error = RpcError(UNAVAILABLE, WAITING + reason)
-        components.refusals.set(refusals.DIVERGED, error if kind == DIVERGED else None)
-        components.refusals.set(refusals.NOT_COMPARED, error if kind == NEW else None)
+        components.state.set_fault(state.DIVERGED, reason if kind == DIVERGED else "")
+        components.state.set_fault(state.NOT_COMPARED, reason if kind == NEW else "")
         if changed and not kind:
             components.log.info(_CALLER, "serving, because no difference in the members' data is known")
         elif changed and reason != _NOT_COMPARED:

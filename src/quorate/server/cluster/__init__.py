@@ -1,1 +1,1 @@
-"""Cluster-wide services. Reading order: `leasing` (leases), `members` (membership changes), `versions`."""
+"""Cluster-wide services. Reading order: `leasing`, `members` (membership changes), `readiness`, `versions`."""

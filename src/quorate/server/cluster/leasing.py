@@ -74,6 +74,7 @@ class Leasing:
         self._node = components.node
         self._cluster = components.cluster
         self._raft = raft
+        self._state = components.state
         self._applier = applier
         self._proposer = proposer
         self._reads = reads
@@ -238,8 +239,8 @@ class Leasing:
 
     def renew(self, lease_id: int, then: RenewCallback) -> None:
         """Renew a lease, locally or at the leader. Calls `then(0, None)` if the lease does not exist."""
-        if self._raft.stopping:
-            then(0, self._raft.stop_error)
+        if self._state.is_stopping():
+            then(0, self._state.stop_error())
             return
 
         renewal = _Renewal(lease_id, then, self._loop.monotonic_ns())

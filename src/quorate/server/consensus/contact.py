@@ -23,6 +23,7 @@ from typing import Final
 from quorate.interfaces import Callback
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.state import FILES_GONE
 
 NO_LEADER_ELECTIONS: Final = 3
 
@@ -32,8 +33,7 @@ class LeaderContact:
 
     def __init__(self, components: ServerComponents, raft: RaftLoop, read: Callable[[Callback], None]) -> None:
         """`read` starts a linearizable read."""
-        self.on_leaderless: list[Callable[[], None]] = []  # after three leaderless election timeouts, then after each
-        self.on_cut_off: Callable[[], None] | None = None
+        self.on_lost: Callable[[], None] | None = None  # ends the streams that require a leader
         self.is_required: Callable[[], bool] | None = None  # returns whether an open stream requires a leader
         self._components = components
         self._raft = raft
@@ -48,6 +48,10 @@ class LeaderContact:
     def has_leader(self) -> bool:
         """Return whether this member knows a leader, and is not cut off from it."""
         return self._raft.leader != 0 and self._silent_ticks < self._cut_off_ticks
+
+    def is_leaderless(self) -> bool:
+        """Return whether this member has had no leader for three election timeouts."""
+        return self._leaderless_ticks >= NO_LEADER_ELECTIONS * self._election_ticks
 
     def expects_leader(self) -> bool:
         """Return whether this member has just lost its leader, and will probably have another in a moment."""
@@ -66,7 +70,7 @@ class LeaderContact:
     def tick(self) -> None:
         raft = self._raft
         # Raft itself learns of a new leader while a stalled disk holds up the Raft loop.
-        if raft.leader == 0 and (raft.detached_ns or self._components.node.raft.lead == 0):
+        if raft.leader == 0 and (self._components.state.phase == FILES_GONE or self._components.node.raft.lead == 0):
             self._count_leaderless()
             return
         self._leaderless_ticks = 0
@@ -78,10 +82,8 @@ class LeaderContact:
 
     def _count_leaderless(self) -> None:
         self._leaderless_ticks += 1
-        elections, ticks = divmod(self._leaderless_ticks, self._election_ticks)
-        if ticks == 0 and elections >= NO_LEADER_ELECTIONS:
-            for call in list(self.on_leaderless):
-                call()
+        if self.is_leaderless() and self._leaderless_ticks % self._election_ticks == 0 and self.on_lost is not None:
+            self.on_lost()
 
     def _count_silence(self) -> None:
         self._silent_ticks += 1
@@ -95,5 +97,5 @@ class LeaderContact:
             self._components.log.warn(
                 "server/consensus/contact.py", text, leader=f"{self._raft.leader:x}", advice=advice
             )
-            if self.on_cut_off is not None:
-                self.on_cut_off()
+            if self.on_lost is not None:
+                self.on_lost()

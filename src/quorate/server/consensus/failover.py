@@ -21,6 +21,7 @@ from typing import Final
 from quorate.raft.types import NONE
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.state import STOPPED
 
 ROUNDS: Final = 3  # a voter ignores pre-votes until it has noticed the failure itself
 
@@ -64,11 +65,12 @@ class Failover:
         self._transport = components.transport
         self._node = components.node
         self._raft = raft
+        self._state = components.state
 
     def refused(self, peer_id: int) -> None:
         """A peer's streams have ended, and it refuses new connections."""
         state = self._node.raft
-        if peer_id != state.lead or not self._config.pre_vote or self._raft.dead:
+        if peer_id != state.lead or not self._config.pre_vote or self._state.phase == STOPPED:
             return
         # Learners count, because this member may not have heard of a promotion yet.
         others = [member_id for member_id in self._cluster.members if member_id not in (state.id, peer_id)]
@@ -85,6 +87,6 @@ class Failover:
 
     def _take(self, turns: Turns) -> None:
         state = self._node.raft
-        if not self._raft.stopping and not self._raft.dead and turns.take(state.term, state.lead):
+        if not self._state.is_stopping() and turns.take(state.term, state.lead):
             self._raft.campaign()
             self._wait(turns)

@@ -20,6 +20,7 @@ from quorate.sched.scheduler import CONSENSUS
 from quorate.sched.thresholds import thresholds
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.state import DRAINING
 
 RETRY_NS: Final = 50_000_000
 _ALWAYS: Final = 1 << 62
@@ -53,12 +54,12 @@ class LeaderRequests:
         self._member_id = components.member_id
         self._core = components.node.raft  # unlike the Raft loop, it learns of a new leader while the WAL is stalled
         self._raft = raft
+        self._state = components.state
         self._limit_ns = components.config.request_timeout_ns
         self._in_flight: dict[LeaderRequest, None] = {}  # forwarded and not yet answered
         self._waiting: list[LeaderRequest] = []  # for a leader, or for the next retry
         self._due: deque[LeaderRequest] = deque()
         self._armed = False
-        self._stopped = False
 
     def ask(self, request: LeaderRequest) -> None:
         request.deadline_ns = self._loop.monotonic_ns() + self._limit_ns
@@ -139,8 +140,4 @@ class LeaderRequests:
         self._arm()
 
     def _over(self) -> bool:
-        return self._stopped or self._raft.dead
-
-    def stop(self) -> None:
-        """Stop forwarding. Waiting requests fail at their next retry."""
-        self._stopped = True
+        return self._state.phase > DRAINING

@@ -79,6 +79,7 @@ class Proposer:
         self._alarms = components.alarms
         self._member_id = components.member_id
         self._raft = raft
+        self._state = components.state
         self._proposals = raft.proposals
         self._applier = applier
         self._auth = auth
@@ -94,8 +95,8 @@ class Proposer:
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Queue or refuse a client's request. `kind` is from `shared.entry`. The caller has validated the request."""
         info = NOBODY
-        if self._raft.stopping:
-            done.fail(self._raft.stop_error)
+        if self._state.is_stopping():
+            done.fail(self._state.stop_error())
         elif self._overloaded(kind):
             done.fail(errors.TOO_MANY_REQUESTS)
         else:
@@ -164,14 +165,14 @@ class Proposer:
         """Queue one of the member's own requests. If a client's `call` has caused it, the entry names that client."""
         if call is not None:
             self.submit(kind, request, request.SerializeToString(), _ForCall(call, then))
-        elif self._raft.stopping:
+        elif self._state.is_stopping():
             then(errors.STOPPED)
         else:
             self._add_own(kind, request, then, False)
 
     def propose_leading(self, kind: int, request: Message, then: Callback = _ignore) -> None:
         """Queue a leader-only request, which must not reach the log through another leader."""
-        if self._raft.stopping:
+        if self._state.is_stopping():
             then(errors.STOPPED)
         elif not self._raft.leading:
             then(errors.LEADER_CHANGED)

@@ -32,7 +32,7 @@ A snapshot from the leader replaces the log and the state (see `snapshots`). Onc
 are durable, Raft continues: it stores entries, votes, responds to the leader, and accepts another snapshot. Committed
 entries wait until the latest snapshot is installed.
 
-The loop is in one state of each of these four groups.
+The loop is in one state of each of these three groups. The member's phase (`shared.state`) says when it ends.
 
     state (attribute)               event                                       next state
     ------------------------------  ------------------------------------------  ------------------------------
@@ -53,13 +53,6 @@ The loop is in one state of each of these four groups.
     elected (`leading`)             an entry of this term is applied            established
     established (and `term_begun`)  a Ready has a new term, and this leader     elected
     elected or established          a Ready names another leader, or none       not leading
-    ------------------------------  ------------------------------------------  ------------------------------
-    serving                         `Server.stop` or `Server.leave`             draining
-    draining (`stopping`)           requests have finished, or time is up       halted
-    halted (and `halted`)           `idle()` holds, and the server calls close  dead
-    serving or draining             `detach`, because its files are gone        detached
-    detached (and `detached_ns`)    the server calls close                      dead
-    any                             an error                                    dead (`dead`), which is final
 
 Source: etcd server/etcdserver/raft.go (raftNode.start) and etcd-io/raft's doc.go.
 """
@@ -72,7 +65,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.errors import FILES_GONE, LEADER_CHANGED, STOPPED, CorruptError, RpcError
+from quorate.errors import LEADER_CHANGED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
 from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, MSG_PROP, ConfChange, ConfState, Entry, Message
@@ -88,6 +81,7 @@ from quorate.server.consensus.read_index import Read, ReadIndex
 from quorate.server.consensus.snapshots import SnapshotEvents, Snapshots
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.encode import Headers
+from quorate.server.shared.state import FILES_GONE, HALTED, STOPPED
 from quorate.server.shared.timeouts import Timeouts
 from quorate.storage.wal_record import WalSnapshot
 
@@ -126,7 +120,7 @@ class RaftEvents:
 
 
 class RaftLoop(SnapshotEvents):
-    """Drives the Raft node and tracks the leader. Other classes only read the public attributes, except as noted."""
+    """Drives the Raft node and tracks the leader. Other classes only read the public attributes."""
 
     # Long: it only lists the loop's state, with each attribute's meaning.
     def __init__(
@@ -144,6 +138,7 @@ class RaftLoop(SnapshotEvents):
         self._loop = components.loop
         self._log = components.log
         self._node = components.node
+        self._state = components.state
         self._member_id = components.member_id
         self._ticks = components.ticks
         self._timeouts = Timeouts(
@@ -178,12 +173,7 @@ class RaftLoop(SnapshotEvents):
         self.reads = reads
         self.fsyncs = durable_log.fsyncs
         self.apply_backlogs = Periods()  # when committed entries were waiting to be applied
-        self.stopping = False  # new requests are refused; set by the server
-        self.stop_error = STOPPED  # the error for those requests
-        self.detached_ns = 0  # when `detach` was called
-        self.heartbeat_ns = 0  # when a leader's latest heartbeat arrived since then
-        self.halted = False  # work in flight finishes, and no new Ready is taken; set by the server
-        self.dead = False  # set by `close`; every later event is ignored
+        self.heartbeat_ns = 0  # when a leader's latest heartbeat arrived in the phase FILES_GONE
         self._ask_again = False  # a new leader or term makes the next `_ask_reads` repeat its ReadIndex request
         self._proposing_paused = False  # `_propose` found too many unapplied or unforwarded entries
         self._dropped = False  # Raft drops proposals until the next tick or leader change
@@ -195,7 +185,6 @@ class RaftLoop(SnapshotEvents):
         self._in_flight: Ready | None = None  # waits for its fsync, or for its snapshot to be stored
         self._restoring = False  # the state is being replaced by a snapshot
         self._late: list[Entry] = []  # committed entries to apply after the fsync in flight
-        snapshots.events = self
 
     # -- Running
 
@@ -208,7 +197,7 @@ class RaftLoop(SnapshotEvents):
     def run(self) -> None:
         """Process pending work. If an fsync is in flight, do nothing: its completion calls this again."""
         self._scheduled = False
-        if self.waits_for_disk() or self._running or self.dead or self.detached_ns:
+        if self.waits_for_disk() or self._running or self._state.phase >= FILES_GONE:
             return
         self._running = True
         try:
@@ -237,7 +226,7 @@ class RaftLoop(SnapshotEvents):
             self._ask_reads()
         node = self._node
         deadline_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
-        while node.has_ready() and not self.halted and not self._must_wait():
+        while node.has_ready() and self._state.phase < HALTED and not self._must_wait():
             if not self._process_ready(node.ready()):
                 break
             if self._loop.monotonic_ns() > deadline_ns:
@@ -334,7 +323,7 @@ class RaftLoop(SnapshotEvents):
     def _sync_done(self, result: object, error: BaseException | None) -> None:
         """Continue after an fsync in the WAL thread."""
         ready = self._in_flight
-        if ready is None or self.dead:
+        if ready is None or self._state.phase == STOPPED:
             return
         if error is not None:
             self._die(error)
@@ -403,7 +392,7 @@ class RaftLoop(SnapshotEvents):
 
     def _resume(self) -> None:
         """Apply the next chunk of a large entry, or the next waiting entries, after other work has had time to run."""
-        if self.dead:
+        if self._state.phase == STOPPED:
             return
         self._stats.turns_total += 1
         self._running = True
@@ -442,7 +431,7 @@ class RaftLoop(SnapshotEvents):
         self._die(error)
 
     def _record_done(self, record: WalSnapshot, result: object, error: BaseException | None) -> None:
-        if self.dead:
+        if self._state.phase == STOPPED:
             return
         if error is not None:
             self._die(error)
@@ -454,7 +443,7 @@ class RaftLoop(SnapshotEvents):
     def snapshot_stored(self) -> None:
         """Let Raft continue, except for applying, now that a received snapshot is durable."""
         ready = self._in_flight
-        if ready is None or ready.snapshot is None or self.dead:
+        if ready is None or ready.snapshot is None or self._state.phase == STOPPED:
             return
         self._in_flight = None
         self._running = True
@@ -471,7 +460,7 @@ class RaftLoop(SnapshotEvents):
 
     def snapshot_installed(self) -> None:
         """Resume applying, now that the snapshot has replaced the state."""
-        if self.dead:
+        if self._state.phase == STOPPED:
             return
         self._restoring = False
         self._running = True
@@ -612,7 +601,7 @@ class RaftLoop(SnapshotEvents):
 
     def step(self, message: Message) -> None:
         """Pass a peer's message to Raft. A message that Raft rejects is logged and dropped."""
-        if self.dead or self.detached_ns:
+        if self._state.phase >= FILES_GONE:
             if message.type == MSG_HEARTBEAT and message.term >= self.term:
                 self.heartbeat_ns = self._loop.monotonic_ns()
             return
@@ -639,7 +628,7 @@ class RaftLoop(SnapshotEvents):
 
         An exception stops the member here, because the caller might otherwise catch it and continue.
         """
-        if self.dead or self.detached_ns:
+        if self._state.phase >= FILES_GONE:
             return False
         try:
             call()
@@ -668,14 +657,12 @@ class RaftLoop(SnapshotEvents):
 
     def detach(self) -> None:
         """Take no further part in Raft, and refuse the requests that need it. Entries that are being applied finish."""
-        self.stopping = self.halted = True
-        self.stop_error = FILES_GONE
-        self.detached_ns = self._loop.monotonic_ns()
+        self._state.enter(FILES_GONE)
         self._note_leader(0)
 
     def close(self) -> None:
         """Stop the loop permanently."""
-        self.dead = True
+        self._state.enter(STOPPED)
         self._snapshots.close()
 
     def waits_for_disk(self) -> bool:

@@ -17,7 +17,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from quorate.errors import UNAVAILABLE, WAITING, RpcError
 from quorate.interfaces import DISK_FULL
 from quorate.membership.member import hex_id
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, NO_LIMIT, Message
@@ -31,7 +30,7 @@ from quorate.server.history.evidence import (
 )
 from quorate.server.history.id_file import IdFile
 from quorate.server.shared.components import ServerComponents
-from quorate.server.shared.refusals import OTHER_HISTORY
+from quorate.server.shared.state import OTHER_HISTORY
 
 LEADING_ELECTIONS: Final = 4  # a leader without quorum steps down within two election timeouts
 LOG_AGAIN_ELECTIONS: Final = 60
@@ -214,13 +213,13 @@ class HistoryGuard:
         if not self.foreign or not self._is_left_out():
             if self._refusing_ticks:
                 self._log.info(_CALLER, "serving again; peers of another history no longer prevent a quorum")
-                components.refusals.set(OTHER_HISTORY, None)
+                components.state.set_fault(OTHER_HISTORY, "")
             self._refusing_ticks = 0
             return
         if self._refusing_ticks % (LOG_AGAIN_ELECTIONS * components.config.election_ticks) == 0:
             reason = self._explanation()
             self._log.error(_CALLER, "not serving, because the cluster has another history", reason=reason)
-            components.refusals.set(OTHER_HISTORY, RpcError(UNAVAILABLE, WAITING + reason))
+            components.state.set_fault(OTHER_HISTORY, reason)
         self._refusing_ticks += 1
 
     def _is_left_out(self) -> bool:

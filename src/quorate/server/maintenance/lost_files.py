@@ -26,6 +26,7 @@ from quorate.base.units import SECOND
 from quorate.interfaces import File
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.state import FILES_GONE
 
 CHECK_NS: Final = SECOND
 EXIT_NS: Final = 10 * SECOND
@@ -40,18 +41,20 @@ class LostFiles:
         self._wal = components.wal
         self._data_dir = components.config.data_dir
         self._raft = raft
+        self._state = components.state
         self._detach = detach
         self._checking = False
         self._due_ns = 0
+        self._exit_ns = 0
         self._suspect: File | None = None  # a defragmentation or a new segment leaves a file without a name briefly
 
     def tick(self) -> None:
-        raft = self._raft
-        if raft.detached_ns:
-            if raft.heartbeat_ns >= raft.detached_ns + EXIT_NS:
+        if self._state.phase == FILES_GONE:
+            self._exit_ns = self._exit_ns or self._loop.monotonic_ns() + EXIT_NS
+            if self._raft.heartbeat_ns >= self._exit_ns:
                 text = "the member's files were deleted or moved while it ran; the other members have the data"
                 self._loop.fatal(FileNotFoundError(errno.ENOENT, text, self._data_dir))
-        elif not self._checking and not raft.stopping and self._loop.monotonic_ns() >= self._due_ns:
+        elif not self._checking and not self._state.is_stopping() and self._loop.monotonic_ns() >= self._due_ns:
             self._checking = True
             self._loop.work(partial(_first_unnamed, [self._backend.tx.file, self._wal.tail()]), self._checked)
 

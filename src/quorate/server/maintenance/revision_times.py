@@ -104,6 +104,7 @@ class RevisionNotes:
         self._store = components.store
         self._transport = components.transport
         self._raft = raft
+        self._state = components.state
         self._reads = reads
         self._up_to_date = False
         self._asked: Callback | None = None  # the callback of the read index in flight
@@ -116,7 +117,7 @@ class RevisionNotes:
             self._up_to_date = False
         if self._up_to_date:
             self.times.note(self._loop.time_ns(), self._store.current_rev)
-        elif connected and self._asked is None and not self._raft.stopping:
+        elif connected and self._asked is None and not self._state.is_stopping():
             self._asked = self._caught_up
             self._reads.linearizable(self._asked)
 

@@ -58,6 +58,7 @@ class Reads:
         self._ticks = components.ticks
         self._lessor = components.lessor
         self._raft = raft
+        self._state = components.state
         self._waiting = raft.reads
         self._applier = applier
         self._slow_ns = responses.slow_ns
@@ -112,8 +113,8 @@ class Reads:
         read = Read(request, done, then, self._ticks.now, self._loop.monotonic_ns())
         if done is not None:
             done.waits(read.arrived_ns)
-        if self._raft.stopping:
-            read.fail(self._raft.stop_error)
+        if self._state.is_stopping():
+            read.fail(self._state.stop_error())
             return
         self._waiting.gathered.append(read)
         self._raft.schedule()

@@ -14,7 +14,7 @@ from quorate.raft.storage import MemoryStorage
 from quorate.sched.budget import Budgets
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.refusals import Refusals
+from quorate.server.shared.state import ServingState
 from quorate.server.shared.stats import ServerStats
 from quorate.server.shared.timeouts import Ticks
 from quorate.server.shared.transport import Transport
@@ -53,7 +53,7 @@ class ServerComponents:
 
     stats: ServerStats = field(default_factory=ServerStats)
     ticks: Ticks = field(default_factory=Ticks)
-    refusals: Refusals = field(default_factory=Refusals)
+    state: ServingState = field(default_factory=ServingState)
 
     def peers_to_dial(self) -> dict[int, list[str]]:
         """Return the peer URLs of the other members that are known at the start, by member ID."""

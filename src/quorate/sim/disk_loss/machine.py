@@ -321,6 +321,6 @@ class Machine(Node):
         if not site.calm or not site.plan.one_volume or self.volume in site.ledger.flipped or not site.ledger.flipped:
             return
         promoted = server.member_id in [voter.id for voter in server.cluster.voters()]
-        serves = server.members.published and server.refusals.error is None
+        serves = server.members.published and server.state.error is None
         if self.options.assigned is not None and (promoted or serves) and has_flipped_value(server):
             raise Violation(f"the new member {self.volume.name} serves or votes with a flipped value")

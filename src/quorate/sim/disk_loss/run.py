@@ -12,7 +12,7 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.server.shared.entry import PUT
-from quorate.server.shared.refusals import OTHER_HISTORY
+from quorate.server.shared.state import OTHER_HISTORY
 from quorate.sim.disk_loss.archive import back_up
 from quorate.sim.disk_loss.files import value_of
 from quorate.sim.disk_loss.machine import Machine
@@ -281,7 +281,7 @@ class LossRun(Site):
         """Require that no member refuses to serve while a quorum of its voters runs with the same data."""
         running = [(machine.volume, machine.server) for machine in self.machines if machine.server is not None]
         for volume, server in running:
-            if server.refusals.cause == OTHER_HISTORY:
+            if server.state.value == OTHER_HISTORY:
                 self.reach("members that refused another history")
                 voters = {member.id for member in server.cluster.voters()}
                 same = {other.member_id for other, _ in running if other.agrees_with(volume)}

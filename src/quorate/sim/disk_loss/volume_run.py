@@ -218,7 +218,7 @@ class VolumeRun(LossRun):
         servers = [machine.member()[0] for machine in self.machines]
         urls = {machine.volume.member_id: [machine.url] for machine in self.machines}
         listed = all({each.id: each.peer_urls for each in server.cluster.member_list()} == urls for server in servers)
-        return listed and all(server.refusals.error is None for server in servers)
+        return listed and all(server.state.error is None for server in servers)
 
     def _must_repair(self) -> bool:
         if self.ledger.diverged or self.reached[RAN_AS_ORIGINAL]:

@@ -1,0 +1,122 @@
+"""Whether a member serves, and why not. The check of each call, the probes, the metrics and the backup agent read this.
+
+A member goes through the phases of `TRANSITIONS`. A fault of its data can begin and end in any phase, and hides the
+phase while it lasts. `api.served_calls` says what a member serves in each state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate import errors
+from quorate.errors import UNAVAILABLE, RpcError
+
+# The phases. Code compares them by their order.
+WAITING: Final = 0  # it has no running server: it loads its data, or waits for automatic membership
+STARTING: Final = 1  # it has not published its attributes through the Raft log yet
+ENABLING_AUTH: Final = 2  # it must not serve until authentication is enabled
+NO_QUORUM: Final = 3  # it has opened its client ports before it was ready, and has no leader
+SERVING: Final = 4
+DRAINING: Final = 5  # it refuses new requests, and finishes the others
+REMOVED: Final = 6  # the same, but it has left the cluster, so those requests have failed
+HALTED: Final = 7  # Raft takes no new Ready, and the work in flight finishes
+FILES_GONE: Final = 8  # it takes no part in Raft: see `maintenance.lost_files`
+STOPPED: Final = 9  # every later event is ignored
+
+# The faults.
+OTHER_HISTORY: Final = 10  # set by `history.guard`
+DIVERGED: Final = 11  # set by autopilot
+NOT_COMPARED: Final = 12  # likewise
+
+_ENDINGS: Final = [DRAINING, REMOVED, FILES_GONE, STOPPED]
+
+TRANSITIONS: Final[dict[int, list[int]]] = {
+    WAITING: [STARTING],
+    STARTING: [ENABLING_AUTH, NO_QUORUM, SERVING, *_ENDINGS],
+    ENABLING_AUTH: [STARTING, NO_QUORUM, SERVING, *_ENDINGS],
+    NO_QUORUM: [STARTING, ENABLING_AUTH, SERVING, *_ENDINGS],
+    SERVING: _ENDINGS,
+    DRAINING: [HALTED, FILES_GONE, STOPPED],
+    REMOVED: [HALTED, FILES_GONE, STOPPED],
+    HALTED: [FILES_GONE, STOPPED],
+    FILES_GONE: [STOPPED],
+    STOPPED: [],
+}
+"""The phases that may follow each phase. `cluster.readiness` leads up to SERVING, and `Server` from there."""
+
+_PRECEDENCE: Final = [OTHER_HISTORY, FILES_GONE, DIVERGED, NOT_COMPARED]
+
+NAMES: Final = {
+    WAITING: "starting",
+    STARTING: "starting",
+    ENABLING_AUTH: "starting",
+    NO_QUORUM: "no_quorum",
+    SERVING: "serving",
+    DRAINING: "stopping",
+    REMOVED: "removed",
+    HALTED: "stopping",
+    FILES_GONE: "files_gone",
+    STOPPED: "stopping",
+    OTHER_HISTORY: "other_history",
+    DIVERGED: "diverged",
+    NOT_COMPARED: "not_compared",
+}
+"""What operators see."""
+
+
+class ServingState:
+    """The state of one member. Other classes only read `value`, `error` and `phase`."""
+
+    def __init__(self, waits_for: Callable[[], str] = str) -> None:
+        self.value = WAITING  # the first of `_PRECEDENCE` that holds, or else the phase
+        self.error: RpcError | None = None  # explains a value from `_PRECEDENCE`
+        self.phase = WAITING
+        self.waits_for = waits_for  # explains WAITING; `Probes` calls it in another thread
+        self.on_change: list[Callable[[], None]] = []
+        self._errors: dict[int, RpcError] = {}
+
+    def is_stopping(self) -> bool:
+        """Return whether the member begins no more work that needs Raft."""
+        return self.phase > SERVING
+
+    def stop_error(self) -> RpcError:
+        """Return the error for such work."""
+        return errors.FILES_GONE if self.phase == FILES_GONE else errors.STOPPED
+
+    def doubts_data(self) -> bool:
+        """Return whether the member's keys may differ from its cluster's, even if another value hides that."""
+        return DIVERGED in self._errors or NOT_COMPARED in self._errors
+
+    def waiting_error(self) -> RpcError:
+        """Return why the member has no running server yet."""
+        return _waiting(self.waits_for())
+
+    def enter(self, phase: int) -> None:
+        """Go to a phase, unless the member is in it already."""
+        if phase == self.phase:
+            return
+        assert phase in TRANSITIONS[self.phase], f"phase {phase} cannot follow phase {self.phase}"
+        self.phase = phase
+        if phase == FILES_GONE:
+            self._errors[phase] = errors.FILES_GONE
+        self._changed()
+
+    def set_fault(self, fault: int, reason: str) -> None:
+        """Begin a fault or change its reason. An empty reason ends the fault."""
+        assert fault > STOPPED, "a phase is not a fault"
+        if reason:
+            self._errors[fault] = _waiting(reason)
+        elif self._errors.pop(fault, None) is None:
+            return
+        self._changed()
+
+    def _changed(self) -> None:
+        self.value = next((each for each in _PRECEDENCE if each in self._errors), self.phase)
+        self.error = self._errors.get(self.value)
+        for call in self.on_change:
+            call()
+
+
+def _waiting(reason: str) -> RpcError:
+    return RpcError(UNAVAILABLE, errors.WAITING + reason)
