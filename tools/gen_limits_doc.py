@@ -14,6 +14,7 @@ sys.path.insert(0, str(ROOT / "src"))
 from quorate.api import slow_calls, snapshot  # noqa: E402
 from quorate.auth import password  # noqa: E402
 from quorate.base import fragmentation  # noqa: E402
+from quorate.base.comparison import UPSTREAM_HASH_BYTES  # noqa: E402
 from quorate.base.units import HOUR, MILLISECOND, MINUTE, SECOND  # noqa: E402
 from quorate.gateway import gojson  # noqa: E402
 from quorate.lease.lessor import MAX_TTL_S  # noqa: E402
@@ -562,7 +563,7 @@ def commands() -> list[str]:
         "## Operator commands",
         items(
             f"""`quorate doctor` does not compare hashes if a Quorate member has more than {size(metrics.HASHED_BYTES)}
-            in use, or an upstream member more than {metrics.HASHED_UPSTREAM_BYTES // MB} MB. It reads up to
+            in use, or an upstream member more than {UPSTREAM_HASH_BYTES // MB} MB. It reads up to
             {auth.MAX_SCANNED:,} users and roles from every voter, for at most {auth.MAX_SCAN_S:g} s.""",
             f"""`quorate du` waits up to {COUNT_TIMEOUT_S / 60:g} minutes for a member's counts. If a level has more
             than {prefix_usage.RESULT_LEVELS_MAX:,} children, or their names exceed

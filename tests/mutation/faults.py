@@ -10,6 +10,7 @@ from typing import Final
 
 from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
+from tests.mutation.comparison import COMPARISON
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
@@ -646,6 +647,7 @@ FAULTS: Final = (
     *DISK,
     *DISK_LOSS,
     *VOLUMES,
+    *COMPARISON,
     *FITNESS,
     *UNTRUSTED_INPUT,
     *HISTORY,

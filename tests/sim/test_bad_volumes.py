@@ -6,7 +6,8 @@ from quorate.auto_membership.calls import ask_all
 from quorate.auto_membership.report import DAMAGED, SILENT, PeerReport
 from quorate.auto_membership.state import load_state
 from quorate.base.units import HOUR, SECOND
-from quorate.server.autopilot import standing
+from quorate.errors import LEARNER_NOT_READY
+from quorate.server.autopilot import data_status
 from quorate.server.history.quarantine import DIVERGED, NEW
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import has_flipped_value
@@ -48,7 +49,7 @@ def flip(run, machine):
     run.ledger.flipped.append(machine.volume)
 
 
-def standing_of(machine):
+def status_of(machine):
     return None if machine.server is None else machine.server.autopilot.agent.standing.kind
 
 
@@ -124,17 +125,17 @@ def test_volume_that_is_reverted_to_a_replaced_id_is_replaced_again():
     eventually(run, lambda: is_replaced(run, victim, first_id))
 
 
-def test_diverged_member_keeps_its_data_and_its_standing_and_does_not_lead():
+def test_diverged_member_keeps_its_data_and_its_status_and_does_not_lead():
     run, leader, victim, _ = whole_cluster()
     flip(run, victim)
-    eventually(run, lambda: standing_of(victim) == DIVERGED)
+    eventually(run, lambda: status_of(victim) == DIVERGED)
     leader.loop.call(lambda: leader.server.transfers.move(victim.volume.member_id, lambda _: None))
     eventually(run, lambda: victim.server.raft.leading)
     eventually(run, lambda: not victim.server.raft.leading)
     victim.kill()
     victim.down_until_ns = run.clock.now_ns + 30 * SECOND  # it now needs a snapshot
     eventually(run, lambda: victim.server is not None)
-    assert standing_of(victim) == DIVERGED
+    assert status_of(victim) == DIVERGED
     sleep(run, 10)
     assert has_flipped_value(victim.server)
     damage(victim)
@@ -142,8 +143,8 @@ def test_diverged_member_keeps_its_data_and_its_standing_and_does_not_lead():
 
 
 def test_running_members_are_compared_again_after_the_interval(monkeypatch):
-    assert standing.INTERVAL_NS == 24 * HOUR
-    monkeypatch.setattr(standing, "INTERVAL_NS", 30 * SECOND)
+    assert data_status.INTERVAL_NS == 24 * HOUR
+    monkeypatch.setattr(data_status, "INTERVAL_NS", 30 * SECOND)
     run, *_ = whole_cluster()
     run.lines.clear()
     sleep(run, 70)
@@ -158,11 +159,11 @@ def test_new_member_neither_serves_nor_votes_until_the_dispute_ends():
     refusals = []
     leader.loop.call(lambda: leader.server.members.promote(emptied.volume.member_id, refusals.append))
     sleep(run, 15)
-    assert (emptied.activity(), standing_of(emptied), standing_of(leader)) == ("joining", NEW, "")
-    assert refusals != [None]
+    assert (emptied.activity(), status_of(emptied), status_of(leader)) == ("joining", NEW, "")
+    assert refusals == [LEARNER_NOT_READY]
     run.ledger.dismissed.add(flipped.volume.member_id)  # a person has decided
     leader.loop.call(lambda: leader.server.members.remove(flipped.volume.member_id, lambda _: None))
-    eventually(run, lambda: emptied.activity() == "voting" and standing_of(emptied) == "")
+    eventually(run, lambda: emptied.activity() == "voting" and status_of(emptied) == "")
 
 
 def test_new_leader_reports_a_difference_that_has_outvoted_nobody():

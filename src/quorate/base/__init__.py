@@ -3,7 +3,8 @@
 - Formats: `units` (durations and sizes), `gotext` (Go's text formats), `protowire` (protobuf encoding),
   `promotion_mark` (in member IDs).
 - Go's exact results, where they become replicated state: `gobase64`, `gosort`.
-- Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment).
+- Storage: `fsync`, `snapshot_file` (digest and compression), `fragmentation` (when to defragment), `comparison`
+  (whether members have the same data).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
 - Logging: `throttle`, `python_variables` (advice after a crash).

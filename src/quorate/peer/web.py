@@ -31,8 +31,10 @@ from quorate.proto.lease_pb2 import LeaseInternalRequest
 from quorate.proto.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveResponse, ResponseHeader
 from quorate.server.cluster.members import MEMBERSHIP_TEXTS
 from quorate.server.core import Server
+from quorate.server.history.quarantine import DIVERGED
 from quorate.server.shared import state
 from quorate.server.shared.lease_lists import LeaseView
+from quorate.server.shared.peer_hash import DIVERGED_HEADER
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 APPLY_LIMIT_NS: Final = 1 * SECOND
@@ -190,7 +192,10 @@ class PeerWeb(HttpHandler):
             if compact_rev:
                 fields["compact_revision"] = compact_rev
             fields["hash_revision"] = asked or rev
-            reply.respond(200, [_JSON, self._cluster], to_json(fields).encode())
+            headers = [_JSON, self._cluster]
+            if self._server.autopilot.agent.standing.kind == DIVERGED:
+                headers.append((DIVERGED_HEADER.encode(), b"true"))
+            reply.respond(200, headers, to_json(fields).encode())
 
         try:
             self._server.store.hash_by_rev(asked, done)

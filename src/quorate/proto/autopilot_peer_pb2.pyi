@@ -22,7 +22,7 @@ class Poll(_message.Message):
     def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ...) -> None: ...
 
 class MemberReport(_message.Message):
-    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing")
+    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing", "only_restarted")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
@@ -45,6 +45,7 @@ class MemberReport(_message.Message):
     WANTS_COMPARISON_FIELD_NUMBER: _ClassVar[int]
     COMPARISON_TICKET_FIELD_NUMBER: _ClassVar[int]
     STANDING_FIELD_NUMBER: _ClassVar[int]
+    ONLY_RESTARTED_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     enabled: bool
     ticket: int
@@ -67,7 +68,8 @@ class MemberReport(_message.Message):
     wants_comparison: bool
     comparison_ticket: int
     standing: str
-    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ...) -> None: ...
+    only_restarted: bool
+    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ..., only_restarted: _Optional[bool] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("ticket", "agrees", "outvoted", "dispute")

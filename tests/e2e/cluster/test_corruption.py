@@ -1,15 +1,19 @@
-"""In a mixed cluster, a member whose database was modified on disk refuses to start or gets a corruption alarm."""
+"""etcd's corruption checks and autopilot's comparison on real processes, also in mixed clusters."""
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
+from quorate.base.comparison import UPSTREAM_HASH_BYTES
 from quorate.interfaces import NullLog
 from quorate.proto.kv_pb2 import KeyValue
 from quorate.runtime.disk import OsDisk
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.schema import KEY
-from tests.support.cluster import CommandError, cluster
+from tests.e2e.cluster.automatic import automatic, readiness, wait_for_reason, wait_until_ready
+from tests.support.cluster import Cluster, CommandError, cluster, metric_sum
 from tests.support.fakes.loop import member_loop
 from tests.support.oracle import Member
 from tests.support.waiting import until
@@ -65,3 +69,77 @@ def test_modified_database_fails_initial_check_and_raises_corrupt_alarm() -> Non
         for member in made.members:
             with pytest.raises(CommandError, match="etcdserver: corrupt cluster"):
                 made.ctl(member, "put", "k", "v")
+
+
+def mixed_cluster(*flags: str) -> closing[Cluster]:
+    """Return two members with autopilot and an upstream one, which have not started."""
+    made = Cluster(["quorate", "quorate", "upstream"], ["--unsafe-no-fsync", *flags])
+    for member in made.members[:2]:
+        member.flags.append("--autopilot")
+    return closing(made)
+
+
+def diverge(made: Cluster, member: Member) -> None:
+    made.puts(member, ["data", "more"])
+    member.stop()
+    tamper(member, b"data")
+    wait_for_reason(member.start(wait=False), "its keys differ from those of a quorum")
+
+
+def hashes(member: Member) -> float:
+    return metric_sum(member, "etcd_mvcc_hash_rev_duration_seconds_count")
+
+
+@pytest.mark.long
+def test_healthy_members_restart_beside_a_diverged_one_with_the_static_pods_settings() -> None:
+    with automatic("--autopilot", INITIAL_CHECK) as made:
+        first, second, diverged = made.start().members
+        diverged.flags.remove(INITIAL_CHECK)  # as if the value had flipped while the member ran
+        diverge(made, diverged)
+        first.stop()
+        first.start()
+        for member in (first, second):
+            member.stop()
+        first.start()  # only the diverged member responds to its check
+        made.puts(first, ["after"])
+        assert first.log().count("initial corruption checking passed") == 2
+        assert "its keys differ" in readiness(diverged)
+
+
+@pytest.mark.long
+def test_member_that_no_longer_differs_serves_again_under_an_upstream_leader() -> None:
+    with mixed_cluster() as made:
+        healthy, diverged, upstream = made.start().members
+        made.move_leader(healthy)
+        diverge(made, diverged)
+        made.move_leader(upstream)
+        before = hashes(upstream)
+        until(lambda: hashes(upstream) >= before + 2, 40, diverged.log_tail)
+        assert "its keys differ" in readiness(diverged)
+        made.puts(upstream, ["data"], "corrected")
+        made.ctl(upstream, "compact", str(made.raft_status(upstream).header.revision))
+        wait_until_ready(made)
+        assert "corrected" in made.ctl(diverged, "get", "data")
+
+
+@pytest.mark.long
+def test_large_upstream_member_does_not_hash_when_another_member_restarts() -> None:
+    def comparisons() -> int:
+        return leader.log().count("compared the members' data")
+
+    with mixed_cluster(INITIAL_CHECK, "--election-timeout=3000") as made:
+        leader, restarted, upstream = made.start().members
+        made.move_leader(leader)
+        until(comparisons, 40, leader.log_tail)
+        made.puts(leader, [f"k{number}" for number in range(102)], "x" * (UPSTREAM_HASH_BYTES // 100))
+        made.wait_healthy()
+        before = hashes(upstream)
+        for member in (restarted, leader):
+            member.stop()
+        compared = comparisons()
+        leader.start()  # its initial check finds only the upstream member
+        made.move_leader(leader)
+        restarted.start()
+        until(lambda: comparisons() > compared, 60, leader.log_tail)
+        assert hashes(leader) >= 2, "for the other member's initial check, and for the comparison"
+        assert hashes(upstream) == before

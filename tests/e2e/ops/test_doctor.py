@@ -691,6 +691,9 @@ def test_large_database_is_hashed_only_on_quorate_members() -> None:
         member.metrics = Metrics(f'{HEALTHY_METRICS}quorate_info{{version="0.1.0"}} 1\n')
     asyncio.run(compare_hashes(clients, state))  # type: ignore[arg-type]
     assert len(clients.seen) == 6
+    clients, state.members[0].metrics = HashRecorder(), Metrics(HEALTHY_METRICS)
+    asyncio.run(compare_hashes(clients, state))  # type: ignore[arg-type]
+    assert len(clients.seen) == 4, "the Quorate members of a mixed cluster are still compared"
 
 
 def test_member_unreachable_from_this_host_is_not_assumed_to_be_down() -> None:

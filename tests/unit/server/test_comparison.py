@@ -1,10 +1,10 @@
-"""`autopilot.comparison` against a seeded model of members whose samples are late, missing or wrong once."""
+"""`base.comparison` against a seeded model of members whose samples are late, missing or wrong once."""
 
 import random
 
 import pytest
 
-from quorate.server.autopilot.comparison import ATTEMPTS_MAX, Comparison, Sample
+from quorate.base.comparison import ATTEMPTS_MAX, Comparison, Sample, agrees
 
 
 def finish(attempts):
@@ -36,7 +36,7 @@ def test_only_members_with_other_data_than_a_quorum_are_outvoted():
             if comparison.outvoted(member_id, data, quorum):
                 found += 1
                 assert any(contents.count(other) >= quorum for other in {*contents} - {content}), seed
-            if comparison.agrees(member_id, data, quorum):
+            if agrees(comparison.samples, member_id, data, quorum):
                 assert contents.count(content) >= quorum, seed
         if difference := comparison.difference(data):
             assert len({data[member_id] for member_id in difference[0]}) == 2, seed
@@ -57,4 +57,4 @@ def test_difference_is_found_in_the_second_attempt(odd, evidence):
     assert not comparison.add(samples)
     assert comparison.add(samples)
     assert evidence in comparison.outvoted(1, [1, 2, 3], 2)
-    assert not comparison.outvoted(1, [1, 2], 2), "a member that is no witness completes no quorum"
+    assert not comparison.outvoted(1, [1, 2], 2), "a member that is not a voter completes no quorum"

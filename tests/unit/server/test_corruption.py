@@ -217,11 +217,19 @@ def test_initial_check_lets_a_consistent_member_start() -> None:
     cluster.fill()
     name, log = cluster.followers()[0], Lines()
     probe = restart(cluster, name, log)
-    assert sorted(probe.requested_urls) == sorted(
-        f"{url}/members/hashkv" for other, urls in cluster.urls.items() if other != name for url in urls
-    )
+    assert len(probe.requested_urls) == 1, "one peer completes the quorum"
     assert "initial corruption checking passed; no corruption" in log.texts()
     assert not any(text.startswith("found different") for text in log.texts())
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_initial_check_passes_if_a_quorum_agrees_although_a_peer_differs(position: int) -> None:
+    cluster = CheckedCluster(periodic=False)
+    cluster.fill()
+    name, log = cluster.followers()[0], Lines()
+    tamper([server for other, server in cluster.servers.items() if other != name][position], 7)
+    restart(cluster, name, log)
+    assert "initial corruption checking passed; no corruption" in log.texts()
 
 
 def test_initial_check_refuses_to_start_a_corrupt_member() -> None:

@@ -59,7 +59,9 @@ async def compare_hashes(clients: Clients, state: ClusterState) -> None:
             f"data consistency: hashing {size} would delay writes; to compare anyway, run "
             "`etcdctl endpoint hashkv --cluster`"
         )
-        return
+        members = [each for each in members if each not in large]
+        if len(members) < 2:
+            return
     members.sort(key=lambda each: each.id == each.status.leader)
     lowest = min(member.status.header.revision for member in members)
     # At the compact revision, some versions return an error, and others the hash from before that compaction.

@@ -8,15 +8,14 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from quorate.base.comparison import UPSTREAM_HASH_BYTES
 from quorate.proto import rpc_pb2 as pb
 
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
 AUTH_REVISION = "etcd_debugging_auth_revision"  # 1 until the first user or role is added
 APPLIED_INDEX = "etcd_server_proposals_applied_total"
 COMPACT_REVISION = "etcd_debugging_mvcc_compact_revision"
-# Doctor does not hash a database with more bytes in use. That would keep a Quorate member busy for seconds, and would
-# block writes on upstream etcd.
-HASHED_BYTES, HASHED_UPSTREAM_BYTES = 1 << 30, 100_000_000
+HASHED_BYTES = 1 << 30  # doctor does not wait for a Quorate member to hash more bytes in use
 _PEERS = "etcd_network_active_peers"
 _SAMPLE = re.compile(r"^(\w+)(?:\{(.*)\})? (\S+)", re.M)
 _BOUND = re.compile(r'\ble="([^"]+)"')
@@ -149,4 +148,4 @@ def software(version: str, quorate_version: str | None) -> str:
 
 def hashed_bytes(metrics: Metrics | None) -> int:
     """Return the largest database that doctor hashes on this member."""
-    return HASHED_BYTES if metrics is not None and metrics.quorate_version() else HASHED_UPSTREAM_BYTES
+    return HASHED_BYTES if metrics is not None and metrics.quorate_version() else UPSTREAM_HASH_BYTES

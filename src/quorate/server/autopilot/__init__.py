@@ -14,9 +14,10 @@ Reading order:
     space       the quota warnings, and compaction
     alarms      disarms NOSPACE
     leadership  moves leadership when `fitness` says so
-    comparison  decides whether members have the same keys, as a pure state machine
-    standing    every member's side: asks for comparisons, and stops serving if its data is in doubt
-    comparer    the leader's side: gathers hashes, and gives the verdicts
+    hashing     has members hash their keys; `base.comparison` decides whether they are equal
+    data_status every member's side: asks for comparisons, and stops serving if its data is in doubt
+    comparer    the leader's side: chooses the members that hash, and gives the verdicts
+    recheck     a diverged member's own comparison, under a leader that does not compare
     promotion   promotes learners
     driver      runs the rounds
 """

@@ -5,7 +5,7 @@ No two members defragment automatically at the same time, whatever happens to me
 - A leader sends a command only after every member has reported in its term that it is not defragmenting.
 - A member accepts a poll only from the leader of its own term, and only after it has applied an entry of that term.
   The term is then durable. Once it has reported to a new leader, it refuses every older leader, even after a restart.
-- A command must quote the random ticket of the member's latest report. Each report replaces the ticket, so once a
+- A command must quote the random nonce of the member's latest report. Each report replaces the nonce, so once a
   member has reported that it is not defragmenting, no delayed or duplicated command can make that untrue.
 
 A member without --autopilot reports too, because its size and its manual defragmentations matter. It takes no command.
@@ -19,9 +19,9 @@ from quorate.errors import reason_of
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
+from quorate.server.autopilot.data_status import DataStatus
 from quorate.server.autopilot.fitness import MoveLimit
 from quorate.server.autopilot.meter import Meter
-from quorate.server.autopilot.standing import Standing
 from quorate.server.kv.quota import Quota
 from quorate.server.shared.components import ServerComponents
 
@@ -33,13 +33,13 @@ class Agent:
         self.defragmenting = False  # on a leader's command
         self.meter = Meter(components)
         self.moves = MoveLimit()
-        self.standing = Standing(components)
+        self.standing = DataStatus(components)
         self._components = components
         self._applier = applier
         self._quota = quota
-        self._ticket = 0
-        self._ticket_term = 0
-        self._finished_ticket = 0
+        self._nonce = 0
+        self._nonce_term = 0
+        self._finished_nonce = 0
         self._error = ""
         # Earlier values of the compactor's `bytes_deleted`: as of the last commit, and the last defragmentation.
         self._committed = 0
@@ -63,15 +63,15 @@ class Agent:
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         if poll.HasField("verdict"):
             self.standing.accept(poll.verdict)
-        commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._ticket, self._ticket_term)
+        commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
             components.backend.defragment(
                 partial(self._finished, poll.ticket, components.store.compactor.bytes_deleted)
             )
-        self._ticket, self._ticket_term = components.loop.random_bits(63) + 1, poll.term
+        self._nonce, self._nonce_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
-        report.ticket = self._ticket
+        report.ticket = self._nonce
         if not self._measuring:
             self._measuring = True
             components.loop.work(self._free_space, self._measured)
@@ -87,16 +87,16 @@ class Agent:
         self._measuring = False
         self._disk_free = free if isinstance(free, int) else 0
 
-    def _finished(self, ticket: int, deleted: int, error: Exception | None) -> None:
+    def _finished(self, nonce: int, deleted: int, error: Exception | None) -> None:
         self.defragmenting = False
-        self._finished_ticket = ticket
+        self._finished_nonce = nonce
         if error is None:
             self._error, self._defragmented = "", deleted
         else:
             self._error = reason_of(error) if isinstance(error, OSError) else repr(error)
 
     def report(self) -> MemberReport:
-        """Return this member's state, without a ticket."""
+        """Return this member's state, without a nonce."""
         components = self._components
         # Nothing shows how full the pages are in a file from an earlier process or from the leader.
         known = components.backend.defragmented
@@ -114,14 +114,15 @@ class Agent:
             compacting=self.compacting(),
             deleted=deleted,
             defragmenting=components.backend.defragmenting,
-            finished_ticket=self._finished_ticket,
+            finished_ticket=self._finished_nonce,
             error=self._error,
             effort=self.meter.effort() if components.config.autopilot and not self.standing.kind else None,
             last_move=self.moves.latest(components.loop.monotonic_ns()),
             revision=components.store.current_rev,
             settled=not self._applier.behind() and not self._applier.unfinished(),
             wants_comparison=self.standing.wants_comparison(),
-            comparison_ticket=self.standing.ticket,
+            comparison_ticket=self.standing.request_id,
+            only_restarted=self.standing.only_restarted,
             standing=self.standing.kind,
         )
 

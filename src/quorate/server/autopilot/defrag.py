@@ -20,7 +20,7 @@ UNHEALTHY_NS: Final = 5 * SECOND  # a shorter wait for a healthy cluster is not 
 
 @dataclass
 class _Running:
-    before: MemberReport  # its ticket is the command
+    before: MemberReport  # its `ticket` is the nonce of the command
     action: AutopilotAction
 
 
@@ -110,7 +110,7 @@ class RollingDefrag:
         return now_ns - self._dense_ns[member_id] >= policy.LASTING_S * SECOND
 
     def choose(self, current: Round, growth: float, due: list[MemberReport]) -> dict[int, int]:
-        """Begin the next defragmentation, unless one is running. Return the tickets to send with the next poll."""
+        """Begin the next defragmentation, unless one is running. Return the nonces to send with the next poll."""
         if self.running is not None or any(each.defragmenting for each in current.reports.values()):
             return {}
         if all(each.member_id in self._done for each in due):

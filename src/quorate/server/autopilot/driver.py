@@ -180,13 +180,13 @@ class Autopilot:
         self._promotion.after_round(current, [each for each in healthy if each in learners])
         pause_ns = BUSY_POLL_NS if self.comparer.busy() else LEARNER_POLL_NS if learners else POLL_NS
         self._poll_ns = current.started_ns + pause_ns
-        tickets = self._maintain(current, healthy, wrong_quota) if self.enabled else {}
+        nonces = self._maintain(current, healthy, wrong_quota) if self.enabled else {}
         self.journal.end_round()
-        if tickets:
-            self._poller.begin(current.term, tickets, self._wanted_index())
+        if nonces:
+            self._poller.begin(current.term, nonces, self._wanted_index())
 
     def _maintain(self, current: Round, healthy: list[int], wrong_quota: list[int]) -> dict[int, int]:
-        """Disarm and compact as needed. Return the tickets of the members that should defragment."""
+        """Disarm and compact as needed. Return the nonces of the members that should defragment."""
         idle = self._recent_rev.value == self._components.store.current_rev
         # While NOSPACE is raised, the data cannot grow.
         growth = 0.0 if current.alarms or idle else self._growth

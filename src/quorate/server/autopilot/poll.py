@@ -61,8 +61,8 @@ class Poller:
         self._verdict = verdict
         self._in_flight: set[int] = set()
 
-    def begin(self, term: int, tickets: dict[int, int], old_commit: int) -> None:
-        """Poll all members. Those with a ticket, given by member ID, are commanded to defragment."""
+    def begin(self, term: int, nonces: dict[int, int], old_commit: int) -> None:
+        """Poll all members. Those with a nonce, given by member ID, are commanded to defragment."""
         components = self._components
         alarms = [member_id for _, member_id in components.alarms.list(NOSPACE)]
         members = [each.id for each in components.cluster.member_list() if each.id not in self._in_flight]
@@ -73,7 +73,7 @@ class Poller:
                 cluster_id=components.cluster.cluster_id,
                 member_id=member_id,
                 term=term,
-                ticket=tickets.get(member_id, 0),
+                ticket=nonces.get(member_id, 0),
                 last_move=self._agent.moves.latest(now_ns),
                 verdict=self._verdict(member_id),
             )

@@ -1,8 +1,9 @@
 """The initial corruption check: compares this member's history with its peers' before a restart.
 
-The member hashes its database before replaying any entries, and asks each peer for its hash at the same revision. Only
-a different hash at the same compact revision is a mismatch. A peer that does not respond, or has no hash for that
-revision, is skipped. The requests block, because nothing is being served yet.
+The member hashes its database before replaying any entries, and asks one peer after another for its hash at the same
+revision. Unlike in etcd, the check passes as soon as a quorum agrees. Otherwise a different hash at the same compact
+revision fails it. A peer is skipped if it has no hash for that revision, is known to have diverged, or is a large
+upstream member. The requests block, because nothing is being served yet.
 
 Source: etcd server/etcdserver/corrupt.go (InitialCheck) and server/embed/etcd.go.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.comparison import UPSTREAM_HASH_BYTES, Sample, agrees
 from quorate.base.gotext import format_duration
 from quorate.base.start_error import StartError
 from quorate.interfaces import Log
@@ -21,6 +23,7 @@ from quorate.mvcc.store import Store
 from quorate.server.boot.join import PeerProbe
 from quorate.server.shared.peer_hash import (
     COMPACTED_TEXT,
+    DIVERGED_HEADER,
     FUTURE_REV_TEXT,
     HASH_KV_PATH,
     OTHER_CLUSTER,
@@ -38,21 +41,40 @@ _WARNINGS: Final = {
 
 
 def check_history(store: Store, cluster: Cluster, probe: PeerProbe, limit_ns: int, log: Log) -> None:
-    """Raise StartError if a peer has a different history. `limit_ns` is the timeout of each request."""
+    """Raise StartError if a peer differs and no quorum agrees. `limit_ns` is the timeout of a short request."""
     local = hex_id(cluster.local_id)
     fields: dict[str, object] = {"local-member-id": local}
     log.info(_CALLER, "starting initial corruption check", **fields, timeout=format_duration(limit_ns))
+    started_ns = store.loop.monotonic_ns()
     own = hash_stored(store)
+    # A peer goes on hashing after a timeout, and would then hash at the same time as the next one.
+    hash_limit_ns = limit_ns + 2 * (store.loop.monotonic_ns() - started_ns)
+    samples = {cluster.local_id: Sample(covered=(own.rev, own.compact_rev), hash=own.hash)}
+    voters = [member.id for member in cluster.voters()]
     others = [member for member in cluster.member_list() if member.id != cluster.local_id and member.peer_urls]
     mismatches = 0
-    for member in others:
-        answer = _ask(member, own.rev, cluster, probe, limit_ns, log)
+    for member in sorted(others, key=lambda member: member.is_learner):
+        if store.backend.size_in_use() > UPSTREAM_HASH_BYTES and not _runs_quorate(member, probe, limit_ns):
+            text = "skipped a peer that is down or runs upstream etcd, which a large hash would stall"
+            log.warn(_CALLER, text, **fields, **{"remote-peer-id": hex_id(member.id)})
+            continue
+        answer = _ask(member, own.rev, cluster, probe, hash_limit_ns, log)
         mismatches += _differs(own, member, answer, local, log)
+        if not answer.error:
+            samples[member.id] = Sample(covered=(own.rev, answer.compact_rev), hash=answer.hash)
+        if agrees(samples, cluster.local_id, voters, len(voters) // 2 + 1):
+            mismatches = 0
+            break
     if mismatches:
         error = f"{local} found data inconsistency with peers"
         log.error("embed/etcd.go", "checkInitialHashKV failed", error=error)
         raise StartError(error)
     log.info(_CALLER, "initial corruption checking passed; no corruption", **fields)
+
+
+def _runs_quorate(member: Member, probe: PeerProbe, limit_ns: int) -> bool:
+    """Return whether a member has autopilot's route, which refuses GET."""
+    return any(answer and answer.status == 405 for answer in probe.get(member.peer_urls, "/autopilot", limit_ns))
 
 
 def _ask(member: Member, rev: int, cluster: Cluster, probe: PeerProbe, limit_ns: int, log: Log) -> PeerHash:
@@ -62,7 +84,9 @@ def _ask(member: Member, rev: int, cluster: Cluster, probe: PeerProbe, limit_ns:
     for url in member.peer_urls:
         answer = probe.get([url], HASH_KV_PATH, limit_ns, headers, hash_request(rev))[0]
         result = PeerHash(member.id, "no response")
-        if answer is not None:
+        if answer is not None and DIVERGED_HEADER in answer.headers:
+            result = PeerHash(member.id, "its keys differ from those of a quorum")
+        elif answer is not None:
             result = read_hash(member.id, answer.status, answer.body)
         if not result.error:
             break

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 HASH_KV_PATH: Final = "/members/hashkv"
+DIVERGED_HEADER: Final = "x-quorate-diverged"  # in the response of a member that is known to differ from a quorum
 
 # The errors that callers distinguish. `PeerHash.error` may also hold any other text.
 COMPACTED_TEXT: Final = "etcdserver: mvcc: required revision has been compacted"

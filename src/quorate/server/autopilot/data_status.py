@@ -1,14 +1,15 @@
 """Every member's side of comparing data: it asks for comparisons, and stops serving if the verdict says so.
 
-    standing    event                                                       next
+    status      event                                                       next
     ----------  ----------------------------------------------------------  --------
     (start)     it joins with an empty log                                  NEW
     any         verdict: it differs from a quorum                           DIVERGED
     NEW         verdict: its possible sources do not differ                 serving
     NEW         no verdict so far, and its leader does not seem to compare  serving
     DIVERGED    verdict: a quorum has the same data                         serving
+    DIVERGED    `recheck` passes                                            serving
 
-The standing is stored in `history.quarantine`. A DIVERGED member still votes and applies entries, but hands leadership
+The status is stored in `history.quarantine`. A DIVERGED member still votes and applies entries, but hands leadership
 over, and neither sends nor installs a snapshot. Without --autopilot, a member ignores the file and all verdicts.
 """
 
@@ -17,17 +18,18 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.base.units import HOUR, MINUTE, SECOND
+from quorate.base.units import HOUR, SECOND
 from quorate.proto.autopilot_peer_pb2 import Verdict
+from quorate.server.autopilot.hashing import may_hash
+from quorate.server.autopilot.recheck import RETRY_NS, Recheck
 from quorate.server.history.quarantine import DIVERGED, NEW, Quarantine
 from quorate.server.shared import state
 from quorate.server.shared.components import ServerComponents
 
 INTERVAL_NS: Final = 24 * HOUR
-RETRY_NS: Final = 10 * MINUTE  # after a verdict without agreement
-PATIENCE_NS: Final = 3 * SECOND  # a leader that compares data polls at least once a second
+MAX_WAIT_NS: Final = 3 * SECOND  # a leader that compares data polls at least once a second
 
-_CALLER: Final = "server/autopilot/standing.py"
+_CALLER: Final = "server/autopilot/data_status.py"
 _NOT_COMPARED: Final = "it is new, and the members have not compared their data yet"
 _RESOLVE: Final = (
     "A majority is not proof of being right, so do not remove or empty any member yet. "
@@ -35,18 +37,20 @@ _RESOLVE: Final = (
 )
 
 
-class Standing:
-    """This member's standing. Other classes only read the attributes."""
+class DataStatus:
+    """Whether this member's data is in doubt. Other classes only read the attributes."""
 
     def __init__(self, components: ServerComponents) -> None:
         self.kind = ""  # or NEW or DIVERGED
-        self.ticket = components.loop.time_ns()  # a verdict must quote it; it changes whenever the data is replaced
+        self.request_id = components.loop.time_ns()  # a verdict must quote it; it changes when the data is replaced
+        self.only_restarted = True  # there was no verdict and no snapshot since the start
         self._components = components
         self._file = Quarantine(components.disk, components.config.snap_dir)
         self._reason = ""
         self._disputed = False  # by the latest verdict
         self._due_ns = 0
         self._unheard_ticks = 0  # while it could accept polls, since the last one that had a verdict
+        self._recheck = Recheck(components)
         if components.config.autopilot:
             kind, reason = self._file.read()
             if kind in (NEW, DIVERGED):
@@ -60,28 +64,37 @@ class Standing:
 
     def restored(self) -> None:
         """Ask for a comparison, and void those in progress, because a snapshot has replaced the data."""
-        self.ticket += 1
+        self.request_id += 1
+        self.only_restarted = False
         self._due_ns = 0
 
     def tick(self, accepts_polls: bool) -> None:
-        if self._reason == _NOT_COMPARED and accepts_polls:
-            self._unheard_ticks += 1
-            config = self._components.config
-            if self._unheard_ticks * config.tick_ns > max(PATIENCE_NS, 2 * config.election_ns):
-                self._become("", "")
+        """Stop waiting for a verdict if the leader does not seem to compare, or must leave out some voters."""
+        if not self.kind or not accepts_polls:
+            return
+        self._unheard_ticks += 1
+        components, config = self._components, self._components.config
+        unheard = self._unheard_ticks * config.tick_ns > max(MAX_WAIT_NS, 2 * config.election_ns)
+        incomplete = not all(may_hash(components, each.id) for each in components.cluster.voters())
+        if self._recheck.passed or (unheard and self._reason == _NOT_COMPARED):
+            self._become("", "")
+        elif self.kind == DIVERGED and (unheard or incomplete):
+            self._recheck.tick()
 
     def accept(self, verdict: Verdict) -> None:
         """Act on the verdict in a poll, if it is about the current data and has not been seen before."""
         self._unheard_ticks = 0
         if self._disputed and not verdict.ticket:
             self._due_ns = 0  # a new leader does not know of the difference
-        if verdict.ticket != self.ticket or not self._components.config.autopilot:
+        if verdict.ticket != self.request_id or not self._components.config.autopilot:
             return
-        self.ticket += 1
+        self.request_id += 1
+        self.only_restarted = False
         self._disputed = bool(verdict.dispute)
         settled = verdict.agrees and not self._disputed
         self._due_ns = self._components.loop.monotonic_ns() + (INTERVAL_NS if settled else RETRY_NS)
         if verdict.outvoted:
+            self._recheck = Recheck(self._components)
             self._become(DIVERGED, f"its keys differ from those of a quorum ({verdict.outvoted}). {_RESOLVE}")
         elif self.kind == NEW and verdict.dispute:
             self._become(NEW, f"it is new, and {verdict.dispute}. {_RESOLVE}")
@@ -104,4 +117,6 @@ class Standing:
 
     def _stored(self, _result: object, error: BaseException | None) -> None:
         if error is not None:  # the next start asks for a comparison anyway
-            self._components.log.warn(_CALLER, "failed to store the standing", path=self._file.path, error=str(error))
+            self._components.log.warn(
+                _CALLER, "failed to store the data status", path=self._file.path, error=str(error)
+            )

@@ -1,4 +1,4 @@
-"""Decides whether members have the same keys, as a pure state machine. `comparer` gathers the samples.
+"""Decides whether members have the same keys, as a pure state machine, for autopilot and the initial check.
 
     evidence about two members, in one attempt                              result
     ----------------------------------------------------------------------  ---------
@@ -8,8 +8,7 @@
     those hashes are the same                                               equal
     anything else                                                           unknown
 
-A difference counts only when a later attempt confirms it. Only witnesses can outvote a member: these are the voters,
-except new ones, which may have copied the data that is in question.
+A difference counts only when a later attempt confirms it.
 """
 
 from __future__ import annotations
@@ -20,6 +19,7 @@ from itertools import combinations
 from typing import Final
 
 ATTEMPTS_MAX: Final = 4
+UPSTREAM_HASH_BYTES: Final = 100_000_000  # upstream etcd does not write while it hashes, so it is never asked for more
 
 Pair = tuple[int, int]
 """Two member IDs, ascending."""
@@ -55,11 +55,27 @@ def _pair(one: int, other: int) -> Pair:
     return min(one, other), max(one, other)
 
 
+def equal_to(samples: Mapping[int, Sample], member_id: int, members: Collection[int]) -> list[int]:
+    """Return those of `members` that are known to have a member's data. That includes the member itself."""
+    own = samples.get(member_id, Sample())
+    return [each for each in members if each == member_id or _difference(own, samples.get(each, Sample())) == ""]
+
+
+def agrees(samples: Mapping[int, Sample], member_id: int, voters: Collection[int], quorum: int) -> bool:
+    """Return whether a quorum has a member's data."""
+    return len(equal_to(samples, member_id, voters)) >= quorum
+
+
+def any_differ(samples: Mapping[int, Sample]) -> bool:
+    """Return whether there is evidence of a difference, confirmed or not."""
+    return any(_difference(one, other) for one, other in combinations(samples.values(), 2))
+
+
 class Comparison:
     """One comparison, in up to ATTEMPTS_MAX attempts. The queries describe the latest attempt."""
 
     def __init__(self) -> None:
-        self.members: list[int] = []
+        self.samples: Mapping[int, Sample] = {}
         self._attempts = 0
         self._suspected: set[Pair] = set()
         self._different: dict[Pair, str] = {}
@@ -67,9 +83,9 @@ class Comparison:
 
     def add(self, samples: Mapping[int, Sample]) -> bool:
         """Take an attempt's samples, by member ID. Return whether the comparison is finished."""
-        self.members = sorted(samples)
+        self.samples = samples
         self._attempts += 1
-        found = {pair: _difference(samples[pair[0]], samples[pair[1]]) for pair in combinations(self.members, 2)}
+        found = {pair: _difference(samples[pair[0]], samples[pair[1]]) for pair in combinations(sorted(samples), 2)}
         self._equal = {pair for pair, evidence in found.items() if evidence == ""}
         self._different = {pair: evidence for pair, evidence in found.items() if evidence and pair in self._suspected}
         self._suspected = (self._suspected - self._equal) | {pair for pair, evidence in found.items() if evidence}
@@ -78,24 +94,17 @@ class Comparison:
     def counts(self) -> dict[str, int]:
         """Return the figures for the log."""
         pairs = {"equal-pairs": len(self._equal), "different-pairs": len(self._different)}
-        return {"members": len(self.members), **pairs, "attempts": self._attempts}
+        return {"members": len(self.samples), **pairs, "attempts": self._attempts}
 
     def difference(self, members: Collection[int]) -> tuple[Pair, str] | None:
         """Return two of these members that differ, with the evidence."""
         return next((each for each in self._different.items() if all(one in members for one in each[0])), None)
 
-    def agrees(self, member_id: int, witnesses: Collection[int], quorum: int) -> bool:
-        """Return whether a quorum has this member's data."""
-        return len(self._alike(member_id, witnesses)) >= quorum
-
-    def outvoted(self, member_id: int, witnesses: Collection[int], quorum: int) -> str:
+    def outvoted(self, member_id: int, voters: Collection[int], quorum: int) -> str:
         """Return the evidence that a member differs from a quorum that agrees, or ""."""
-        for witness in witnesses:
-            pairs = [_pair(member_id, each) for each in self._alike(witness, witnesses)]
+        for voter in voters:
+            pairs = [_pair(member_id, each) for each in equal_to(self.samples, voter, voters)]
             evidence = [self._different[pair] for pair in pairs if pair in self._different]
             if len(evidence) >= quorum:
                 return evidence[0]
         return ""
-
-    def _alike(self, member_id: int, witnesses: Collection[int]) -> list[int]:
-        return [each for each in witnesses if each == member_id or _pair(each, member_id) in self._equal]

@@ -1,0 +1,219 @@
+"""Which members hash and when, and how a diverged member returns without a leader's help, in the simulator."""
+
+import pytest
+
+from quorate.base.units import SECOND
+from quorate.proto.rpc_pb2 import CompactionRequest, PutRequest
+from quorate.server.autopilot import comparer, data_status, recheck
+from quorate.server.autopilot.hashing import Hashing
+from quorate.server.history.quarantine import DIVERGED
+from quorate.server.shared.entry import COMPACTION, PUT
+from quorate.sim.disk_loss import files
+from tests.sim.test_bad_volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
+from tests.unit.server.test_corruption import tamper
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """The IDs of the members that were asked for a hash. Those in one list were asked at once."""
+    found, ask = [], Hashing.ask
+
+    def record(hashing, count=1):
+        found.append(hashing.remaining[:count])
+        ask(hashing, count)
+
+    monkeypatch.setattr(Hashing, "ask", record)
+    return found
+
+
+def quiet_cluster(members=3):
+    """Return a cluster without writes, in which a restart needs no snapshot, and its machines, the leader first."""
+    run, *machines = whole_cluster(members)
+    run._write = lambda _: b""
+    sleep(run, 5)
+    return run, *machines
+
+
+def restart(*machines):
+    for machine in machines:
+        machine.kill()
+        machine.start()
+
+
+def propose(leader, kind, request):
+    leader.loop.call(lambda: leader.server.proposer.propose(kind, request, lambda _: None))
+
+
+def compact(run, leader):
+    """Compact everything, between two writes."""
+    for _ in range(2):
+        type(run)._write(run, leader)
+    sleep(run, 1)
+    propose(leader, COMPACTION, CompactionRequest(revision=leader.server.store.current_rev - 1))
+
+
+def flip_while_running(run, machine):
+    run.ledger.flipped.append(machine.volume)
+    machine.loop.call(lambda: tamper(machine.server, 2, files.value_of(machine.volume.keys[0], flipped=True)))
+    sleep(run, 1)
+
+
+def treat_as_large_upstream(monkeypatch, *machines):
+    ids = [each.volume.member_id for each in machines]
+    for module in (comparer, data_status, recheck):
+        monkeypatch.setattr(module, "may_hash", lambda _, member_id: member_id not in ids)
+
+
+@pytest.mark.parametrize("members", [2, 3, 5])
+def test_restart_makes_only_a_quorum_hash_in_turn(asked, members):
+    run, leader, *followers = quiet_cluster(members)
+    for follower in followers[:2]:
+        asked.clear()
+        restart(follower)
+        sleep(run, 10)
+        assert [len(each) for each in asked] == [1] * (members // 2 + 1)
+        assert asked[0] == [follower.volume.member_id]
+        assert ([leader.volume.member_id] in asked) == (members == 2)
+
+
+def test_all_hash_if_two_members_restart(asked):
+    run, _, *followers = quiet_cluster(5)
+    asked.clear()
+    restart(*followers[:2])
+    sleep(run, 10)
+    assert len({member_id for (member_id,) in asked}) == 5
+
+
+def test_all_hash_after_a_snapshot(asked):
+    run, _, lagging, _ = whole_cluster()
+    lagging.kill()
+    lagging.down_until_ns = run.clock.now_ns + 30 * SECOND
+    eventually(run, lambda: lagging.server is not None)
+    asked.clear()
+    sleep(run, 10)
+    assert len(asked) == 3
+
+
+def test_all_hash_if_a_member_lacks_autopilot():
+    run, leader, restarted, other = quiet_cluster()
+    other.server.config.autopilot = False
+    flip_while_running(run, leader)
+    restart(restarted)
+    eventually(run, lambda: status_of(leader) == DIVERGED)
+
+
+def test_all_hash_once_a_difference_is_seen(asked):
+    run, _, restarted, *others = quiet_cluster(5)
+    restart(restarted)
+    sleep(run, 10)
+    flipped = next(each for each in others if [each.volume.member_id] == asked[-2])
+    flip_while_running(run, flipped)
+    asked.clear()
+    restart(restarted)
+    eventually(run, lambda: status_of(flipped) == DIVERGED)
+    assert len(asked) == 10
+
+
+def test_all_hash_while_a_diverged_member_is_down(asked):
+    run, _, restarted, victim, *_ = quiet_cluster(5)
+    flip(run, victim)
+    eventually(run, lambda: status_of(victim) == DIVERGED)
+    sleep(run, 2)
+    victim.kill()
+    victim.down_until_ns = run.clock.now_ns + 60 * SECOND
+    for _ in range(2):
+        asked.clear()
+        restart(restarted)
+        sleep(run, 12)
+        assert len(asked) == 4
+
+
+def test_restarts_do_not_postpone_the_daily_hash_of_the_others(monkeypatch):
+    monkeypatch.setattr(data_status, "INTERVAL_NS", 40 * SECOND)
+    run, leader, restarted, _ = quiet_cluster()
+    flip_while_running(run, leader)
+    for _ in range(6):
+        restart(restarted)
+        sleep(run, 8)
+    assert status_of(leader) == DIVERGED
+
+
+def test_comparison_of_only_a_quorum_justifies_no_removal():
+    run, leader, restarted, victim, *_ = quiet_cluster(5)
+    victim.kill()
+    victim.down_until_ns = run.clock.now_ns + 60 * SECOND
+    flip_while_running(run, leader)
+    restart(restarted)
+    sleep(run, 5)
+    assert status_of(leader) == ""
+    assert leader.server.autopilot.comparer.check_voters(victim.volume.member_id)
+    eventually(run, lambda: status_of(leader) == DIVERGED)
+
+
+def test_difference_is_found_although_compactions_are_faster_than_hashes(monkeypatch, asked):
+    run, leader, victim, _ = quiet_cluster()
+    responded = Hashing._responded
+    monkeypatch.setattr(
+        Hashing, "_responded", lambda *arguments: leader.loop.later(2 * SECOND, lambda: responded(*arguments))
+    )
+    asked.clear()
+    flip(run, victim)
+    victim.start()
+    for _ in range(20):
+        compact(run, leader)
+    assert status_of(victim) == DIVERGED
+    assert [len(each) for each in asked[:3]] == [1, 1, 3]
+
+
+def test_damaged_member_is_not_replaced_if_too_few_voters_can_hash(monkeypatch, asked):
+    run, _, victim, upstream = quiet_cluster()
+    treat_as_large_upstream(monkeypatch, upstream)
+    asked.clear()
+    damage(victim)
+    waits_because(run, victim, "would stall etcd")
+    assert not asked
+
+
+def diverged_cluster():
+    run, leader, victim, other = quiet_cluster()
+    flip(run, victim)
+    eventually(run, lambda: status_of(victim) == DIVERGED)
+    victim.volume.evidence = False  # the test corrects the value
+    return run, leader, victim, other
+
+
+def correct_value(run, leader):
+    key = leader.volume.keys[0]
+    propose(leader, PUT, PutRequest(key=key, value=files.value_of(key)))
+    compact(run, leader)
+
+
+@pytest.mark.parametrize("leader_compares", [False, True])
+def test_diverged_member_returns_by_stored_hashes_among_large_upstream_members(monkeypatch, leader_compares):
+    run, leader, victim, other = diverged_cluster()
+    leader.server.autopilot.enabled = leader_compares
+    treat_as_large_upstream(monkeypatch, leader, other)
+    monkeypatch.setattr(recheck, "RETRY_NS", SECOND)
+    for _ in range(8):
+        compact(run, leader)
+    assert status_of(victim) == DIVERGED
+    correct_value(run, leader)
+    for _ in range(12):
+        compact(run, leader)
+    assert status_of(victim) == ""
+
+
+def test_stored_hash_from_before_the_damage_does_not_end_a_divergence():
+    run, leader, victim, other = quiet_cluster()
+    for _ in range(3):
+        compact(run, leader)
+    sleep(run, 2)
+    flip_while_running(run, victim)
+    restart(other)
+    eventually(run, lambda: status_of(victim) == DIVERGED)
+    leader.server.autopilot.enabled = False
+    sleep(run, 30)
+    assert status_of(victim) == DIVERGED
+    victim.volume.evidence = False
+    correct_value(run, leader)
+    eventually(run, lambda: status_of(victim) == "")
