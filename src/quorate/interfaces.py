@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from typing import Final, ParamSpec
+from typing import Final, ParamSpec, TypeVar
 
 from mypy_extensions import mypyc_attr
 
@@ -17,12 +17,16 @@ from quorate.errors import RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
 
 P = ParamSpec("P")
+T = TypeVar("T")
 
 DISK_FULL: Final = (errno.ENOSPC, errno.EDQUOT)
 """The values of `OSError.errno` for a volume that is full."""
 
 Callback = Callable[[RpcError | None], None]
 """Receives the outcome of an operation that has no response: None on success, otherwise the error."""
+
+Done = Callable[[T | None, BaseException | None], None]
+"""Receives the outcome of a job in a thread: its result and None, or None and its error."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -144,20 +148,18 @@ class Loop:
         """Call once after the delay."""
         raise NotImplementedError
 
-    def work(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def work(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a blocking job in the storage thread, jobs strictly in order, and call `done(result, error)` on the loop.
 
         The job gets immutable data only; it must not touch state that the loop owns.
         """
         raise NotImplementedError
 
-    def sync(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for an fsync that clients wait for. In the WAL thread, if any, it waits only for fsyncs."""
         self.work(job, done)
 
-    def sync_within(
-        self, wait_ns: int, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
-    ) -> bool:
+    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         """Like `sync`, but block for up to `wait_ns`, and return whether the job has ended. No `sync` may be pending.
 
         If it has ended, its error is raised here and `done` is not called. A loop without threads runs the job itself.
@@ -166,15 +168,15 @@ class Loop:
         job()
         return True
 
-    def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def compute(self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for a long computation. If there is a compute thread, it does not delay disk work."""
         self.work(job, done)
 
-    def read(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def read(self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `work`, for bulk reads of the database. In the reader thread, if any, they do not wait for commits."""
         self.work(job, done)
 
-    def read_for_apply(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def read_for_apply(self, job: Callable[[], T], done: Done[T]) -> None:
         """Like `read`, for a job that writes wait for. It does not queue behind the jobs of `read`."""
         self.read(job, done)
 

@@ -163,16 +163,15 @@ class SnapshotCall(CallJob):
         self._digest.update(piece)
         return piece
 
-    def _have_read(self, piece: object, error: BaseException | None) -> None:
+    def _have_read(self, piece: bytes | None, error: BaseException | None) -> None:
         self._reading = self._asked = False
         self._pieces.have_read()
         if self._over:
             self._stop()
-        elif error is not None:
+        elif piece is None:
             self._call.fail(RpcError(UNKNOWN, str(error)))
             self._stop()
         else:
-            assert isinstance(piece, bytes)
             self._send(piece)
 
     def _send(self, piece: bytes) -> None:

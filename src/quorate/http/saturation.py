@@ -81,6 +81,6 @@ class Saturation:
         self._loop.read(self._read_limits, self._limits_read)  # the limit of a running container can change
         self._loop.later(SAMPLE_NS, self._record)
 
-    def _limits_read(self, limits: object, _error: BaseException | None) -> None:
-        if isinstance(limits, dict):
+    def _limits_read(self, limits: CpuLimits | None, _error: BaseException | None) -> None:
+        if limits is not None:
             self._limits.append((self._loop.monotonic_ns(), limits))

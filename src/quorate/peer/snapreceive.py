@@ -184,8 +184,8 @@ class SnapshotReceive:
         # If this fails, the file is removed at the next start.
         self._loop.work(self.file.discard, self._discarded)
 
-    def _discarded(self, file: object, _error: BaseException | None) -> None:
-        if isinstance(file, File):
+    def _discarded(self, file: File | None, _error: BaseException | None) -> None:
+        if file is not None:
             Eraser(self._loop, file).start()
 
 

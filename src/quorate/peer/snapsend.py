@@ -76,12 +76,12 @@ class SnapshotSend(Source):
             self._reading = True
             self._loop.read(lambda: next(self._pieces, b""), self._have_read)
 
-    def _have_read(self, piece: object, error: BaseException | None) -> None:
+    def _have_read(self, piece: bytes | None, error: BaseException | None) -> None:
         self._reading = False
         assert self._exchange is not None
         if self._closed:
             self._view.close()
-        elif isinstance(piece, bytes):
+        elif piece is not None:
             self._queue.append(piece)
             self._read()
             self._exchange.signal()

@@ -43,8 +43,8 @@ class FileMetrics:
         if not self._closed:
             self._loop.work(self._measure, self._measured)
 
-    def _measured(self, samples: object, _error: BaseException | None) -> None:
-        self.samples = samples if isinstance(samples, list) else []
+    def _measured(self, samples: list[Sample] | None, _error: BaseException | None) -> None:
+        self.samples = samples or []
         self._loop.later(INTERVAL_NS, self._refresh)
 
     def _measure(self) -> list[Sample]:

@@ -22,13 +22,13 @@ import time
 from collections.abc import Callable
 from contextvars import copy_context
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import uvloop
 
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
-from quorate.interfaces import DISK_FULL, Log, Loop, NullLog, Timer
+from quorate.interfaces import DISK_FULL, Done, Log, Loop, NullLog, T, Timer
 from quorate.runtime.log.zap import ZapLog, stack_of
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
@@ -36,8 +36,8 @@ from quorate.sched.scheduler import CLIENT
 from quorate.server.boot import damage
 from quorate.server.shared.config import ServerConfig
 
-Job = tuple[Callable[[], object], Callable[[object, BaseException | None], None]]
-Outcome = tuple[Callable[[object, BaseException | None], None], object, BaseException | None]
+Job = tuple[Callable[[], object], Done[Any]]
+Outcome = tuple[Done[Any], object, BaseException | None]
 
 _monotonic_ns: Final = time.monotonic_ns
 _CALLER: Final = "runtime/loop.py"
@@ -164,17 +164,15 @@ class UvLoop(Loop):
 
     # Worker threads. Each thread's completions arrive in the order of its jobs.
 
-    def work(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def work(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in the storage thread."""
         self._submit("storage", job, done)
 
-    def sync(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run an fsync in the WAL thread."""
         self._submit("log", job, done)
 
-    def sync_within(
-        self, wait_ns: int, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
-    ) -> bool:
+    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         """Run an fsync in the WAL thread, and wait briefly, so that a fast one ends within this iteration."""
         self._awaited = job
         self._submit("log", job, done)
@@ -187,29 +185,25 @@ class UvLoop(Loop):
             raise self._awaited_error
         return True
 
-    def compute(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def compute(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a long computation in the compute thread. The job must release the GIL."""
         self._submit("compute", job, done)
 
-    def read(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def read(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in the reader thread."""
         self._read_in("reader", job, done)
 
-    def read_for_apply(self, job: Callable[[], object], done: Callable[[object, BaseException | None], None]) -> None:
+    def read_for_apply(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in a second reader thread, which clients' scans do not use."""
         self._read_in("apply-reader", job, done)
 
-    def _read_in(
-        self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
-    ) -> None:
+    def _read_in(self, name: str, job: Callable[[], T], done: Done[T]) -> None:
         try:
             self._submit(name, job, done)
         except RuntimeError:  # the process may not start another thread
             self.work(job, done)
 
-    def _submit(
-        self, name: str, job: Callable[[], object], done: Callable[[object, BaseException | None], None]
-    ) -> None:
+    def _submit(self, name: str, job: Callable[[], T], done: Done[T]) -> None:
         known = self._threads.get(name)
         if known is None:
             jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()

@@ -18,17 +18,16 @@ import zlib
 from collections import deque
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Final
+from typing import Any, Final
 
 from quorate.base.units import MICROSECOND, SECOND
-from quorate.interfaces import Loop, Timer
+from quorate.interfaces import Done, Loop, T, Timer
 from quorate.sched.thresholds import Thresholds, use_thresholds
 from quorate.sim.disk import PowerCut
 
 EPOCH_NS: Final = 1_700_000_000 * SECOND
 
 Job = Callable[[], object]
-Done = Callable[[object, BaseException | None], None]
 
 
 class Clock:
@@ -133,13 +132,13 @@ class NodeLoop(Loop):
         self.clock.at(self.monotonic_ns() + delay_ns, timer.deliver)
         return timer
 
-    def work(self, job: Job, done: Done) -> None:
+    def work(self, job: Callable[[], T], done: Done[T]) -> None:
         self.workers[1].add(job, done)
 
-    def sync(self, job: Job, done: Done) -> None:
+    def sync(self, job: Callable[[], T], done: Done[T]) -> None:
         self.workers[0].add(job, done)
 
-    def sync_within(self, wait_ns: int, job: Job, done: Done) -> bool:
+    def sync_within(self, wait_ns: int, job: Callable[[], T], done: Done[T]) -> bool:
         result, error = self.run_worker(job)
         self.spend(min(wait_ns, self._worker_ns))
         if self._worker_ns > wait_ns:
@@ -235,7 +234,7 @@ class NodeLoop(Loop):
         """Deliver a call after the time that the worker's last job used."""
         self.clock.later(self._worker_ns + self.event_ns, lambda: self.call(call))
 
-    def run_worker(self, job: Job) -> tuple[object, BaseException | None]:
+    def run_worker(self, job: Callable[[], T]) -> tuple[T | None, BaseException | None]:
         """Run a job as a worker does."""
         self._in_worker = True
         self._worker_ns = 0
@@ -253,11 +252,11 @@ class Worker:
     """A simulated thread that runs one job at a time."""
 
     def __init__(self, loop: NodeLoop) -> None:
-        self.jobs: deque[tuple[Job, Done]] = deque()
+        self.jobs: deque[tuple[Job, Done[Any]]] = deque()
         self.job: Job | None = None  # the job that is scheduled but has not run yet
         self._loop = loop
 
-    def add(self, job: Job, done: Done) -> None:
+    def add(self, job: Callable[[], T], done: Done[T]) -> None:
         self.jobs.append((job, done))
         if len(self.jobs) == 1:
             self._begin()
@@ -273,7 +272,7 @@ class Worker:
         self.job = None
         self._loop.deliver_later(lambda: self._done(done, result, error))
 
-    def _done(self, done: Done, result: object, error: BaseException | None) -> None:
+    def _done(self, done: Done[T], result: T | None, error: BaseException | None) -> None:
         self.jobs.popleft()
         if self.jobs:
             self._begin()

@@ -148,10 +148,10 @@ class Backend(BatchedDb):
         db.move(self._disk, self.path)
         return db
 
-    def _moved(self, done: Callable[[], None], db: object, error: BaseException | None) -> None:
+    def _moved(self, done: Callable[[], None], db: Db | None, error: BaseException | None) -> None:
         if error is not None:
             self.fail(error)
-        elif isinstance(db, Db):
+        elif db is not None:
             self._adopted(db, done)
 
     def _adopted(self, db: Db, done: Callable[[], None]) -> None:

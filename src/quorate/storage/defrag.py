@@ -369,9 +369,9 @@ class Defragmentation:
             self._copy.detach().close()
         return unlink_and_keep_open(self._disk, self._path)
 
-    def _removed(self, result: object, error: BaseException | None) -> None:
-        if isinstance(result, File):
-            Eraser(self._loop, result).start()
+    def _removed(self, file: File | None, error: BaseException | None) -> None:
+        if file is not None:
+            Eraser(self._loop, file).start()
         elif error is not None:
             self._log.error(_CALLER, "failed to remove temporary file", path=self._path, error=str(error))
 

@@ -47,7 +47,7 @@ class Eraser:
                 self._file.close()
         return more
 
-    def _stepped(self, more: object, _error: BaseException | None) -> None:
+    def _stepped(self, more: bool | None, _error: BaseException | None) -> None:
         if more:
             self._loop.later(PAUSE_NS, self.start)
         elif self._then is not None:

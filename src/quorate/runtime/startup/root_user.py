@@ -75,11 +75,10 @@ class RootUser:
     def _stored(self) -> User:
         return User.FromString(self._server.backend.get(AUTH_USERS, ROOT.encode()) or b"")
 
-    def _hashed(self, result: object, error: BaseException | None) -> None:
-        if error is not None or self._server.state.is_stopping():
+    def _hashed(self, result: bytes | None, error: BaseException | None) -> None:
+        if result is None or self._server.state.is_stopping():
             self._retry(error or errors.STOPPED)
             return
-        assert isinstance(result, bytes), "the job returns a hash"
         hashed = base64.b64encode(result).decode()
         steps: list[tuple[int, Message]] = [
             (kinds.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=ROOT)),
@@ -105,7 +104,7 @@ class RootUser:
     def _finish(self) -> None:
         self._server.loop.compute(partial(matches, self._password, self._stored().password), self._compared)
 
-    def _compared(self, matched: object, _error: BaseException | None) -> None:
+    def _compared(self, matched: bool | None, _error: BaseException | None) -> None:
         if matched is False:
             text = f"authentication was already enabled, and the password of root is not the one in {FLAG}"
             self._server.log.warn(_CALLER, text, advice="update the file, or run `etcdctl user passwd root`")

@@ -83,9 +83,9 @@ class Agent:
         except OSError:
             return 0
 
-    def _measured(self, free: object, _error: BaseException | None) -> None:
+    def _measured(self, free: int | None, _error: BaseException | None) -> None:
         self._measuring = False
-        self._disk_free = free if isinstance(free, int) else 0
+        self._disk_free = free or 0
 
     def _finished(self, nonce: int, deleted: int, error: Exception | None) -> None:
         self.defragmenting = False

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from quorate.errors import LostEntriesError
+from quorate.interfaces import Done
 from quorate.raft.types import Entry, HardState, Snapshot
 from quorate.server.consensus.periods import Periods
 from quorate.server.shared.components import ServerComponents
@@ -18,8 +19,6 @@ from quorate.storage.wal_record import WalSnapshot
 
 # The weight of the latest fsync in the moving average of their durations: 1/8.
 _AVERAGE_SHIFT: Final = 3
-
-Done = Callable[[object, BaseException | None], None]
 
 
 class DurableLog:
@@ -60,7 +59,7 @@ class DurableLog:
         if entries:
             self._storage.append(entries)
 
-    def save_snapshot(self, record: WalSnapshot, done: Done) -> bool:
+    def save_snapshot(self, record: WalSnapshot, done: Done[int]) -> bool:
         """Write a snapshot's record, unless the leader has sent a newer one meanwhile. Returns as `sync` does."""
         if record.index < self._storage.snapshot().index:
             return True
@@ -85,14 +84,14 @@ class DurableLog:
                 size += len(data)
         return size <= self._inline_bytes
 
-    def sync(self, entries: list[Entry], done: Done) -> bool:
+    def sync(self, entries: list[Entry], done: Done[int]) -> bool:
         """Make everything durable; `entries` were saved last. Return whether that has finished.
 
         If it has not, `done` later gets the duration, for `synced`, or the error.
         """
         return self._start(self._timed_sync, entries, done)
 
-    def _start(self, job: Callable[[], int], entries: list[Entry], done: Done) -> bool:
+    def _start(self, job: Callable[[], int], entries: list[Entry], done: Done[int]) -> bool:
         started_ns = self.fsyncs.started_ns = self._loop.monotonic_ns()
         inline = self._is_short(entries)
         if inline:

@@ -320,7 +320,7 @@ class RaftLoop(SnapshotEvents):
         self._late = committed if change else self._apply_durable(committed)
         return False
 
-    def _sync_done(self, result: object, error: BaseException | None) -> None:
+    def _sync_done(self, took_ns: int | None, error: BaseException | None) -> None:
         """Continue after an fsync in the WAL thread."""
         ready = self._in_flight
         if ready is None or self._state.phase == STOPPED:
@@ -331,7 +331,7 @@ class RaftLoop(SnapshotEvents):
         self._in_flight = None
         self._running = True
         try:
-            self._durable_log.synced(ready.entries, result if isinstance(result, int) else 0)
+            self._durable_log.synced(ready.entries, took_ns or 0)
             late = self._late
             self._late = []
             self._finish(ready, late)
@@ -430,13 +430,13 @@ class RaftLoop(SnapshotEvents):
     def snapshot_failed(self, error: BaseException) -> None:
         self._die(error)
 
-    def _record_done(self, record: WalSnapshot, result: object, error: BaseException | None) -> None:
+    def _record_done(self, record: WalSnapshot, took_ns: int | None, error: BaseException | None) -> None:
         if self._state.phase == STOPPED:
             return
         if error is not None:
             self._die(error)
             return
-        self._durable_log.synced([], result if isinstance(result, int) else 0)
+        self._durable_log.synced([], took_ns or 0)
         self._snapshots.recorded(record)
         self.run()
 

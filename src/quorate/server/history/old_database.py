@@ -74,7 +74,7 @@ class OldDatabase:
         self._chunks = view.chunks(CHUNK_BYTES)
         self._loop.work(partial(self._create, view.size), self._next)
 
-    def _next(self, complete: object, error: BaseException | None) -> None:
+    def _next(self, complete: bool | None, error: BaseException | None) -> None:
         if error is None and not complete:
             self._loop.work(self._write, self._next)
             return

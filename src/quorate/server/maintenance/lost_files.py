@@ -58,11 +58,11 @@ class LostFiles:
             self._checking = True
             self._loop.work(partial(_first_unnamed, [self._backend.tx.file, self._wal.tail()]), self._checked)
 
-    def _checked(self, file: object, _error: BaseException | None) -> None:
+    def _checked(self, file: File | None, _error: BaseException | None) -> None:
         """Handle a check's result. An error proves nothing: for example, the file may have been closed meanwhile."""
         self._checking = False
         self._due_ns = self._loop.monotonic_ns() + CHECK_NS
-        previous, self._suspect = self._suspect, file if isinstance(file, File) else None
+        previous, self._suspect = self._suspect, file
         if previous is not None and previous is file:
             self._detach(previous.path)
 
