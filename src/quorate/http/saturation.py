@@ -47,7 +47,9 @@ class Saturation:
         self._read_limits = limits
         self._limits: deque[tuple[int, CpuLimits]] = deque([(0, {})], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         self._samples = deque([self._sample()], maxlen=WINDOW_NS // SAMPLE_NS + 1)
-        loop.later(SAMPLE_NS, self._record)
+
+    def start(self) -> None:
+        self._loop.later(SAMPLE_NS, self._record)
 
     def values(self) -> dict[str, float]:
         """Return the value of each family by its name. The time before the member's start counts as idle."""

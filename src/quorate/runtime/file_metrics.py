@@ -33,8 +33,10 @@ class FileMetrics:
         self._versions: list[tuple[int, ...]] = []  # of the certificate files, when they were parsed
         self._validities: list[Sample] = []
         self._closed = False
-        self.samples = self._measure()
-        loop.later(INTERVAL_NS, self._refresh)
+        self.samples: list[Sample] = []
+
+    def start(self) -> None:
+        self._measured(self._measure(), None)
 
     def close(self) -> None:
         self._closed = True

@@ -58,7 +58,7 @@ class Handlers:
         )
         self.health = Health(log, server)
         self._versions = Versions(server)
-        saturation = Saturation(loop, time.thread_time_ns, lambda: server.stats.turns_total, cpu_limits)
+        self.saturation = Saturation(loop, time.thread_time_ns, lambda: server.stats.turns_total, cpu_limits)
         self.metrics = Metrics(
             server,
             router,
@@ -67,7 +67,7 @@ class Handlers:
             settings.features,
             lambda: {
                 **process_usage(),
-                **saturation.values(),
+                **self.saturation.values(),
                 **listeners.connection_metrics(),
                 "quorate_log_dropped_lines_total": log.dropped(),
             },

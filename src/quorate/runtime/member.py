@@ -35,7 +35,7 @@ from quorate.membership.member import hex_id
 from quorate.peer.network import Network
 from quorate.peer.versions import Identity
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
-from quorate.runtime.audit.sink import open_audit_log
+from quorate.runtime.audit.sink import AuditLog, open_audit_log
 from quorate.runtime.backup import FAMILIES, PROBLEMS, BackupAgent, lacks_url
 from quorate.runtime.boot import boot, bootstrap_options
 from quorate.runtime.file_metrics import FileMetrics
@@ -102,7 +102,6 @@ class Member:
         self._security = Security(settings, self.loop, self._disk, log)
         self._probes = probes or Probes()
         self.listeners = Listeners(settings, self.loop, log, self._security, self._probes)
-        PAUSES.watch()
 
     # -- Start
 
@@ -111,6 +110,7 @@ class Member:
 
         Raises StartError, ListenError, CorruptError or OSError, after closing everything that was opened.
         """
+        PAUSES.watch()
         if self.settings.initial_root_password_file:
             self._root_password = read_password(self.settings.initial_root_password_file)
         with ExitStack() as failed:
@@ -187,29 +187,12 @@ class Member:
             server = Server(components)
             failed.pop_all()
         self.server = server
-        self.listeners.budgets = server.budgets
-        server.on_removed = self._removed
-        services = Services(server, self.settings.watch_progress_ns or PROGRESS_NS)
-        services.register(self.router)
-        handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
-        handlers.metrics.client_requests = services.requests
         files = self._open.enter_context(closing(FileMetrics(self.settings, self.loop)))
-        handlers.metrics.files = lambda: files.samples
-        if audit is not None:
-            self._open.callback(audit.close)
-            audit.attach(components, server)
-            handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)
-        if self.settings.backup_url:
-            self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
-            handlers.metrics.add_families(FAMILIES, self._backup.metrics)
-            self.state.on_change.append(self._backup.follow_state)
-        elif lacks_url(self.settings):
-            handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
-        self._time_calls()
+        handlers = self._connect(server, components, files, audit)
         presence = Presence(server, components, gate, options, self._startup.file if self._startup else None)
-        server.autopilot.admits_members = self.settings.auto_membership
-        server.readiness.needs_auth = bool(self._root_password)
-        server.readiness.open_ports = partial(self._serve_clients, handlers)
+
+        files.start()
+        handlers.saturation.start()
         network.start(server)
         server.start()
         presence.start()
@@ -222,6 +205,33 @@ class Member:
             server.members.call_when_published(RootUser(server, self._root_password).start)
         self.state.on_change.append(partial(self._follow_state, handlers))
         self._follow_state(handlers)  # a sole member may be ready already
+
+    def _connect(
+        self, server: Server, components: ServerComponents, files: FileMetrics, audit: AuditLog | None
+    ) -> Handlers:
+        """Build the services, the HTTP handlers and the optional features, and connect them to the server."""
+        self.listeners.budgets = server.budgets
+        server.on_removed = self._removed
+        services = Services(server, self.settings.watch_progress_ns or PROGRESS_NS)
+        services.register(self.router)
+        handlers = Handlers(self.settings, self.loop, self.log, self.router, self.listeners, server)
+        handlers.metrics.client_requests = services.requests
+        handlers.metrics.files = lambda: files.samples
+        if audit is not None:
+            self._open.callback(audit.close)
+            audit.attach(components, server)
+            handlers.metrics.add_families(AUDIT_FAMILIES, audit.sink.metrics)
+        if self.settings.backup_url:
+            self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
+            handlers.metrics.add_families(FAMILIES, self._backup.metrics)
+            self.state.on_change.append(self._backup.follow_state)
+        elif lacks_url(self.settings):
+            handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
+        self._time_calls()
+        server.autopilot.admits_members = self.settings.auto_membership
+        server.readiness.needs_auth = bool(self._root_password)
+        server.readiness.open_ports = partial(self._serve_clients, handlers)
+        return handlers
 
     def _start_tracing(self) -> None:
         wanted = self.settings.tracing

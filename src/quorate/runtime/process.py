@@ -54,8 +54,6 @@ class Process:
         self.loop = MemberLoop(log, config=settings.server)
         self._disk = OsDisk(memory_bytes=settings.server.memory_bytes)
         self.member = Member(settings, log, self.loop, self._disk, probes)
-        self.member.on_ready = self._ready
-        self.member.on_removed = self._removed
         self.status = 0
         self.signal: int | None = None
         self._console = Console(settings, log, self.loop)
@@ -68,6 +66,8 @@ class Process:
         _warn_without_mincore(self.log)
         if not self._check_data_dir():
             return 1
+        self.member.on_ready = self._ready
+        self.member.on_removed = self._removed
         try:
             self.member.start()
         except DiscoveryFailedError as error:

@@ -101,7 +101,6 @@ class Server(RaftEvents):
         self.authorizer = Authorizer(self.auth, self.access, components.lessor)
 
         durable_log = DurableLog(components)
-        components.loop.scheduler.syncing = durable_log.syncing
         ids = RequestIds(components.member_id, components.loop.time_ns())
         self._headers = Headers(self.cluster_id, components.member_id)
         quota = self.quota = Quota(components.backend, config.quota_bytes)
@@ -158,9 +157,21 @@ class Server(RaftEvents):
         self._drain_until_ns = 0
         self._then_stopped: Callable[[], None] | None = None  # from `stop` until the files begin to close
         self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
+        self._connect(durable_log)
+        self.applier.load(components.raft_storage.snapshot())
+
+    def _connect(self, durable_log: DurableLog) -> None:
+        """Set the callbacks from components to those that were built after them."""
+        applier = self.applier
+        applier.on_revoked = self.leasing.revoked
+        applier.refuse_no_space = self.proposer.refuse_no_space
+        applier.machine.on_full = self.proposer.raise_no_space
+        applier.membership.on_conf_change = self.members.changed
+        applier.membership.on_version = self.versions.changed
         self.snapshots.events = self.raft
-        components.backend.before_commit = self._before_commit
-        self.applier.start(components.raft_storage.snapshot())
+        self.backend.before_commit = self._before_commit
+        self.budgets.pool.reclaim = partial(self.loop.soon, self.snapshots.return_memory)
+        self.loop.scheduler.syncing = durable_log.syncing
 
     def _before_commit(self) -> None:
         self.applier.before_commit()
@@ -173,6 +184,8 @@ class Server(RaftEvents):
         raft = self.raft
         self.state.enter(STARTING)
         self.readiness.update()
+        if self.history.searching:
+            self.history.search()  # also replaces a file that has outlived its WAL
         raft.run()
         if self.state.phase == STOPPED:
             return

@@ -26,6 +26,7 @@ class Measured:
             later=lambda _, call: self._timers.append(call), work=lambda job, done: done(job(), None)
         )
         self._metrics = FileMetrics(settings, loop)  # type: ignore[arg-type]
+        self._metrics.start()
 
     def refreshed(self, name: str) -> dict[str, float]:
         self._timers.pop()()

@@ -143,6 +143,7 @@ def test_full_disk_is_recorded_as_one_gap_without_partial_lines(
     loop, log = Mock(), Mock()
     loop.aio.call_soon_threadsafe = lambda _soon, call: call()
     sink = FileSink(files, loop, log)
+    sink.start()
     sink.write(batch(2))
     until(lambda: sink.metrics()["quorate_audit_records_total"] == 1)
     full.set()
@@ -171,6 +172,7 @@ def test_blocked_audit_file_keeps_queue_bounded_and_delays_only_one_commit(
     loop = Mock()
     loop.work.side_effect = lambda job, _done: job()
     sink = FileSink(files, loop, Mock())
+    sink.start()
     for revision in range(2, 10):
         sink.write(batch(revision))
         sink.before_commit()

@@ -29,6 +29,7 @@ class LoadedLoop(FakeLoop):
         self.turns = 0
         self.parents: CpuLimits = {}
         self.saturation = Saturation(self, lambda: self.thread_ns, lambda: self.turns, self.limits)
+        self.saturation.start()
 
     def cpu_ns(self) -> int:
         return self.process_ns

@@ -98,6 +98,8 @@ class FileSink(Sink):
         self._closing = False
         self._searches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._writer = threading.Thread(target=self._write_all, name="audit", daemon=True)
+
+    def start(self) -> None:
         self._writer.start()
         threading.Thread(target=self._search_all, name="audit search", daemon=True).start()
 
@@ -277,7 +279,9 @@ class AuditLog:
 def open_audit_log(settings: MemberSettings, loop: UvLoop, log: Log) -> AuditLog | None:
     """Return the member's audit log, or None if it has none. Raises StartError."""
     if settings.audit_log:
-        return AuditLog(settings, loop, log)
+        audit = AuditLog(settings, loop, log)
+        audit.sink.start()
+        return audit
     if settings.audit_log_rules:
         raise AuditStartError("--audit-log-rules requires --audit-log; without it, nothing is recorded")
     return None

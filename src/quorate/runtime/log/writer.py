@@ -68,6 +68,8 @@ class QueuedWriter(Writer):
         self._closed = False
         self._second = 0
         self._waited_s = 0.0  # in that second
+
+    def start(self) -> None:
         threading.Thread(target=self._run, name="log output", daemon=True).start()
 
     def write(self, line: bytes) -> None:

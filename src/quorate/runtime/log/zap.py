@@ -76,7 +76,9 @@ class ZapLog(Log):
         with self._lock:
             for index, writer in enumerate(self._writers):
                 if not isinstance(writer, QueuedWriter) and writer.output.may_block():
-                    self._writers[index] = QueuedWriter(writer.output, self._dropped_line)
+                    queued = QueuedWriter(writer.output, self._dropped_line)
+                    queued.start()
+                    self._writers[index] = queued
 
     def flush(self) -> None:
         """Wait, for a few seconds at most, until queued lines are written. Takes no lock, for signal handlers."""

@@ -100,8 +100,8 @@ class Applier:
         self._dones: list[Completion] = []
         self._answers: list[object] = []  # bytes, MessageBuilder or RpcError, for each of _dones
 
-    def start(self, snapshot: Snapshot) -> None:
-        """Start after a snapshot. The backend may already hold the effects of later entries, up to its own index."""
+    def load(self, snapshot: Snapshot) -> None:
+        """Take the position of a snapshot. The backend may already hold the effects of later entries."""
         self.applied_index = snapshot.index
         self.applied_term = snapshot.term
         try:

@@ -91,7 +91,6 @@ class Leasing:
         self._held: list[_Renewal] = []  # renewals that wait for the lessor's promotion, or for a quorum
         self._verifying: dict[_Renewal, None] = {}  # renewals that wait for a read index, or for an entry
         self._extension_ns = components.config.election_ns  # the least that any successor would add to a lease
-        applier.on_revoked = self._revoked
 
     # -- Requests that go through the Raft log. `raw` is the message as received.
 
@@ -349,7 +348,7 @@ class Leasing:
             lease.checkpointed = False
         self._renew_verified(renewal, error)
 
-    def _revoked(self, lease_id: int) -> None:
+    def revoked(self, lease_id: int) -> None:
         for renewal in self._ended.pop(lease_id, []):
             renewal.then(0, None)
 

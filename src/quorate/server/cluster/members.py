@@ -91,7 +91,6 @@ class Members:
         self.is_disputed: Callable[[int], bool] | None = None  # whether a learner's data is in doubt; set by autopilot
         self._out_since_ns = 0  # when this member first learned of its removal
         self._on_published: Callable[[], None] | None = None
-        applier.membership.on_conf_change = self._changed
 
     # -- Configuration changes
 
@@ -255,7 +254,7 @@ class Members:
         else:
             self._changes[change.id] = (self._ticks.now, then)
 
-    def _changed(self, change_id: int, refused: RpcError | None) -> None:
+    def changed(self, change_id: int, refused: RpcError | None) -> None:
         """Complete the request for an applied or rejected change, if this member proposed it."""
         waiting = self._changes.pop(change_id, None)
         if waiting is not None:

@@ -61,9 +61,8 @@ class Versions:
         self._proposer = proposer
         self._reads = reads
         self._setting = False
-        applier.membership.on_version = self._changed
 
-    def _changed(self, lower: bool) -> None:
+    def changed(self, lower: bool) -> None:
         """Handle a new cluster version."""
         self._follow()
         if lower:

@@ -87,8 +87,6 @@ class Proposer:
         self._quota = quota
         self._raising_alarm = False
         self._refused: list[Completion] = []  # calls that wait for that alarm
-        applier.machine.on_full = self._raise_no_space
-        applier.refuse_no_space = self.refuse_no_space
 
     # -- Clients' requests. `raw` is the message as received, and becomes part of the entry.
 
@@ -156,7 +154,7 @@ class Proposer:
 
     def _alarm_unless(self, fits: bool) -> bool:
         if not fits:
-            self._raise_no_space()
+            self.raise_no_space()
         return fits
 
     # -- The member's own requests. `then` is called once the request is applied or has failed.
@@ -185,7 +183,7 @@ class Proposer:
         self._proposals.add(kind, request, raw, _Own(then), _NO_LIMIT, info, now_ns, leading)
         self._raft.schedule()
 
-    def _raise_no_space(self) -> None:
+    def raise_no_space(self) -> None:
         if self._raising_alarm or self._alarms.has(NOSPACE, self._member_id):
             return
         self._raising_alarm = True

@@ -82,7 +82,7 @@ class SnapshotEvents:
 class Snapshots:
     """Takes and installs snapshots, and purges old files."""
 
-    events: SnapshotEvents  # set by the Raft loop, which is created later
+    events: SnapshotEvents  # the Raft loop, which is created later
 
     def __init__(self, components: ServerComponents, applier: Applier, history: HistoryGuard) -> None:
         self._history = history
@@ -98,7 +98,6 @@ class Snapshots:
         self._transport = components.transport
         self._applier = applier
         self._pool = components.budgets.pool
-        self._pool.reclaim = lambda: self._loop.soon(self._return_memory)
         self.index = components.raft_storage.snapshot().index  # of the newest snapshot, finished or not
         self.busy = False
         self.wanted = False  # take a snapshot even if few entries have been applied
@@ -190,7 +189,7 @@ class Snapshots:
             self._pool.log_bytes = size
         return min(droppable, self._replicated_index())
 
-    def _return_memory(self) -> None:
+    def return_memory(self) -> None:
         """Drop the entries that are kept for lagging followers, if clients now need that memory."""
         if not self._closed:
             self._compact(self._storage.snapshot().index)
@@ -305,7 +304,7 @@ class Snapshots:
         for bucket in schema.BUCKETS:
             backend.create_bucket(bucket)
         self._cluster.load(backend)  # first, because the applier completes it
-        self._applier.start(snapshot)
+        self._applier.load(snapshot)
         assert received.loading is not None
         leases = components.lessor.replace(received.leases)
         index = components.store.restore_from(backend, received.loading)

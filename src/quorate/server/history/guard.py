@@ -64,8 +64,6 @@ class HistoryGuard:
         self._unanimous_since = (0, 0)  # the tick, and the commit index then, since which no member has had an ID
         self._searched = self._raft.log.first_index() - 1
         self.searching = self._raft.log.term(self._searched) <= BOOTSTRAP_TERM  # the log will provide the ID
-        if self.searching:
-            self.search()  # also replaces a file that has outlived its WAL
 
     # -- This member's ID
 
