@@ -92,7 +92,7 @@ class Applier:
         self.applied_term = 0
         self.consistent_index = 0
         self.consistent_term = 0
-        self._stored_index = 0
+        self.stored_index = 0  # the consistent index in the database's latest commit
         self._unsaved = 0  # bytes of the entries applied since the database's last commit began
         self._unsaved_max = components.config.buffer_bytes(thresholds().unsaved_bytes)
         self._unfinished: _Unfinished | None = None
@@ -114,7 +114,7 @@ class Applier:
         if self.consistent_index < snapshot.index:
             text = f"index {self.consistent_index} does not match with snapshot (index {snapshot.index})"
             raise LocalDamageError(self._backend.path, -1, text)
-        self._stored_index = self.consistent_index
+        self.stored_index = self.consistent_index
         self.membership.start(snapshot, self.consistent_index, self.consistent_term)
         self._auth.recover()
 
@@ -135,9 +135,9 @@ class Applier:
     def before_commit(self) -> None:
         """Put the consistent index into the backend's transaction that is about to be committed."""
         self._unsaved = 0
-        if self.consistent_index == self._stored_index:
+        if self.consistent_index == self.stored_index:
             return
-        self._stored_index = self.consistent_index
+        self.stored_index = self.consistent_index
         if self.audit is not None:
             self.audit.before_commit()
         backend = self._backend
@@ -222,6 +222,7 @@ class Applier:
             answer = error
         self._unfinished = None
         entry, pending = unfinished.entry, unfinished.pending
+        assert entry.index == self.applied_index + 1, "nothing is applied between the chunks of an entry"
         if pending is not None:
             self._dones.append(pending.done)
             self._answers.append(answer)
@@ -281,6 +282,7 @@ class Applier:
             return
         dones = self._dones
         answers = self._answers
+        assert len(dones) == len(answers), "each client gets its own response"
         self._dones = []
         self._answers = []
         for place, done in enumerate(dones):

@@ -50,6 +50,7 @@ class DurableLog:
 
     def save(self, state: HardState | None, entries: list[Entry]) -> None:
         """Add new state and entries in memory. The next `sync` writes them and makes them durable."""
+        assert not self._syncing, "the WAL thread is using the WAL"
         if entries:
             self.durable_index = min(self.durable_index, entries[0].index - 1)
             self._stats.entries_total += len(entries)
@@ -120,6 +121,10 @@ class DurableLog:
         self._sync_ns += (took_ns - self._sync_ns) >> _AVERAGE_SHIFT
         if entries:
             self.durable_index = entries[len(entries) - 1].index
+
+    def is_durable(self) -> bool:
+        """Return whether all saved entries would survive a crash."""
+        return not self._syncing and self.durable_index == self._storage.last_index()
 
     def syncing(self) -> bool:
         """Return whether an fsync is running in the WAL thread."""

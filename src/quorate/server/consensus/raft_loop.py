@@ -283,6 +283,7 @@ class RaftLoop(SnapshotEvents):
 
     def _process_ready(self, ready: Ready) -> bool:
         """Process a Ready. Returns False if it continues in another thread."""
+        assert not self.waits_for_disk(), "one Ready at a time"
         state = ready.hard_state
         if state is not None:
             self._note_state(state.term, state.commit)
@@ -348,6 +349,7 @@ class RaftLoop(SnapshotEvents):
             text = f"entry {rest[0].index} is committed, but the WAL is durable only up to index {durable_index}"
             raise CorruptError("raft log", -1, text)
         if len(ready.messages) > ready.early:
+            assert self._durable_log.is_durable(), "these messages acknowledge entries, or grant a vote"
             self._transport.send(ready.messages[ready.early :])
         applier = self._applier
         self._node.advance(ready, not applier.unfinished())
@@ -372,6 +374,8 @@ class RaftLoop(SnapshotEvents):
 
     def _apply(self, entries: list[Entry]) -> None:
         applier = self._applier
+        assert not self._restoring, "a snapshot is about to replace the state"
+        assert entries[len(entries) - 1].index <= self._node.raft.log.committed, "only committed entries are applied"
         was_unfinished = applier.unfinished()
         self._watch_hub.hold()
         applier.apply(entries)

@@ -173,6 +173,7 @@ class Snapshots:
         compact_index = self._compact_index(index)
         if compact_index < self._storage.first_index():
             return False
+        assert compact_index <= self._applier.applied_index, "an entry is dropped only after it was applied"
         self._storage.compact(compact_index)
         return True
 
@@ -257,6 +258,7 @@ class Snapshots:
 
         Another snapshot may still be installing. This one is made durable immediately, because Raft waits for that.
         """
+        assert snapshot.index > self._applier.applied_index, "a snapshot never undoes applied entries"
         fields = {"current-snapshot-index": self.index, "current-applied-index": self._applier.applied_index}
         fields["incoming-leader-snapshot-index"] = snapshot.index
         fields["incoming-leader-snapshot-term"] = snapshot.term
@@ -283,6 +285,8 @@ class Snapshots:
 
     def _loaded(self, path: str, reach: Reach) -> None:
         """Replace the database. A Ready may be in flight, but none has entries to apply until `snapshot_installed`."""
+        assert self._received[0].durable, "after a crash, the WAL must lead to the new database"
+        assert not self._applier.unfinished(), "an entry is still changing the old database"
         self._backend.adopt(path, self._adopted, reach)
 
     def _adopted(self) -> None:
@@ -323,6 +327,7 @@ class Snapshots:
     # -- Old files
 
     def _release_wal(self, index: int) -> None:
+        assert index <= self._applier.stored_index, "the WAL has the only copy of entries that the database lacks"
         if self._storage.unloaded_index >= self._storage.first_index():
             index = min(index, self._storage.first_index())  # the data of these entries is only in the WAL
         self._releasing += 1
