@@ -135,7 +135,7 @@ class Server(RaftEvents):
         self.members = Members(
             components, self.raft, self.applier, self.proposer, self.reads, self._leader_requests, ids
         )
-        self.versions = Versions(components, self.raft, self.applier, self.snapshots, self.proposer, self.reads)
+        self.versions = Versions(components, self.raft, self.snapshots, self.proposer, self.reads)
         self.transfers = Transfers(components, self.raft)
         self.failover = Failover(components, self.raft)
         self.contact = LeaderContact(components, self.raft, self.reads.linearizable)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import urllib.error
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,6 +33,10 @@ def restart_alone(made: Cluster) -> Member:
     survivor.start(wait=False)
     survivor.wait_for_log(LIMITED, 60)
     return survivor
+
+
+def states(member):
+    return re.findall(r'^quorate_server_state{state="(\w+)"} 1$', member.get("/metrics").decode(), re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -95,6 +100,7 @@ def test_member_without_quorum_is_alive_but_not_ready(without_quorum: Cluster) -
         survivor.get("/health")
     caught.value.close()
     assert READY not in survivor.log()
+    assert states(survivor) == ["no_quorum"]
 
 
 def test_doctor_reports_the_lost_quorum(without_quorum: Cluster) -> None:
@@ -118,6 +124,7 @@ def test_the_member_becomes_ready_when_quorum_returns(without_quorum: Cluster) -
     try:
         survivor.wait_for_log(READY, 60)
         without_quorum.retry(survivor, "put", "other", "v")
+        assert states(survivor) == ["serving"]
     finally:
         restart_alone(without_quorum)
 

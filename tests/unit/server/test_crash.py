@@ -18,6 +18,7 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.state import STOPPED
 from quorate.storage.bolt import Db
 from tests.support.fakes.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import MS, SECOND, member_loop
@@ -71,6 +72,7 @@ class Run:
             for answer in answers:
                 if answer.response is not None:
                     self.acked_rev = max(self.acked_rev, AnyResponse.FromString(answer.response).header.revision)
+            assert node.server.state.phase != STOPPED
             self.acked += len(answers)
             if record_state:
                 self.record_state(node)

@@ -23,7 +23,6 @@ from quorate.membership.version import (
     storage_steps,
 )
 from quorate.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
-from quorate.server.apply.applier import Applier
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.snapshots import Snapshots
@@ -47,7 +46,6 @@ class Versions:
         self,
         components: ServerComponents,
         raft: RaftLoop,
-        applier: Applier,
         snapshots: Snapshots,
         proposer: Proposer,
         reads: Reads,

@@ -22,7 +22,7 @@ Invariants:
 - A leader's log contains every entry that its database has applied.
 - A write is acknowledged only after its entry is durable on a quorum, and so committed.
 - Any error of the disk, the state or Raft stops the member (`Loop.fatal`), even if it occurs in a call whose caller
-  would catch it. No request gets a response after that. Only a missing file does not: see `maintenance.lost_files`.
+  would catch it. No request succeeds after that. Only a missing file does not: see `maintenance.lost_files`.
 
 A new leader's state is complete once it has applied an entry of its own term (`term_begun`). Until then it may lack
 writes that the previous leader acknowledged. From then on, a sole voter serves reads without a read index
