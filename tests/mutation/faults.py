@@ -350,8 +350,8 @@ HISTORY: Final = (
         (
             Edit(
                 "server/apply/applier.py",
-                "if self.consistent_index == self._stored_index:",
-                "if self.consistent_index < self._stored_index + 8:",
+                "if self.consistent_index == self.stored_index:",
+                "if self.consistent_index < self.stored_index + 8:",
             ),
         ),
     ),
