@@ -89,6 +89,7 @@ class Node:
         options.replay_old_database = replay_old_database
         self.components = Bootstrap(self.loop, self.disk, self.log, self.config, options).run()
         self.server = Server(self.components)
+        self.server.load()
 
     def start(self) -> Node:
         self.server.start()

@@ -140,6 +140,7 @@ class PeerCluster:
             if member_id != parts.member_id:
                 network.add_peer(member_id, urls)
         server = Server(parts)
+        server.load()
         network.start(server)
         web = PeerWeb(
             self.loop,

@@ -185,6 +185,7 @@ class Member:
             gate = Gate(self._dialer)
             network = self._connect_peers(components, gate)
             server = Server(components)
+            server.load()
             failed.pop_all()
         self.server = server
         files = self._open.enter_context(closing(FileMetrics(self.settings, self.loop)))

@@ -90,6 +90,7 @@ class Server(RaftEvents):
         self.wal = components.wal
         self.node = components.node
         self._transport = components.transport
+        self._raft_storage = components.raft_storage
         self.stats = components.stats
         self.budgets = components.budgets
         self.state = components.state
@@ -158,7 +159,6 @@ class Server(RaftEvents):
         self._then_stopped: Callable[[], None] | None = None  # from `stop` until the files begin to close
         self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
         self._connect(durable_log)
-        self.applier.load(components.raft_storage.snapshot())
 
     def _connect(self, durable_log: DurableLog) -> None:
         """Set the callbacks from components to those that were built after them."""
@@ -178,6 +178,10 @@ class Server(RaftEvents):
         self.snapshots.before_commit()
 
     # -- Start, tick and shutdown
+
+    def load(self) -> None:
+        """Read the applied position and the users from the database. Call this first. Raises CorruptError."""
+        self.applier.load(self._raft_storage.snapshot())
 
     def start(self) -> None:
         """Start ticking, replay the entries that are not applied yet, and publish this member's attributes."""

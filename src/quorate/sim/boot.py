@@ -102,6 +102,7 @@ def _start(world: World, node: Node) -> None:
     world.member_names[node.member_id] = node.name
     node.components = components
     node.server = Server(components)
+    node.server.load()
     node.router = Router()
     services = Services(node.server, plan.watch_progress_ns)
     services.register(node.router)

@@ -117,6 +117,7 @@ class SimulatedCluster:
         }
         components.transport = net
         server = Server(components)
+        server.load()
         self.servers[server.member_id] = server
         self.components[server.member_id] = components
         server.start()

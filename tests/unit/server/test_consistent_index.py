@@ -302,7 +302,7 @@ def follower_of(leader: Node) -> Node:
     follower.server.cluster.load(backend)
     backend.put(schema.META, schema.CONSISTENT_INDEX, schema.encode_u64(entries[-1].index))
     backend.put(schema.META, schema.TERM, schema.encode_u64(entries[-1].term))
-    applier.start(Snapshot(leader.server.cluster.snapshot_data(), added, entries[added - 1].term, state))
+    applier.load(Snapshot(leader.server.cluster.snapshot_data(), added, entries[added - 1].term, state))
     applier.apply(entries[added:])
     return follower
 
@@ -413,7 +413,7 @@ def test_rejected_learner_stays_rejected_on_replay_after_max_learners_is_raised(
     assert raft_members(node) == ([7], [8])
     node.loop.advance(2 * SECOND)
     node.server.cluster.max_learners = 2
-    applier.start(Snapshot())
+    applier.load(Snapshot())
     assert applier.behind()
     applier.apply(entries)
     assert raft_members(node) == ([7], [8])
@@ -447,7 +447,7 @@ def test_membership_of_etcd_3_4_data_is_rebuilt_from_the_raft_log(seen: int) -> 
         backend.put(schema.META, schema.CONSISTENT_INDEX, schema.encode_u64(seen))
     node.server.cluster.load(backend)
     applier = node.server.applier
-    applier.start(Snapshot())
+    applier.load(Snapshot())
     applier.apply(entries)
     assert raft_members(node) == raft_members(leader)
     assert node.server.cluster.removed == leader.server.cluster.removed

@@ -3,6 +3,7 @@
 import itertools
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,7 +19,7 @@ from tests.support.node import Node
 
 @pytest.mark.parametrize("autopilot", [False, True])
 def test_building_a_server_and_its_services_starts_nothing(autopilot, monkeypatch):
-    monkeypatch.setattr("tests.support.node.Server", lambda _components: None)
+    monkeypatch.setattr("tests.support.node.Server", Mock())
     node = Node(config=ServerConfig(autopilot=autopilot))
     node.loop.advance(SECOND)
     timers = node.loop.timers_created

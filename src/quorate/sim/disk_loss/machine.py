@@ -235,6 +235,7 @@ class Machine(Node):
         for member_id, urls in components.peers_to_dial().items():
             network.add_peer(member_id, urls)
         server = Server(components)
+        server.load()
         self.server, self.components, self.may_force = server, components, False
         self._damaged_data = []
         if not self.is_copy:

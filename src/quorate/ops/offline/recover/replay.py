@@ -36,7 +36,9 @@ def replay(disk: Disk, data_dir: str, last_index: int) -> Replayed:
     options = BootstrapOptions(new_cluster=False, replay_old_database=True)
     components = Bootstrap(loop, disk, NullLog(), config, options).run()
     try:
-        applier, log = Server(components).applier, components.raft_storage
+        server = Server(components)
+        server.load()
+        applier, log = server.applier, components.raft_storage
         first, last = log.first_index(), min(last_index, log.last_index())
         if first <= last:
             applier.apply(log.entries(first, last + 1, NO_LIMIT))
