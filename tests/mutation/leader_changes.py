@@ -108,7 +108,7 @@ LEADER_CHANGES: Final = (
         "renewals-share-a-response",
         "A renewal is answered from an earlier request for the same lease.",
         _tests("sent_after_it"),
-        (Edit("peer/renewals.py", "self._ticket += 1", "self._ticket = lease_id"),),
+        (Edit("peer/renewals.py", "self._request_id += 1", "self._request_id = lease_id"),),
     ),
     Fault(
         "renewals-wait-for-a-silent-stream",

@@ -29,7 +29,7 @@ from quorate.client.policy import backoff_s
 from quorate.client.process import inherited_error, reset_after_fork
 from quorate.client.ranges import Data, as_bytes
 from quorate.client.retry import is_transient, retry_idempotent
-from quorate.client.watch import History
+from quorate.client.watch import SeenCluster
 from quorate.proto.kv_pb2 import Event
 
 Changes = dict[bytes, bytes | None]  # None: the key was deleted
@@ -58,7 +58,7 @@ class Mirror(Mapping[bytes, bytes]):
         self._values: dict[bytes, bytes] = {}
         self._revision = 0
         self._reported = 0  # the revision up to which `on_change` has returned; 0 while reloading after a restore
-        self._history = History()
+        self._history = SeenCluster()
         self._callbacks: CallbackThread | None = None  # only with a blocking client
         self._calling: Caller | None = None  # the task or thread that is running `on_change`
         self._lock = threading.Lock()  # keeps values and revision consistent for readers in other threads
@@ -218,7 +218,7 @@ class Mirror(Mapping[bytes, bytes]):
             with suppress(CompactedError):  # between two pages
                 values = {kv.key: kv.value async for kv in scan}
                 break
-        history = History(scan._pages.history.cluster_id, scan.revision)
+        history = SeenCluster(scan._pages.history.cluster_id, scan.revision)
         changes: Changes = dict.fromkeys((self._values.keys() | self._parent_values.keys()) - values.keys())
         changes.update({key: value for key, value in values.items() if self._values.get(key) != value})
         self._history, self._parent_values = history, {}

@@ -9,7 +9,7 @@ from typing import Final
 from quorate.client import methods
 from quorate.client.channel import Channel
 from quorate.client.errors import RestoredError
-from quorate.client.watch import History
+from quorate.client.watch import SeenCluster
 from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
 
@@ -32,7 +32,7 @@ class Pages:
     def __init__(self, request: pb.RangeRequest) -> None:
         self.request = request
         self.more = True
-        self.history = History()
+        self.history = SeenCluster()
         self._page_size, request.limit = request.limit, min(request.limit, FIRST_PAGE_KEYS)
 
     def take(self, page: pb.RangeResponse) -> Sequence[kv_pb2.KeyValue]:

@@ -48,7 +48,7 @@ class WatchBatch:
 
 
 @dataclass
-class History:
+class SeenCluster:
     """The cluster that has responded so far, and the highest revision that it has reported."""
 
     cluster_id: int = 0
@@ -61,6 +61,9 @@ class History:
         if header.cluster_id:  # a header that a gRPC proxy builds has no ID, and may have a future revision
             self.cluster_id = header.cluster_id
             self.revision = max(self.revision, header.revision)
+
+
+History = SeenCluster  # its name in 0.2.0
 
 
 class Watcher:
@@ -76,7 +79,7 @@ class Watcher:
         self._request = request
         self._next_revision = request.start_revision
         self._stream: Stream | None = None
-        self._history = History()
+        self._history = SeenCluster()
         self._maybe_restored = False  # the stream began at a lower revision, and no read has checked that yet
         self._created = False
         self._closed = False

@@ -11,10 +11,10 @@ this rule:
 The current generation's create_revision and version are stored with the latest revision, for the next put.
 
 There may be millions of keys, and most are written once or rarely, so an entry has two forms:
-    int       the key has one revision, the put at (main, 0) that created it. Only its main revision is stored.
-    History   anything else. Earlier revisions are packed, 16 bytes each.
+    int            the key has one revision, the put at (main, 0) that created it. Only its main revision is stored.
+    KeyRevisions   anything else. Earlier revisions are packed, 16 bytes each.
 The entries are in a `KeyMap`, which grows without long pauses. Python's cyclic garbage collector visits neither the
-entries (a History only when interpreted) nor the containers of keys (see `untracked`).
+entries (a KeyRevisions only when interpreted) nor the containers of keys (see `untracked`).
 
 Live keys, and deleted keys that still have history, are kept in two sorted sets. At the current revision, a count is a
 difference of ranks and a page is a slice. At an older revision R, a page scans both sets until it is full, and a count
@@ -76,7 +76,7 @@ def _first_tombstone(packed: bytearray, count: int, rev: int) -> int:
 
 
 @mypyc_attr(acyclic=True)
-class History:
+class KeyRevisions:
     """The revisions of one key; `main`, `sub` and `dead` describe the latest."""
 
     def __init__(self, create: int, version: int, main: int, sub: int, dead: bool) -> None:
@@ -191,7 +191,7 @@ class KeyIndex:
     """All keys and their revisions. An `end` of b"" means: no upper bound. Revisions only ever grow."""
 
     def __init__(self) -> None:
-        self.entries: KeyMap[int | History] = KeyMap()
+        self.entries: KeyMap[int | KeyRevisions] = KeyMap()
         self.live = SortedKeys()
         self.dead = SortedKeys()
         self.superseded = Superseded()  # the compaction removes each revision that it deletes
@@ -207,11 +207,11 @@ class KeyIndex:
         shard = self.entries.shard(key)
         entry = shard.get(key)
         if entry is None:
-            shard[key] = main if sub == 0 else History(main, 1, main, sub, False)
+            shard[key] = main if sub == 0 else KeyRevisions(main, 1, main, sub, False)
             self._note_create(key, main)
             return main, 1
         if isinstance(entry, int):
-            history = History(entry, 2, entry, 0, False)
+            history = KeyRevisions(entry, 2, entry, 0, False)
             shard[key] = history
         else:
             history = entry
@@ -242,7 +242,7 @@ class KeyIndex:
         shard = self.entries.shard(key)
         entry = shard[key]
         if isinstance(entry, int):
-            history = History(entry, 1, entry, 0, False)
+            history = KeyRevisions(entry, 1, entry, 0, False)
             shard[key] = history
         else:
             history = entry
@@ -250,7 +250,7 @@ class KeyIndex:
         self._push(history, main, sub, True)
         self.key_count_log.add(key, main * 2)
 
-    def _push(self, history: History, main: int, sub: int, dead: bool) -> None:
+    def _push(self, history: KeyRevisions, main: int, sub: int, dead: bool) -> None:
         if not history.dead:
             self.superseded.add(history.main)
         if dead:
@@ -438,7 +438,7 @@ class KeyIndex:
             if first and sub == 0:
                 shard[key] = main
             else:
-                shard[key] = History(create, version, main, sub, dead)
+                shard[key] = KeyRevisions(create, version, main, sub, dead)
             if dead:
                 self.superseded.add(main)
             if not self._runs or len(self._runs[-1]) == thresholds().load_run_keys:
@@ -446,7 +446,7 @@ class KeyIndex:
             self._runs[-1].append(key)
             return first
         if isinstance(entry, int):
-            history = History(entry, 1, entry, 0, False)
+            history = KeyRevisions(entry, 1, entry, 0, False)
             shard[key] = history
         else:
             history = entry
@@ -487,7 +487,7 @@ class KeyIndex:
         entries = self.entries
         for key in keys:
             entry = entries[key]
-            if isinstance(entry, History) and entry.dead:
+            if isinstance(entry, KeyRevisions) and entry.dead:
                 dead.append(key)
             else:
                 live.append(key)

@@ -3,12 +3,12 @@
 They therefore reach every leader that Raft messages reach. They bypass Raft itself, so they never wait for a disk. Both
 messages have a list of pairs of signed 64-bit big-endian numbers in their `context`:
 
-    MSG_RENEW     ticket, lease ID
-    MSG_RENEWED   ticket, TTL in seconds; 0 if the lease does not exist, and -1 if the member could not renew it
+    MSG_RENEW     request ID, lease ID
+    MSG_RENEWED   request ID, TTL in seconds; 0 if the lease does not exist, and -1 if the member could not renew it
 
-Each renewal gets its own ticket, so it is answered only from a request that was sent after it had arrived. A message
-has what one event-loop iteration has produced. The leader answers each ticket when it can, so a renewal that waits
-delays no other.
+Each renewal gets its own request ID, so it is answered only from a request that was sent after it had arrived. A
+message has what one event-loop iteration has produced. The leader answers each request when it can, so a renewal that
+waits delays no other.
 
 Messages can be lost, and a stream can go silent for seconds before it is replaced, which short leases would not
 survive. An overdue request is therefore sent again, both on the stream and by etcd's POST /leases, and the first
@@ -60,8 +60,8 @@ class Renewals:
         self._peers = peers
         self._post = post
         self._silent_id = 0  # a leader that has not responded on the stream since a request became overdue
-        self._ticket = loop.random_bits(60)  # a response to an earlier process of this member must not match
-        self._requests: dict[int, _Request] = {}  # by ticket
+        self._request_id = loop.random_bits(60)  # a response to an earlier process of this member must not match
+        self._requests: dict[int, _Request] = {}  # by request ID
         self._asking: dict[int, list[int]] = {}  # the pairs of the next messages, by recipient
         self._answering: dict[int, list[int]] = {}
 
@@ -70,62 +70,62 @@ class Renewals:
     def ask(self, leader_id: int, lease_id: int, limit_ns: int, then: RenewCallback) -> None:
         """Ask the leader to renew a lease."""
         now_ns = self._loop.monotonic_ns()
-        self._ticket += 1
-        request = self._requests[self._ticket] = _Request(leader_id, lease_id, now_ns + limit_ns, then)
-        self._attempt(self._ticket, request, now_ns)
+        self._request_id += 1
+        request = self._requests[self._request_id] = _Request(leader_id, lease_id, now_ns + limit_ns, then)
+        self._attempt(self._request_id, request, now_ns)
 
-    def _attempt(self, ticket: int, request: _Request, now_ns: int) -> None:
+    def _attempt(self, request_id: int, request: _Request, now_ns: int) -> None:
         request.sent_ns = now_ns
-        self._add(self._asking, request.leader_id, ticket, request.lease_id)
+        self._add(self._asking, request.leader_id, request_id, request.lease_id)
         if request.leader_id == self._silent_id and not request.posting:
             request.posting = True
-            then = partial(self._posted, ticket, request)
+            then = partial(self._posted, request_id, request)
             self._post(request.leader_id, request.lease_id, request.deadline_ns - now_ns, then)
 
-    def _posted(self, ticket: int, request: _Request, ttl_s: int, error: RpcError | None) -> None:
+    def _posted(self, request_id: int, request: _Request, ttl_s: int, error: RpcError | None) -> None:
         request.posting = False
         if error is None:
-            self._finish(ticket, ttl_s, None)
+            self._finish(request_id, ttl_s, None)
 
     def answered(self, message: Message) -> None:
         """Handle a MSG_RENEWED."""
         if message.frm == self._silent_id:
             self._silent_id = 0
-        for ticket, ttl_s in _pairs(message):
-            self._finish(ticket, max(ttl_s, 0), NOT_LEADER if ttl_s == _FAILED else None)
+        for request_id, ttl_s in _pairs(message):
+            self._finish(request_id, max(ttl_s, 0), NOT_LEADER if ttl_s == _FAILED else None)
 
-    def _finish(self, ticket: int, ttl_s: int, error: RpcError | None) -> None:
-        request = self._requests.pop(ticket, None)
+    def _finish(self, request_id: int, ttl_s: int, error: RpcError | None) -> None:
+        request = self._requests.pop(request_id, None)
         if request is not None:
             request.then(ttl_s, error)
 
     def tick(self, now_ns: int) -> None:
         """Send the overdue requests again, or fail them if their time is up."""
-        for ticket, request in list(self._requests.items()):
+        for request_id, request in list(self._requests.items()):
             if now_ns >= request.deadline_ns:
-                self._finish(ticket, 0, TIMEOUT)
+                self._finish(request_id, 0, TIMEOUT)
             elif now_ns - request.sent_ns >= OVERDUE_NS:
                 self._silent_id = request.leader_id
-                self._attempt(ticket, request, now_ns)
+                self._attempt(request_id, request, now_ns)
 
     # -- The leader
 
     def serve(self, message: Message, renew: Callable[[int, RenewCallback], None]) -> None:
         """Handle a MSG_RENEW."""
-        for ticket, lease_id in _pairs(message):
-            renew(lease_id, partial(self._renewed, message.frm, ticket))
+        for request_id, lease_id in _pairs(message):
+            renew(lease_id, partial(self._renewed, message.frm, request_id))
 
-    def _renewed(self, peer_id: int, ticket: int, ttl_s: int, error: RpcError | None) -> None:
-        self._add(self._answering, peer_id, ticket, ttl_s if error is None else _FAILED)
+    def _renewed(self, peer_id: int, request_id: int, ttl_s: int, error: RpcError | None) -> None:
+        self._add(self._answering, peer_id, request_id, ttl_s if error is None else _FAILED)
 
     # -- Batches
 
-    def _add(self, batches: dict[int, list[int]], peer_id: int, ticket: int, value: int) -> None:
+    def _add(self, batches: dict[int, list[int]], peer_id: int, request_id: int, value: int) -> None:
         numbers = batches.get(peer_id)
         if numbers is None:
             numbers = batches[peer_id] = []
             self._loop.soon(self._flush)
-        numbers.append(ticket)
+        numbers.append(request_id)
         numbers.append(value)
 
     def _flush(self) -> None:

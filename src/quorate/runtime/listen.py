@@ -76,7 +76,7 @@ class Listener:
         if self._is_full() and not self._evict():
             if self.on_refused is not None:
                 self.on_refused()
-            return Refusal()
+            return ExcessConnection()
         if self.gate is None:
             return self._socket()
         return cast(asyncio.Protocol, ServerPipe(self.gate, self._socket, self.group.eager))
@@ -209,7 +209,7 @@ class _Detector:
         return data
 
 
-class Refusal(asyncio.Protocol):
+class ExcessConnection(asyncio.Protocol):
     """Aborts a connection that exceeds the listener's limit."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

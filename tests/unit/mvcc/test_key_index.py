@@ -132,7 +132,7 @@ def test_compacting_a_key_again_does_not_copy_its_history() -> None:
         index.put(b"counter", main, 0)
     index.compact(b"counter", 50)
     entry = index.entries[b"counter"]
-    assert isinstance(entry, key_index.History)
+    assert isinstance(entry, key_index.KeyRevisions)
     older = entry.older
     index.compact(b"counter", 50)
     assert entry.older is older

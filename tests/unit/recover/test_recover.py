@@ -316,7 +316,7 @@ def plan_for(is_applied: bool = True, **logs: Sequence[Change]) -> Plan:
 
 @pytest.mark.parametrize("is_applied", [False, True])
 @pytest.mark.parametrize("length", [1, 50])
-def test_emptied_member_without_writes_is_neither_chosen_nor_a_witness(length: int, is_applied: bool) -> None:
+def test_emptied_member_without_writes_is_neither_chosen_nor_counted(length: int, is_applied: bool) -> None:
     plan = plan_for(is_applied, a=[put("1"), put("2")], b=[alarm(0, "GET")] * length)
     assert (plan.best.member_id, plan.may_lose_writes) == (IDS["a"], True)
     assert "b holds no writes and was probably emptied" in shown_plan(plan)
@@ -339,7 +339,7 @@ def test_survivors_without_a_common_entry_are_refused() -> None:
         make_plan([survivor(1, 2, 9), later])
 
 
-def test_lagging_member_of_the_same_history_is_a_witness() -> None:
+def test_lagging_member_of_the_same_history_counts_as_a_voter() -> None:
     log = [put(str(number)) for number in range(2000)]
     plan = plan_for(False, a=log[:100], b=log)
     assert (plan.best.member_id, plan.may_lose_writes) == (IDS["b"], False)
@@ -383,7 +383,7 @@ def test_output_shows_revision_keys_and_alarms() -> None:
     assert "Before clients can use it, resolve CORRUPT(a)" in shown
 
 
-def test_report_without_contents_is_accepted_but_is_no_witness() -> None:
+def test_report_without_contents_is_accepted_but_counts_as_missing() -> None:
     old = decode_report(encode_report([replace(survivor(2, 2, 9, voters=3), contents=None)]).encode())
     plan = make_plan([survivor(1, 2, 9, voters=3), *old])
     assert plan.may_lose_writes

@@ -15,7 +15,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Completion, File, NullLog
 from quorate.membership.version import V3_7
 from quorate.ops.offline.database import check_database
-from quorate.ops.offline.findings import Report
+from quorate.ops.offline.findings import VerifyReport
 from quorate.proto.membership_pb2 import ClusterVersionSetRequest
 from quorate.proto.rpc_pb2 import (
     AlarmRequest,
@@ -291,7 +291,7 @@ def test_alarm_of_an_undefined_type_is_stored_blocks_nothing_and_can_be_disarmed
     assert alarm(node, 1, kind, 77) == [(77, kind)]
     node.put(b"k", b"v")
     node.stop()
-    report = Report(node.disk)
+    report = VerifyReport(node.disk)
     check_database(report, "d/member/snap/db", "")
     assert report.findings == []
     again = Node(disk=node.disk, loop=node.loop).start()

@@ -32,7 +32,7 @@ from quorate.client.method import Message, Method
 from quorate.client.policy import backoff_s
 from quorate.client.ranges import span
 from quorate.client.scan import Pages
-from quorate.client.watch import History
+from quorate.client.watch import SeenCluster
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event, KeyValue
 
@@ -219,7 +219,7 @@ class Mirror:
         self.source = source
         self.target = target
         self.max_ops = context.number("max-txn-ops")
-        self.history = History()  # of the source
+        self.history = SeenCluster()  # of the source
         self.revision = 0  # of the source; all changes up to it have been copied
         self.summary: Summary | None = None  # of the source at `revision`; None if that could not be read
         self.total = 0

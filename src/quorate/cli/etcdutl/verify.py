@@ -14,7 +14,7 @@ from quorate.cli.etcdutl.printer import check_format
 from quorate.cli.framework.program import BAD_FEATURE, ExitError, bad_args
 from quorate.cli.framework.terminal import GREEN, RED, YELLOW, paint
 from quorate.ops.offline.files import Paths, require_file
-from quorate.ops.offline.findings import Report
+from quorate.ops.offline.findings import VerifyReport
 
 EXIT_CORRUPT = 2
 _COLOURS = {"bad": RED, "note": YELLOW, "fine": GREEN}
@@ -45,7 +45,7 @@ def verify(context: Context) -> None:
         raise ExitError(EXIT_CORRUPT)
 
 
-def _text(report: Report) -> str:
+def _text(report: VerifyReport) -> str:
     def painted(word: str) -> str:
         return paint(word, _COLOURS[word], sys.stdout)
 

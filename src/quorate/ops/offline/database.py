@@ -14,7 +14,7 @@ from quorate.membership.member import parse_member_json
 from quorate.membership.version import parse_version
 from quorate.mvcc.revision import check_key
 from quorate.ops.offline.files import leaves, meta_value
-from quorate.ops.offline.findings import BAD, NOTE, Report
+from quorate.ops.offline.findings import BAD, NOTE, VerifyReport
 from quorate.ops.offline.records import RecordCheck
 from quorate.proto.auth_pb2 import Role, User
 from quorate.storage import schema
@@ -30,7 +30,7 @@ Rule = Callable[[bytes, bytes], None]
 class _MetaPageWarnings(Log):
     """Adds the warnings about invalid meta pages, which are logged when a database is opened, to a report."""
 
-    def __init__(self, report: Report, path: str) -> None:
+    def __init__(self, report: VerifyReport, path: str) -> None:
         self._report = report
         self._path = path
 
@@ -43,7 +43,7 @@ class _MetaPageWarnings(Log):
         self._report.add(NOTE, self._path, -1, f"{msg}: page {fields.get('page')}: {fields.get('error')}", advice)
 
 
-def check_database(report: Report, path: str, advice: str) -> int:
+def check_database(report: VerifyReport, path: str, advice: str) -> int:
     """Check a database; return its consistent index, -1 when it cannot be read. Raises OSError."""
     try:
         db = Db.open(report.disk, path, _MetaPageWarnings(report, path), read_only=True, wait=False)
@@ -62,7 +62,7 @@ def check_database(report: Report, path: str, advice: str) -> int:
         db.close()
 
 
-def _check(report: Report, db: Db, path: str, advice: str) -> int:
+def _check(report: VerifyReport, db: Db, path: str, advice: str) -> int:
     count = 0
     for problem in db.check():
         count += 1
@@ -89,7 +89,7 @@ def _check(report: Report, db: Db, path: str, advice: str) -> int:
     return index
 
 
-def _check_records(report: Report, tx: ReadTx, path: str, advice: str) -> None:
+def _check_records(report: VerifyReport, tx: ReadTx, path: str, advice: str) -> None:
     tree = tx.bucket(schema.KEY)
     if tree is None:
         report.add(BAD, path, -1, "bucket key is missing", advice)
@@ -114,7 +114,7 @@ def _check_records(report: Report, tx: ReadTx, path: str, advice: str) -> None:
             )
 
 
-def _check_bucket(report: Report, tree: Tree | None, name: bytes, path: str, advice: str) -> None:
+def _check_bucket(report: VerifyReport, tree: Tree | None, name: bytes, path: str, advice: str) -> None:
     if tree is None:
         if name in (schema.META, schema.MEMBERS):
             report.add(BAD, path, -1, f"bucket {name.decode()} is missing", advice)

@@ -23,7 +23,7 @@ class Finding:
     advice: str
 
 
-class Report:
+class VerifyReport:
     """The facts and findings of one run."""
 
     def __init__(self, disk: Disk) -> None:

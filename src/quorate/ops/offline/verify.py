@@ -20,7 +20,7 @@ from quorate.membership.v2store import decode_v2store
 from quorate.ops.offline.contents import read_snap
 from quorate.ops.offline.database import check_database
 from quorate.ops.offline.files import BackupError, Paths, leaves, reading
-from quorate.ops.offline.findings import BAD, NOTE, Report
+from quorate.ops.offline.findings import BAD, NOTE, VerifyReport
 from quorate.ops.offline.status import check_digest
 from quorate.raft.codec import decode_hard_state
 from quorate.server.boot import damage
@@ -40,9 +40,9 @@ _SKIP_HASH_CHECK: Final = (
 )
 
 
-def verify_file(disk: Disk, path: str) -> Report:
+def verify_file(disk: Disk, path: str) -> VerifyReport:
     """Check a snapshot file. Raises OSError."""
-    report = Report(disk)
+    report = VerifyReport(disk)
     try:
         at, matches = check_digest(disk, path)
     except CorruptError as error:  # a compressed file that cannot be decompressed
@@ -57,13 +57,13 @@ def verify_file(disk: Disk, path: str) -> Report:
     return report
 
 
-def verify_directory(disk: Disk, paths: Paths) -> Report:
+def verify_directory(disk: Disk, paths: Paths) -> VerifyReport:
     """Check a data directory. Raises BackupError if the path is not one, and OSError."""
     if not disk.exists(paths.snap) and not disk.exists(paths.wal):
         raise BackupError(
             f"{paths.data_dir} is not the data directory of a member: neither {paths.snap} nor {paths.wal} exists"
         )
-    report = Report(disk)
+    report = VerifyReport(disk)
     known = _check_wal(report, paths)
     start = _check_snaps(report, paths, known)
     contents = _check_replay(report, paths, start) if known is not None else None
@@ -92,7 +92,7 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def _check_wal(report: Report, paths: Paths) -> list[WalSnapshot] | None:
+def _check_wal(report: VerifyReport, paths: Paths) -> list[WalSnapshot] | None:
     """Read all WAL records. Return the committed snapshots, or None if the WAL is unreadable."""
     files: list[File] = []
     commit = 0
@@ -129,7 +129,7 @@ def _check_wal(report: Report, paths: Paths) -> list[WalSnapshot] | None:
     return [each for each in snapshots if each.index <= commit]
 
 
-def _check_snaps(report: Report, paths: Paths, known: list[WalSnapshot] | None) -> WalSnapshot | None:
+def _check_snaps(report: VerifyReport, paths: Paths, known: list[WalSnapshot] | None) -> WalSnapshot | None:
     """Check the .snap files. Return the snapshot that the member would start from (index 0 if there is none)."""
     newest: WalSnapshot | None = None
     names = report.disk.list_dir(paths.snap) if report.disk.exists(paths.snap) else []
@@ -169,7 +169,7 @@ def _check_snaps(report: Report, paths: Paths, known: list[WalSnapshot] | None) 
     return newest or WalSnapshot()
 
 
-def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> WalContents | None:
+def _check_replay(report: VerifyReport, paths: Paths, start: WalSnapshot | None) -> WalContents | None:
     """Replay the WAL as a starting member would."""
     if start is None:
         return None
@@ -188,7 +188,7 @@ def _check_replay(report: Report, paths: Paths, start: WalSnapshot | None) -> Wa
     return contents
 
 
-def _check_received(report: Report, paths: Paths, start: WalSnapshot | None) -> bool:
+def _check_received(report: VerifyReport, paths: Paths, start: WalSnapshot | None) -> bool:
     """Check received databases that are not installed yet. Return whether one belongs to the newest snapshot."""
     found = False
     names = report.disk.list_dir(paths.snap) if report.disk.exists(paths.snap) else []
@@ -229,7 +229,7 @@ def _is_replayable(disk: Disk, paths: Paths, known: list[WalSnapshot]) -> bool:
         return False  # the other checks have reported it
 
 
-def _check_wal_end(report: Report, paths: Paths, start: WalSnapshot, contents: WalContents, index: int) -> None:
+def _check_wal_end(report: VerifyReport, paths: Paths, start: WalSnapshot, contents: WalContents, index: int) -> None:
     last = contents.entries[-1].index if contents.entries else start.index
     if index > last:
         text = f"WAL ends at index {last}, but the database has applied index {index}: acknowledged entries are lost"

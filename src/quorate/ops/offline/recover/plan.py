@@ -52,9 +52,9 @@ class Plan:
     @property
     def missing_voters(self) -> set[int]:
         """The IDs of the voters that may have acknowledged entries that the best survivor lacks."""
-        return self.best.voters - {each.member_id for each in self.survivors if self._is_witness(each)}
+        return self.best.voters - {each.member_id for each in self.survivors if self._is_covered_by_best(each)}
 
-    def _is_witness(self, one: Survivor) -> bool:
+    def _is_covered_by_best(self, one: Survivor) -> bool:
         best = self.best
         # A member that starts on an empty disk writes the entries of term 1 without any leader.
         if one.missing_writes or one.is_quarantined:
