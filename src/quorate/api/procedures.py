@@ -29,7 +29,6 @@ from quorate.api.kv import KVService
 from quorate.base.protowire import FieldScanner
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
-from quorate.mvcc.watch.hub import WatchStream
 from quorate.mvcc.watch.watcher import WatchSink
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
@@ -253,7 +252,7 @@ class NextEvent(Step, WatchSink):
         self._error: RpcError | None = server.authorizer.read_error(call, key, end)
         self._task: Task | None = None
         self._woken = False
-        self._stream = WatchStream(server.watch_hub, self, call.peer())
+        self._stream = server.watch_hub.open_stream(self, call.peer())
         if self._error is None:
             self._stream.watch(key, end, start_rev, 0, filters, False)
 

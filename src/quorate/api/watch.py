@@ -138,10 +138,9 @@ class _WatchCall(WatchSink):
 
     def __init__(self, service: WatchService, call: ServerCall) -> None:
         server = service.server
-        self._service = service
         self._server = server
         self._call = call
-        self._stream = WatchStream(server.watch_hub, self, call.peer())
+        self._stream = server.watch_hub.open_stream(self, call.peer())
         self._watches: dict[int, _Watch] = {}
         self._held = 0  # bytes charged to the budget `long_keys`
         self._replies = 0  # an upper bound of the unread bytes that are replies to requests

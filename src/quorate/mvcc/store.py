@@ -51,7 +51,7 @@ _NO_WATCHERS: Final[list[Watcher]] = []
 
 
 class Store(StoreReader):
-    """The store. `restore` must be called before anything else."""
+    """The store. Pass it to `WatchHub.attach`, and call `restore`, before anything else."""
 
     def __init__(
         self, backend: Backend, leases: KeyLeases, watch: WatchHub, options: StoreOptions, loop: Loop, log: Log
@@ -62,7 +62,6 @@ class Store(StoreReader):
         self.hashes: list[RevisionHash] = self.compactor.hashes
         self.write_prefetcher = Prefetcher(self, for_apply=True)  # of the transaction in progress
         self._log = log
-        watch.attach(self)
 
     # Start
 

@@ -15,7 +15,6 @@ import pytest
 
 from quorate.mvcc.record import decode_event
 from quorate.mvcc.select import Selection
-from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto import kv_pb2, rpc_pb2
 from tests.support.oracle import running
 from tests.support.rpc import Client
@@ -169,7 +168,7 @@ def hash_of(member: Member, rev: int) -> int:
 def compare_watch(etcd: Etcd, member: Member) -> None:
     """Watch the whole history with `prev_kv` in upstream and in Quorate's store, and compare the events."""
     sink = Sink()
-    WatchStream(member.hub, sink, "client").watch(b"a", b"c", 1, 0, [], True)
+    member.hub.open_stream(sink, "client").watch(b"a", b"c", 1, 0, [], True)
     member.loop.run()
     quorate = [event for call in sink.calls for event in call[2]]
     requests: queue.Queue[Any] = queue.Queue()

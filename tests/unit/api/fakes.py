@@ -210,6 +210,7 @@ class FakeServer(Server):
         self.budgets = self.config.budgets()
         self.watch_hub = WatchHub(self.budgets, part_bytes=self.config.fragment_bytes)
         self.store = Store(self.backend, self.lessor, self.watch_hub, StoreOptions(), self.loop, self.log)
+        self.watch_hub.attach(self.store)
         self.store.restore()
         self.alarms = Alarms(self.backend)
         self.stats = ServerStats()

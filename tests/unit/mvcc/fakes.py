@@ -179,6 +179,7 @@ class Member:
         self.leases = FakeLeases()
         self.hub = hub or WatchHub(Budgets())
         self.store = Store(self.backend, self.leases, self.hub, self.options, self.loop, NullLog())
+        self.hub.attach(self.store)
         self.store.restore()
 
     def receive(self, content: Buckets) -> None:

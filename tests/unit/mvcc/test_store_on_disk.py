@@ -47,6 +47,7 @@ class Machine:
             self.backend.create_bucket(name)
         options = StoreOptions(cache_bytes=2000, compaction_batch_limit=7, hash_batch=5)
         self.store = Store(self.backend, FakeLeases(), WatchHub(Budgets()), options, self.loop, NullLog())
+        self.store.watch.attach(self.store)
         self.store.restore()
         applied = int.from_bytes(self.backend.get(META, CONSISTENT_INDEX) or b"", "big")
         model = self.model(applied)
@@ -154,6 +155,7 @@ def filled_store(value_bytes: int, percent: int) -> tuple[FakeLoop, Backend, Sto
     for name in BUCKETS:
         backend.create_bucket(name)
     store = Store(backend, FakeLeases(), WatchHub(Budgets()), StoreOptions(), loop, NullLog())
+    store.watch.attach(store)
     store.restore()
     for number in range((2 << 20) // value_bytes):
         store.put(b"k%d" % (number if number % 5 else 0), bytes(value_bytes), 0, False)
@@ -242,6 +244,7 @@ def test_startup_hash_and_compaction_use_little_memory_with_large_values(tmp_pat
         for name in BUCKETS:
             backend.create_bucket(name)
         store = Store(backend, FakeLeases(), WatchHub(Budgets()), StoreOptions(cache_bytes=0), loop, NullLog())
+        store.watch.attach(store)
         store.restore()
         return loop, store
 

@@ -61,7 +61,7 @@ class WatchScenario:
         )
         self.model = Model()
         self.sink = Sink()
-        self.stream = WatchStream(self.member.hub, self.sink, "client")
+        self.stream = self.member.hub.open_stream(self.sink, "client")
         self.watched: dict[int, WatchSpec] = {}
         self.next_id = 1
 
@@ -140,7 +140,7 @@ def test_watch_events_match_model_for_random_histories(steps: list[Any], window:
 
 def start(member: Member) -> tuple[Sink, WatchStream]:
     sink = Sink()
-    return sink, WatchStream(member.hub, sink, "client")
+    return sink, member.hub.open_stream(sink, "client")
 
 
 def watch(
@@ -370,7 +370,7 @@ def test_compaction_waits_for_lagging_watcher() -> None:
 def test_compaction_stops_waiting_for_stalled_watch_stream_even_if_another_is_active() -> None:
     member = Member()
     stalled, active = Sink(), Sink()
-    streams = [WatchStream(member.hub, stalled, "client"), WatchStream(member.hub, active, "client")]
+    streams = [member.hub.open_stream(stalled, "client"), member.hub.open_stream(active, "client")]
     for stream in streams:
         watch(stream, b"a")
     stalled.capacity = 0
@@ -745,7 +745,7 @@ def test_watchers_of_a_blocked_stream_are_not_polled_individually() -> None:
     member = Member(hub=WatchHub(Budgets(), 100))
     member.loop.one_step_per_turn()
     sink = CountingSink()
-    stream = WatchStream(member.hub, sink, "client")
+    stream = member.hub.open_stream(sink, "client")
     watchers = [watch(stream, b"a") for _ in range(1000)]
     sink.capacity = 0
     ready_calls = [0]
@@ -858,7 +858,7 @@ def test_large_range_deletion_does_not_load_all_previous_values_at_once() -> Non
 def test_watcher_of_rarely_written_key_is_not_delayed_by_many_lagging_watchers() -> None:
     member = Member()
     member.loop.one_step_per_turn()
-    busy_stream = WatchStream(member.hub, Sink(), "crowd")
+    busy_stream = member.hub.open_stream(Sink(), "crowd")
     for _ in range(3000):
         watch(busy_stream, b"busy")
     for _ in range(100):
@@ -879,7 +879,7 @@ def test_watcher_of_old_revision_is_not_starved_by_long_scans_of_other_watchers(
     for n in range(2000):
         member.store.put(b"k%04d" % n, b"", 0, False)
     for n in range(20):
-        watch(WatchStream(member.hub, Sink(), "scanner"), b"k%04d" % n, b"l", rev=100 * n + 3)
+        watch(member.hub.open_stream(Sink(), "scanner"), b"k%04d" % n, b"l", rev=100 * n + 3)
     sink, stream = start(member)
     watch(stream, b"old", rev=1)
     for _ in range(2):
@@ -998,7 +998,7 @@ class ClosingSink(Sink):
 def test_stream_can_be_closed_during_event_delivery(late: bool, capacity: int) -> None:
     member = Member()
     sink = ClosingSink()
-    sink.stream = WatchStream(member.hub, sink, "client")
+    sink.stream = member.hub.open_stream(sink, "client")
     member.store.put(b"a", b"", 0, False)
     for _ in range(3):
         watch(sink.stream, b"a", rev=1 if late else 0)

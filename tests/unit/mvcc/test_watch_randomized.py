@@ -13,7 +13,7 @@ from itertools import pairwise
 import pytest
 
 from quorate.mvcc.store import StoreOptions, WriteTxn
-from quorate.mvcc.watch.hub import WatchHub, WatchStream
+from quorate.mvcc.watch.hub import WatchHub
 from quorate.sched.budget import Budgets
 from tests.unit.mvcc.fakes import Member, Sink, parse_event
 from tests.unit.mvcc.model import Model
@@ -29,7 +29,7 @@ class Client:
 
     def __init__(self, member: Member, number: int) -> None:
         self.sink = Sink()
-        self.stream = WatchStream(member.hub, self.sink, str(number))
+        self.stream = member.hub.open_stream(self.sink, str(number))
         self.watched: dict[int, WatchSpec] = {}
 
 

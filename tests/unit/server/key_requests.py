@@ -6,7 +6,6 @@ import random
 from pathlib import Path
 
 from quorate.errors import RpcError
-from quorate.mvcc.watch.hub import WatchStream
 from quorate.mvcc.watch.watcher import WatchSink
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission, UserAddOptions
@@ -85,7 +84,7 @@ class Member(Audited):
         for lease in LEASES:
             self.grant(lease, 100_000)
         self.events = Events()
-        WatchStream(self.server.watch_hub, self.events, "watcher").watch(b"\0", b"\0", 0, 0, [], True)
+        self.server.watch_hub.open_stream(self.events, "watcher").watch(b"\0", b"\0", 0, 0, [], True)
         if auth:
             self._enable_auth()
 

@@ -6,7 +6,6 @@ from collections import Counter
 
 import pytest
 
-from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto.rpc_pb2 import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
 from quorate.sched.thresholds import thresholds
 from quorate.server.read.range_stream import RangeStream
@@ -120,14 +119,14 @@ def range_stream(node):
 
 def watch(node, first=2):
     sink = Sink()
-    WatchStream(node.components.watch_hub, sink, "client").watch(b"k", b"l", first, 0, [], True)
+    node.components.watch_hub.open_stream(sink, "client").watch(b"k", b"l", first, 0, [], True)
     node.loop.run_until(lambda: sum(len(call[2]) for call in sink.calls) == PUTS + 2 - first)
     return sink.seen(0)
 
 
 def watched_deletion(node):
     sink = Sink()
-    WatchStream(node.components.watch_hub, sink, "client").watch(b"k", b"l", 0, 0, [], True)
+    node.components.watch_hub.open_stream(sink, "client").watch(b"k", b"l", 0, 0, [], True)
     node.delete(b"k00", b"k02")
     node.loop.run_until(lambda: sink.calls)
     return sink.seen(0)

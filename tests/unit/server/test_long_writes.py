@@ -8,7 +8,6 @@ import pytest
 
 from quorate.errors import LEASE_NOT_FOUND, RESOURCE_EXHAUSTED, RpcError
 from quorate.membership.member import Member
-from quorate.mvcc.watch.hub import WatchStream
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import (
     Compare,
@@ -158,7 +157,7 @@ def test_watchers_receive_all_events_of_a_long_write_in_one_response(early: bool
     sink = Sink()
 
     def watch() -> None:
-        stream = WatchStream(node.server.watch_hub, sink, "client")
+        stream = node.server.watch_hub.open_stream(sink, "client")
         stream.watch(b"k", b"l", 0, 1, (), prev_kv)
 
     if early:
@@ -167,7 +166,7 @@ def test_watchers_receive_all_events_of_a_long_write_in_one_response(early: bool
     if not early:
         watch()
     past = Sink()
-    WatchStream(node.server.watch_hub, past, "client").watch(b"k", b"l", 2, 1, (), False)
+    node.server.watch_hub.open_stream(past, "client").watch(b"k", b"l", 2, 1, (), False)
     node.loop.advance(MS)
     node.loop.run_until(lambda: answer.done)
     node.loop.advance(SECOND)
@@ -405,7 +404,7 @@ def test_txn_on_few_but_large_values_is_time_sliced(request_: TxnRequest) -> Non
     for number, value in enumerate(LARGE_VALUES):
         node.put(b"l%02d" % number, value, lease=7)
     sink = Sink()
-    WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
+    node.server.watch_hub.open_stream(sink, "client").watch(b"l", b"m", 0, 1, (), True)
     node.server.applier.machine.part_keys = 30
     assert count_slices(node, begin(node, request_)) >= 3
 
@@ -417,7 +416,7 @@ def test_delete_of_large_watched_values_is_time_sliced_and_delivers_prev_kv(requ
     for number, value in enumerate(LARGE_VALUES):
         node.put(b"l%02d" % number, value, lease=7)
     sink = Sink()
-    WatchStream(node.server.watch_hub, sink, "client").watch(b"l", b"m", 0, 1, (), True)
+    node.server.watch_hub.open_stream(sink, "client").watch(b"l", b"m", 0, 1, (), True)
     node.server.applier.machine.part_keys = 1
     assert count_slices(node, begin(node, request_)) >= 3
     node.loop.advance(SECOND)

@@ -119,6 +119,11 @@ class WatchHub:
         self.history = history
         self.batches = Batches(history, self._budgets, self.step_cost, self._part_bytes)
 
+    def open_stream(self, sink: WatchSink, client: str) -> WatchStream:
+        self.serial += 1
+        stream = self.streams[self.serial] = WatchStream(self, self.serial, sink, client)
+        return stream
+
     def watchers(self) -> int:
         return sum([len(stream.watchers) for stream in self.streams.values()])
 
@@ -249,9 +254,10 @@ class WatchHub:
 
 
 class WatchStream(Job):
-    """The watchers of one Watch call, which deliver to one sink."""
+    """The watchers of one Watch call, which deliver to one sink. Made by `WatchHub.open_stream`."""
 
-    def __init__(self, hub: WatchHub, sink: WatchSink, client: str) -> None:
+    def __init__(self, hub: WatchHub, serial: int, sink: WatchSink, client: str) -> None:
+        self.serial = serial
         self.client = client
         self.sink = sink
         self.watchers: dict[int, Watcher] = {}  # by watch id; compacted ones stay until they are canceled
@@ -263,8 +269,6 @@ class WatchStream(Job):
         self._next_id = 0
         self._scheduled = False
         self._closed = False
-        self.serial = hub.serial = hub.serial + 1
-        hub.streams[self.serial] = self
 
     def watch(
         self, key: bytes, end: bytes, start_rev: int, watch_id: int, filters: Sequence[int], prev_kv: bool

@@ -547,6 +547,7 @@ class Bootstrap:
         budgets = config.budgets()
         hub = WatchHub(budgets, config.watch_step_cost, config.fragment_bytes)
         store = Store(backend, lessor, hub, self.options.store, self.loop, self.log)
+        hub.attach(store)
         store.compactor.quota_bytes = config.quota_bytes
         store.restore(config.memory_bytes)
         store.backend.evict_map()
