@@ -16,6 +16,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.histogram import Histogram
+from quorate.base.throttle import Throttle
 from quorate.base.units import SECOND
 from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.member import hex_id, parse_hex_id
@@ -66,8 +67,7 @@ class PeerHandler(HttpHandler):
         self._snap_dir = snap_dir
         self._others = others
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
-        self._refusal = ("", b"", b"")  # the last rejection that was logged: reason, sender, cluster ID
-        self._refusal_ns = 0
+        self._refusal_throttle = Throttle(SILENCE_NS)
         self._receiving = 0  # incoming snapshots in progress
         self._received = 0  # counter for the names of their temporary files
 
@@ -107,13 +107,9 @@ class PeerHandler(HttpHandler):
 
     def _log_refusal(self, headers: list[Field], refusal: str) -> None:
         """Log a rejected request. Repeats are rate-limited, because members redial ten times a second."""
-        now_ns, rejection = (
-            self._loop.monotonic_ns(),
-            (refusal, value_of(headers, FROM), value_of(headers, CLUSTER_ID)),
-        )
-        if rejection == self._refusal and now_ns - self._refusal_ns < SILENCE_NS:
+        rejection = repr((refusal, value_of(headers, FROM), value_of(headers, CLUSTER_ID)))
+        if not self._refusal_throttle.allows(self._loop.monotonic_ns(), rejection):
             return
-        self._refusal, self._refusal_ns = rejection, now_ns
         text = "failed version compatibility check" if refusal == INCOMPATIBLE else "request cluster ID mismatch"
         identity = self._network.identity
         fields: dict[str, object] = {

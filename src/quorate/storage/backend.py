@@ -138,7 +138,7 @@ class Backend(BatchedDb):
 
     def adopt_blocking(self, path: str) -> None:
         """A blocking `adopt`, for member startup. Raises CorruptError, OSError."""
-        self._adopted(self._move_into_place(path, None), _nothing)
+        self._adopted(self._move_into_place(path, None), lambda: None)
 
     def _move_into_place(self, path: str, reach: Reach | None) -> Db:
         # Runs in the storage thread.
@@ -190,10 +190,6 @@ class Backend(BatchedDb):
             self._defrag.cancel(CLOSED)
         if self._commit is None:
             self._close_files()
-
-
-def _nothing() -> None:
-    """A callback that does nothing."""
 
 
 def _ignore(_result: object, _error: BaseException | None) -> None:

@@ -26,7 +26,7 @@ class ReceivedDb:
         """Return a view of the file, valid until `close`."""
         assert self._db is not None, self.path
         if self._view is None:
-            self._view = ReadView(self._db.begin_read(), _nothing)
+            self._view = ReadView(self._db.begin_read(), lambda: None)
         return self._view
 
     def close(self, loop: Loop) -> None:
@@ -37,7 +37,3 @@ class ReceivedDb:
         if self._db is not None:
             loop.work(self._db.close, lambda _result, _error: None)
             self._db = None
-
-
-def _nothing() -> None:
-    """A callback that does nothing."""
