@@ -85,6 +85,8 @@ def _open_wal(image: bytes, snapshots: Sequence[WalSnapshot] = ()) -> WalContent
     contradicted = [e.index for e in contents.entries for s in snapshots if s.index == e.index and s.term != e.term]
     index = min(contradicted, default=len(contents.entries) + 1)
     if term < 2**63:
+        state = contents.hard_state  # its commit index is arbitrary here; a member checks it before it writes
+        wal._state = HardState(state.term, state.vote, min(state.commit, index - 1))
         wal.save(None, [Entry(0, term, index, b"more")])
         wal.sync()
         wal.close()

@@ -129,6 +129,7 @@ class Backend(BatchedDb):
         canceled; one that is requested meanwhile applies to the new file. Until `done` is called, no commit begins and
         nothing may be written. Errors go to `loop.fatal`.
         """
+        assert not self.adopting, "another database is being adopted"
         self.adopting = True
         self.defragmented = False
         self.build_rest()
@@ -159,6 +160,7 @@ class Backend(BatchedDb):
         if self._closing:
             db.close()
             return
+        assert self._commit is None, "a commit to the replaced file is in flight"
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -409,6 +409,7 @@ class BatchedDb:
 
     def _notify(self) -> None:
         """Call the callbacks of the finished commit, then request the next commit if one is pending."""
+        assert self._in_flight is None, "the batch is not durable yet"
         waiters, self._commit_waiters = self._commit_waiters, []
         views, self._commit_views = self._commit_views, []
         try:

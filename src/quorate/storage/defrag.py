@@ -19,7 +19,7 @@ The copy leaves RESERVED_BYTES of the disk free for the member's own writes, or 
 
 The consistent index is copied like any other key, from the same view as the effects of its entries, so a crash cannot
 cause entries to be applied twice (etcd issue 14685). An I/O error on the copy only aborts the defragmentation. An error
-during the rename, or corruption found in the database, is fatal to the member.
+during the rename, corruption found in the database, or a failed assertion is fatal to the member.
 """
 
 from __future__ import annotations
@@ -94,6 +94,7 @@ class Defragmentation:
         self._changed: Iterator[tuple[bytes, bytes]] | None = None  # bucket and key, still to be copied
         self._pairs: int = 0  # copied in this pass
         # For the next pass.
+        self._outdated: bool = False  # a commit has begun since the latest view
         self._top: bytes = b""  # the highest key of `key` in the latest view
         self._below: bytes = b""  # the same for the previous view
         self._touched: dict[bytes, list[list[bytes]]] = {}  # by bucket: one sorted list of keys per commit
@@ -111,6 +112,7 @@ class Defragmentation:
 
     def _note(self, batch: Batch) -> None:
         """Record the keys that a commit changes."""
+        self._outdated = True
         for name, changes in batch.buckets.items():
             if changes:
                 keys = [key for key in changes if key <= self._top] if name == KEY else list(changes)
@@ -134,7 +136,7 @@ class Defragmentation:
         self._busy = False
         if self._cancelled:
             self._drop(OSError(self._cancelled))
-        elif isinstance(error, CorruptError):
+        elif isinstance(error, (CorruptError, AssertionError)):
             self._backend.fail(error)
         elif error is not None:
             self._drop(error)
@@ -153,6 +155,7 @@ class Defragmentation:
 
     def _begin_view(self, view: ReadView) -> None:
         self._view = view
+        self._outdated = False
         self._pass += 1
         self._pairs = 0
         self._backend.on_freeze = self._note
@@ -189,10 +192,11 @@ class Defragmentation:
         try:
             if not file.lock(LOCK_FLOCK, wait=False):
                 raise BlockingIOError(11, "the file is locked by another process", self._path)
-            first = parse_meta(file.read_at(PAGE_HEADER_SIZE + META_SIZE, 0))
-            assert isinstance(first, Meta), first
-            meta = parse_meta(file.read_at(PAGE_HEADER_SIZE + META_SIZE, first.page_size))
-            assert isinstance(meta, Meta), meta
+            meta = parse_meta(file.read_at(PAGE_HEADER_SIZE + META_SIZE, 0))
+            if isinstance(meta, Meta):
+                meta = parse_meta(file.read_at(PAGE_HEADER_SIZE + META_SIZE, meta.page_size))
+            if not isinstance(meta, Meta):
+                raise OSError(errno.EIO, f"the copy's meta page is invalid: {meta}", self._path)
             self._copy = Db(self._path, file, meta, Freelist(bytearray(meta.high_water)))
             opened = True
         finally:
@@ -308,6 +312,7 @@ class Defragmentation:
         file.no_sync = self._backend.options.unsafe_no_fsync
 
     def _synced(self, _result: object) -> None:
+        assert not self._outdated, "a commit began after the last pass, and the copy lacks it"
         self._busy = True
         self._loop.work(self._rename, self._renamed)
 

@@ -15,6 +15,8 @@ fdatasync may succeed although the first one lost pages. The member must stop, a
 Invariants:
 - Every segment but the last is fsynced and ends with its last record.
 - A segment's directory entry is durable before anything in the segment is acknowledged.
+- A committed entry is never overwritten. Term and commit index never decrease, and a vote stays until the term ends.
+- A segment is released only if a durable snapshot record covers its entries.
 - The next segment is preallocated as `0.tmp` or `1.tmp`.
 
 Preallocated space reads as zeros, but the first write to each of its blocks changes the file's metadata, which the next
@@ -92,6 +94,7 @@ class Wal:
         # The highest index of any record. Segments are named after it, so that readers can find the records for an
         # index. If a crash kept a leader's snapshot from taking effect, its record precedes entries with lower indexes.
         self._last_index: int = 0
+        self._snapshot_index: int = 0  # of the newest snapshot record that is known to be durable
         self._framer: Framer = Framer(0)
         self._segments: list[File] = []  # locked, ascending; the last one is written to
         self._tail_number: int = 0
@@ -168,6 +171,7 @@ class Wal:
             if torn:
                 wal._repair(reader.valid)
             wal._resume(reader, contents, last_index)
+            wal._snapshot_index = start.index
         except BaseException:
             wal._close_files()
             raise
@@ -268,10 +272,13 @@ class Wal:
         `wal_tail`). Raises OSError if the WAL has failed.
         """
         self._check()
+        last = self._state
         if entries:
+            assert entries[0].index > last.commit, f"entry {entries[0].index} is already committed: {last!r}"
             self._framer.add_entries(entries)
             self._last_index = max(self._last_index, entries[len(entries) - 1].index)
         if state is not None and not state.is_empty():
+            assert _may_follow(last, state), f"{state!r} cannot follow {last!r}"
             self._state = state
             self._framer.add_state(state)
 
@@ -299,6 +306,7 @@ class Wal:
             self._last_index = snapshot.index
         self._flush()
         self._sync_tail()
+        self._snapshot_index = max(self._snapshot_index, snapshot.index)
 
     def _check(self) -> None:
         if self._failed or self._closed:
@@ -354,6 +362,7 @@ class Wal:
         self._segments.append(segment)
         self._tail_number += 1
         self.offset = self._zeroed = 0
+        assert self._framer.size == 0, "records were buffered during a cut, and would be lost"
         framer = Framer(self._framer.crc)
         self._framer = framer
         framer.add_crc()
@@ -408,6 +417,7 @@ class Wal:
         The last segment that starts before `index` is kept, with all later ones. A segment that still has its temporary
         name, because a cut is in progress, starts after any possible `index`.
         """
+        assert index <= self._snapshot_index, f"no durable snapshot covers index {index}"
         keep = len(self._segments) - 1
         for place, segment in enumerate(self._segments):
             parsed = parse_wal_name(segment.path.rpartition("/")[2])
@@ -425,6 +435,11 @@ class Wal:
 def has_segments(disk: Disk, path: str) -> bool:
     """Return whether a directory holds a WAL segment. Other files, even those that end in .wal, do not count."""
     return disk.exists(path) and any(parse_wal_name(name) is not None for name in disk.list_dir(path))
+
+
+def _may_follow(last: HardState, state: HardState) -> bool:
+    keeps_vote = state.term == last.term and last.vote in (0, state.vote)
+    return state.commit >= last.commit and (state.term > last.term or keeps_vote)
 
 
 def _locked(segment: File) -> OSError:

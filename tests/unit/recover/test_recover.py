@@ -170,6 +170,7 @@ def test_recovered_learner_becomes_the_only_voter() -> None:
         changes = [ConfChange(0, ADD_NODE, IDS[name], member_json(Member(IDS[name], URLS[name]))) for name in "bc"]
         changes.append(ConfChange(0, ADD_LEARNER_NODE, own.id, member_json(own)))
         entries = [Entry(ENTRY_CONF_CHANGE, 2, at, encode_conf_change(each)) for at, each in enumerate(changes, 1)]
+        components.wal._state = HardState()  # allows replacing the committed first entries
         components.wal.save(HardState(2, 0, 3), entries)
     assert inspect(disk, "host", "/a").own == own
     run(disk)
@@ -223,6 +224,7 @@ def test_the_wal_of_another_cluster_is_refused() -> None:
     options = BootstrapOptions(urls, peer_urls=urls["x"])
     with closing(Bootstrap(FakeLoop(), disk, NullLog(), config, options).run()) as components:
         change = encode_conf_change(ConfChange(0, ADD_NODE, 7, member_json(Member(7, urls["x"]))))
+        components.wal._state = HardState()  # allows replacing the committed first entries
         components.wal.save(HardState(1, 0, 1), [Entry(ENTRY_CONF_CHANGE, 1, 1, change)])
     with pytest.raises(BackupError, match=r"/other does not belong to /b: .* another cluster, with the members a, b"):
         inspect(disk, "host", "/b", "/other")

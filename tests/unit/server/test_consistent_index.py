@@ -457,3 +457,11 @@ def test_membership_of_etcd_3_4_data_is_rebuilt_from_the_raft_log(seen: int) -> 
     stored = Cluster(NullLog())
     stored.load(backend)
     assert stored.member_list() == node.server.cluster.member_list()
+
+
+def test_lower_consistent_index_is_never_stored() -> None:
+    applier = Node().start().server.applier
+    applier.before_commit()
+    applier.consistent_index -= 1
+    with pytest.raises(AssertionError, match="consistent index"):
+        applier.before_commit()

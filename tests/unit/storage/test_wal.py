@@ -162,11 +162,11 @@ def test_reopened_wal_returns_saved_entries_and_accepts_more() -> None:
     wal = new_wal(disk)
     wal.save(HardState(1, 5, 0), [entry(1), entry(2)])
     wal.sync()
-    wal.save(HardState(1, 5, 2), [])
+    wal.save(HardState(1, 5, 1), [])
     wal.close()
     wal, contents = reopen(disk)
     assert contents.metadata == META
-    assert contents.hard_state.same(HardState(1, 5, 2))
+    assert contents.hard_state.same(HardState(1, 5, 1))
     assert keys(contents.entries) == keys([entry(1), entry(2)])
     wal.save(HardState(2, 0, 2), [entry(2, 2), entry(3, 2)])
     wal.sync()
@@ -237,6 +237,7 @@ def test_releasing_wal_locks_up_to_an_index_keeps_the_preceding_segment_locked()
         wal.save(None, [entry(index, size=1000)])
         wal.sync()
     firsts = [int(name[17:33], 16) for name in segments(disk)]
+    wal.save_snapshot(WalSnapshot(firsts[2], 1, ConfState([1])))
     wal.release_to(firsts[2])
     held = []
     for name in segments(disk):
@@ -267,7 +268,9 @@ def test_releasing_locks_during_rotation_keeps_the_previous_segment() -> None:
     disk.on_rotation = lambda: wal.release_to(index) if len(segments(disk)) == 2 else None
     while len(segments(disk)) < 8:
         index += 1
-        save_and_sync(wal, entry(index, size=900))
+        wal.save(None, [entry(index, size=900)])
+        wal.save_snapshot(WalSnapshot(index, 1, ConfState([1])))
+        wal.sync()
     assert purge(disk, 1) == [f"d/wal/{wal_record.wal_name(0, 0)}"]
 
 

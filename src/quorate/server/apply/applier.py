@@ -137,6 +137,7 @@ class Applier:
         self._unsaved = 0
         if self.consistent_index == self.stored_index:
             return
+        assert self.consistent_index > self.stored_index, "the consistent index would decrease"
         self.stored_index = self.consistent_index
         if self.audit is not None:
             self.audit.before_commit()

@@ -139,6 +139,7 @@ class Db:
         assert self.freelist is not None, f"{self.path} is open for reading only"
         assert self._in_flight() is None, "a commit is in flight"
         assert self._writer is None or self._writer.ended, "a write transaction is open"
+        assert max(self.freelist.freed, default=0) <= self.meta.txid, "pages of the current state would be reused"
         self.freelist.release(list(self._readers.counts))
         self._writer = WriteTx(self.pages, self.meta, self.freelist, self._readers, self._file, self.file_size)
         return self._writer

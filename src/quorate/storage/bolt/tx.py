@@ -130,6 +130,9 @@ class Commit:
     def write(self) -> None:
         """Make the pages durable, then the meta page that names them. Raises OSError."""
         assert not self.started, "a commit is written once"
+        if self.images:
+            assert self.images[0].pgid >= 2, "a data page would overwrite a meta page"
+            assert self.images[-1].pgid < self.meta.high_water, "a page lies beyond the high-water mark"
         self.started = True
         if self.grow_to:
             # The sync below makes the length durable too, before any meta needs it.
