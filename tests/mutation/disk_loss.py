@@ -52,7 +52,7 @@ DISK_LOSS: Final = (
         "archive-ignored",
         "Empty members found an empty cluster although the archive has a history.",
         _seeds(8, "empty-all"),
-        (Edit(_EMPTY, "= backup, True", '= "", True'),),
+        (Edit(_EMPTY, "self._note = backup,", 'self._note = "",'),),
     ),
     Fault(
         "restore-not-allowed",
@@ -66,7 +66,7 @@ DISK_LOSS: Final = (
         _seeds(1, "empty-all,repair --members 3"),
         (
             Edit(_DECISIONS, "Action.RESTORE if newest is own else Action.WAIT", "Action.RESTORE"),
-            Edit(_EMPTY, "self._rounds.own.phase = STARTING\n        self._rounds.reason", "self._rounds.reason"),
+            Edit(_EMPTY, "self.phase = STARTING\n        self._rounds.reason", "self._rounds.reason"),
         ),
     ),
     Fault(
@@ -121,7 +121,7 @@ DISK_LOSS: Final = (
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
         _seeds(11, "force-flag,empty-others"),
-        (Edit(_STARTUP, "self._force_flag and self.file.state.force_flag_seen:", "False:"),),
+        (Edit(_STARTUP, "self._force_flag and self.file.state.force_flag_seen", "False"),),
     ),
     Fault(
         "other-history-followed",

@@ -7,6 +7,7 @@ from typing import Final
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 
 _DECISIONS: Final = "auto_membership/decisions.py"
+_ADDRESSES: Final = "auto_membership/addresses.py"
 _STARTUP: Final = "auto_membership/startup.py"
 _REPAIR: Final = "auto_membership/repair.py"
 _PRESENCE: Final = "auto_membership/presence.py"
@@ -20,6 +21,10 @@ def _seeds(found: int, faults: str) -> Seeds:
 
 def _test(words: str) -> Suite:
     return Suite(f"tests/sim/test_bad_volumes.py -k {words}")
+
+
+def _address_test(words: str) -> Suite:
+    return Suite(f"tests/sim/test_addresses.py -k {words}")
 
 
 def _fault(name: str, description: str, finder: Seeds | Suite, path: str, before: str, after: str) -> Fault:
@@ -56,7 +61,7 @@ VOLUMES: Final = (
     _fault(
         "successor-ignored", "A volume that is reverted to a replaced ID stays out.",
         _test("replaced_id"),
-        _REPAIR, "elif phase == REMOVED and has_successor(self._rounds.report(), reports):", "elif False:",
+        _REPAIR, "elif self.phase == REMOVED and has_successor(own, reports):", "elif False:",
     ),
     _fault(
         "replaced-without-room", "A damaged member is replaced although its disk cannot hold a second copy.",
@@ -98,49 +103,87 @@ VOLUMES: Final = (
     ),
     _fault(
         "copy-forgotten", "A copy takes its original's place when that is down.",
-        _test("copy_stays_out"),
-        _REPAIR, "if finding == quarantine.COPY:", "if False:",
+        _address_test("copy_stays_out"),
+        _REPAIR, "if finding == quarantine.COPY", "if False",
     ),
     _fault(
         "own-answer-taken-for-original", "A member does not recognize its own response.",
-        _RULES, _DECISIONS, "not is_at_home(own, registered, reports) and ", "",
+        _RULES, _ADDRESSES, " and not leads_to(process, registered, reports)", "",
+    ),
+    _fault(
+        "sole-member-checked", "The copy of a sole member stays out, although it has no peer to harm.",
+        _address_test("forced_copy"),
+        _ADDRESSES, "len(members) > 1 and ", "",
+    ),
+    _fault(
+        "checked-before-replay", "A copy is checked before --force-new-cluster has removed its peers.",
+        Suite("tests/e2e/cluster/test_bad_volumes.py -k long_wal"),
+        _PRESENCE, "if server.applier.applied_index < index:", "if False:",
+    ),
+    _fault(
+        "forced-copy-stays-marked", "A copy that was forced to form a cluster stays out at its next start.",
+        _address_test("forced_copy"),
+        "server/history/quarantine.py", 'self.write("", "")', "pass",
+    ),
+    _fault(
+        "marked-copy-ignores-flag", "A copy that was marked despite --force-new-cluster can never use the flag.",
+        _address_test("forced_copy"),
+        _STARTUP, " and not lone_copy", "",
     ),
     # -- Moves
     _fault(
-        "move-without-quorum", "One member's settings suffice to change an address.",
-        _RULES, _DECISIONS, "if 2 * count > len(voters) and", "if",
-    ),
-    _fault(
-        "move-despite-old-address", "A member is followed to a new address while it answers at the old one.",
-        _RULES, _DECISIONS, "claimed and not _answers_at(member.peer_urls, member.id, own, reports)", "claimed",
-    ),
-    _fault(
-        "original-follows-copies", "A member that has not moved dials the copies of its peers.",
-        _RULES, _DECISIONS, "if agreed.get(own.member_id, own.peer_urls) != own.peer_urls:", "if False:",
+        "stale-entry-counts", "An entry that `member update` has overtaken cuts its member off after a later move.",
+        _address_test("overtaken"),
+        _ADDRESSES, "if urls != sorted(matched.get(name, []))}", "}",
     ),
     _fault(
         "update-by-hand-undone", "The leader reverts a `member update` that precedes the move.",
-        _test("by_hand"),
-        _PRESENCE, "urls != self._file.state.peer_urls and ", "",
+        _address_test("by_hand"),
+        _PRESENCE, "sorted(listed) == self._own.peer_urls and ", "",
     ),
     _fault(
-        "moved-majority-dials-originals", "After a restart, a moved majority dials a member at its old address.",
-        _test("moved_majority"),
+        "move-without-quorum", "One member's settings suffice to change an address.",
+        _RULES,
+        _ADDRESSES, "if 2 * count > len(voters) and", "if",
+    ),
+    _fault(
+        "move-despite-old-address", "A member is followed to a new address while its original answers at the old one.",
+        _RULES,
+        _ADDRESSES, " and not is_copy(report, member.peer_urls, reports)", "",
+    ),
+    _fault(
+        "old-address-prevents-move", "A member that answers at both addresses keeps its old entry.",
+        _address_test("still_work"),
+        _ADDRESSES, "not is_copy(report,", "not leads_to(report,",
+    ),
+    _fault(
+        "rolling-move-cuts-off", "A rolling move abandons the member that has not moved yet.",
+        _address_test("rolling_move"),
+        _ADDRESSES, "sees_quorum = own.moving", "sees_quorum = False",
+    ),
+    _fault(
+        "clones-dial-originals", "The clones of a majority take over the remaining original.",
+        _RULES,
+        _ADDRESSES, "if not rolling and 2 *", "if False and 2 *",
+    ),
+    _fault(
+        "original-follows-copies", "A member that has not moved dials the clones of its peers.",
+        _RULES,
+        _ADDRESSES, "if not rolling and agreed", "if False and agreed",
+    ),
+    _fault(
+        "abandoned-urls-forgotten", "After a restart, clones dial their originals.",
+        _address_test("stay_apart"),
         _STARTUP, "old.initial_cluster, old.outdated", "old.initial_cluster, []",
+    ),
+    _fault(
+        "clones-admit-originals", "Clones admit or replace a member at an abandoned URL.",
+        _address_test("admit_no_member"),
+        _PRESENCE, "if self._abandoned() else", "if False else",
     ),
     _fault(
         "swap-never-corrected", "Members that have swapped their addresses keep their old entries.",
         _seeds(1, "move"),
-        _DECISIONS, "return parked[0] if parked else None", "return None",
-    ),
-    _fault(
-        "stale-entry-counts", "An entry that `member update` has overtaken cuts its member off after a later move.",
-        _test("overtaken"),
-        _DECISIONS, "if urls != sorted(matched.get(name, []))}", "}",
-    ),
-    _fault(
-        "moved-majority-answers-originals", "A moved majority admits or replaces a member at an old address.",
-        _test("moved_majority"),
-        _PRESENCE, "if not self._shunned().isdisjoint(caller.peer_urls):", "if False:",
+        _ADDRESSES, "return parked[0] if parked else None", "return None",
     ),
 )  # fmt: skip

@@ -2,8 +2,6 @@
 
 import pytest
 
-from quorate.auto_membership.calls import ask_all
-from quorate.auto_membership.report import DAMAGED, SILENT, PeerReport
 from quorate.auto_membership.state import load_state
 from quorate.base.units import HOUR, SECOND
 from quorate.errors import LEARNER_NOT_READY
@@ -11,7 +9,6 @@ from quorate.server.autopilot import data_status
 from quorate.server.history.quarantine import DIVERGED, NEW
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.ledger import has_flipped_value
-from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.repair import is_whole
 from quorate.sim.disk_loss.volume_run import VolumeRun, make_run
@@ -175,95 +172,12 @@ def test_new_leader_reports_a_difference_that_has_outvoted_nobody():
     eventually(run, lambda: ("data-differs", 0) in follower.server.autopilot.journal.warnings)
 
 
-def test_moved_member_whose_database_lists_no_members_yet_corrects_its_entry():
-    plan = LossPlan(1, 1)
-    plan.faults, plan.snapshot_count = [], 10_000
-    run = VolumeRun(plan)
-    run.run()
-    (machine,) = run.machines
-    machine.kill()
-    machine.disk.write(files.DATABASE, b"")
-    machine.url, run.initial[machine.name] = "http://new:2380", ["http://new:2380"]
-    eventually(run, lambda: machine.server and machine.server.cluster.member_list()[0].peer_urls == [machine.url])
-
-
 def test_damaged_member_is_not_replaced_while_the_other_voters_differ():
     run, _, flipped, victim = whole_cluster()
     flip(run, flipped)
     damage(victim)
     waits_because(run, victim, "Resolve diverged data")
     assert victim.volume.member_id not in run.ledger.removed
-
-
-def test_copy_stays_out_after_its_original_has_stopped():
-    run, _, original, _ = whole_cluster()
-    copy = Machine(run, "copy", original.name, {})
-    copy.become_copy_of(original)
-    copy.start()
-    eventually(run, lambda: not copy.alive)
-    original.kill()
-    original.down_until_ns = run.clock.now_ns + HOUR
-    copy.start()
-    sleep(run, 5)
-    assert copy.activity() == "copy"
-
-
-def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
-    run, leader, mover, other = whole_cluster()
-    member_id, urls = mover.volume.member_id, ["http://later:2380"]
-    leader.loop.call(lambda: leader.server.members.update(member_id, urls, lambda _: None))
-    sleep(run, 3)
-    for machine in (leader, other):  # without its file, a member cannot know that its settings are outdated
-        machine.kill()
-        machine.disk.remove("d/member/auto-membership")
-        machine.start()
-    sleep(run, 15)
-    assert leader.server.cluster.members[member_id].peer_urls == urls
-
-
-def test_moved_majority_does_not_dial_the_remaining_original_even_after_a_restart():
-    run, *movers, remaining = whole_cluster()
-    remaining.pause()
-    for machine in run.machines:
-        run.initial[machine.name] = [f"http://new-{machine.name}:2380"]
-    for machine in movers:
-        machine.kill()
-        machine.url = run.initial[machine.name][0]
-    member_id = movers[0].volume.member_id
-    eventually(
-        run, lambda: movers[1].server and movers[1].server.cluster.members[member_id].peer_urls == [movers[0].url]
-    )
-    for machine in movers:
-        machine.kill()
-    remaining.resume()
-    sleep(run, 15)
-    assert movers[0].server.raft.leader != 0
-    assert remaining.server.raft.leader == 0
-    asked = []
-    own = PeerReport(DAMAGED, remaining.name, [remaining.url])
-    remaining.loop.call(lambda: ask_all(remaining.loop, run.ports[remaining.url], [movers[0].url], own, asked.append))
-    eventually(run, lambda: asked)
-    assert asked[0][movers[0].url].phase == SILENT
-
-
-def test_entry_that_an_update_by_hand_has_overtaken_does_not_count_in_a_later_move():
-    run, leader, mover, updated = whole_cluster()
-    member_id, first_url = updated.volume.member_id, updated.url
-    leader.loop.call(lambda: leader.server.members.update(member_id, ["http://by-hand:2380"], lambda _: None))
-    sleep(run, 3)
-    updated.kill()
-    updated.url, run.initial[updated.name] = "http://by-hand:2380", ["http://by-hand:2380"]
-    updated.start()
-    run.initial[updated.name] = [first_url]  # the others never learn the new entry
-    for machine in (leader, mover):
-        machine.kill()
-        machine.url = f"http://new-{machine.name}:2380"
-        run.initial[machine.name] = [machine.url]
-    sleep(run, 20)
-    assert is_whole(run.machines)
-    assert {url for each in updated.server.cluster.member_list() for url in each.peer_urls} == {
-        machine.url for machine in run.machines
-    }
 
 
 def test_waiting_member_starts_when_a_person_has_repaired_its_files():

@@ -1,4 +1,4 @@
-"""Every rule of automatic membership, as pure functions of the members' reports. The first matching row applies.
+"""The rules for founding, joining and replacing, as pure functions of reports. The first matching row applies.
 
     Phase     Evidence                                                  Action
     -------   -------------------------------------------------------   ------------------------------------------
@@ -24,11 +24,6 @@
               otherwise                                                 ASK the leader to remove that ID
     REMOVED   the leader lists a successor with its name and URL        become DAMAGED: its volume was reverted
               otherwise                                                 stay out until the directory is emptied
-    RUNNING   another process has its ID at its registered URLs         record that, exit, and become COPY (`is_copy`)
-              a member's and a quorum's settings give it new URLs,      dial those (`decide_moves`); as the leader,
-              and it answers there, but not at the old ones             update the member list
-              that holds for a majority of the voters                   dial no member at URLs that a quorum replaced
-    COPY      any                                                       stay out until a person acts
     RUNNING   the URLs in question do not lead to the joiner            WAIT
     (leader)  the member with the joiner's name or URL lives elsewhere  WAIT
               the joiner is damaged, and another one is being replaced  WAIT
@@ -44,7 +39,6 @@ not be stored, because it changes only when a disk does, and an emptied disk nev
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -53,7 +47,6 @@ from typing import Final
 from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, PeerReport
 from quorate.base.promotion_mark import wants_promotion
 from quorate.membership.member import Member, compute_cluster_id, hex_id, parse_initial_cluster
-from quorate.server.boot.initial_cluster import parking_url
 from quorate.server.history.evidence import differ
 
 Reports = Mapping[str, PeerReport]
@@ -90,6 +83,14 @@ class Decision:
     member_id: int = 0
     members: list[Member] = field(default_factory=list)
     plan: str = ""
+
+
+def parse_listed(text: str) -> Listed:
+    """Parse a reported or stored --initial-cluster. A malformed one has no entries."""
+    try:
+        return parse_initial_cluster(text)
+    except ValueError:
+        return {}
 
 
 # -- An empty member
@@ -221,7 +222,7 @@ def decide_damaged(
     `asked` says whether it has asked for the removal of `own.member_id`. `obstacle` gets the size of the leader's
     database, and returns why this machine is not fit for a replacement, or "". `advice` is for the lack of a leader.
     """
-    peers = _same_cluster(own, reports)
+    peers = same_cluster(own, reports)
     if asked and any(report.caller_removed for report in peers.values()):
         return Decision(Action.MOVE_ASIDE)
     leader = next((report for report in peers.values() if report.leading and report.token), None)
@@ -242,11 +243,12 @@ def decide_damaged(
 
 def has_successor(own: PeerReport, reports: Reports) -> bool:
     """Return whether a removed member's name and URL have served under another ID since its removal."""
-    leaders = [report for report in _same_cluster(own, reports).values() if report.leading and report.caller_removed]
+    leaders = [report for report in same_cluster(own, reports).values() if report.leading and report.caller_removed]
     return any(listed.client_urls for report in leaders if (listed := _entry_of(own, report)) is not None)
 
 
-def _same_cluster(own: PeerReport, reports: Reports) -> dict[str, PeerReport]:
+def same_cluster(own: PeerReport, reports: Reports) -> dict[str, PeerReport]:
+    """Return the reports of the running members of this member's cluster and history."""
     return {
         url: report
         for url, report in reports.items()
@@ -259,113 +261,6 @@ def _entry_of(own: PeerReport, report: PeerReport) -> Member | None:
     """Return the member at a damaged member's URL that has its name or, if a copy has renamed it, its ID."""
     there = [member for member in report.members if _shares_url(member, own)]
     return next((member for member in there if member.name == own.name or member.id == own.member_id), None)
-
-
-# -- A running member's addresses
-
-
-def is_at_home(own: PeerReport, registered: list[str], reports: Reports) -> bool:
-    """Return whether one of a member's registered URLs leads to this process."""
-    return any(reports[url].token == own.token for url in registered if url in reports)
-
-
-def is_copy(own: PeerReport, registered: list[str], reports: Reports) -> bool:
-    """Return whether a member's registered URLs lead to another process with its ID, and not to this one."""
-    return not is_at_home(own, registered, reports) and _answers_at(registered, own.member_id, own, reports)
-
-
-def _answers_at(urls: list[str], member_id: int, own: PeerReport, reports: Reports) -> bool:
-    claims = [(each.member_id, each.cluster_id) for url, each in reports.items() if url in urls and each.phase != EMPTY]
-    return (member_id, own.cluster_id) in claims
-
-
-@dataclass
-class Moves:
-    """What a member does about changed addresses."""
-
-    found: dict[int, list[str]]
-    """The new URLs of the other members that have moved, by ID."""
-
-    outdated: list[Member]
-    """The next value of `State.outdated`."""
-
-    update: Member | None = None
-    """The leader's next change of the member list."""
-
-
-def decide_moves(own: PeerReport, members: list[Member], outdated: list[Member], reports: Reports) -> Moves:
-    """Return what follows from the responses of all registered, listed and announced URLs."""
-    peers = _same_cluster(own, reports)
-    agreed = _agreed_urls(members, {report.member_id: report for report in (*peers.values(), own)})
-    if agreed.get(own.member_id, own.peer_urls) != own.peer_urls:
-        agreed = {}  # they expect another process in this one's place, so they may be copies
-
-    def has_moved(member: Member) -> bool:
-        urls = agreed.get(member.id, [])
-        there = [peers[url] for url in urls if url in peers]
-        claimed = any((each.member_id, each.peer_urls, each.moving) == (member.id, urls, True) for each in there)
-        return claimed and not _answers_at(member.peer_urls, member.id, own, reports)
-
-    moved = {member.id: agreed[member.id] for member in members if has_moved(member)}
-    voters = [member.id for member in members if not member.is_learner]
-    majority = 2 * len(moved.keys() & voters) > len(voters)
-    entries = [Member(member.id, member.peer_urls) for member in members]
-    outdated = [entry for entry in entries if entry in outdated or (majority and entry.id in agreed)]
-    found = {member_id: urls for member_id, urls in moved.items() if member_id != own.member_id}
-    # The first update would hide the majority from a member that has not seen it yet.
-    too_early = majority and not all(report.shuns for report in peers.values() if report.member_id in found)
-    return Moves(found, outdated, None if too_early else _next_update(members, moved))
-
-
-def sift_settings(members: list[Member], listed: Listed, matched: Listed) -> tuple[Listed, Listed]:
-    """Return the entries of --initial-cluster that may describe a move, and the next `State.initial_cluster`.
-
-    An entry that once matched the member list, and has not changed since, was overtaken by `member update`.
-    """
-    registered = {member.name: sorted(member.peer_urls) for member in members}
-    listed = {name: sorted(urls) for name, urls in listed.items()}
-    current = {name: urls for name, urls in listed.items() if urls == registered.get(name)}
-    changed = {name: urls for name, urls in listed.items() if urls != sorted(matched.get(name, []))}
-    return {**changed, **current}, {**{name: matched[name] for name in listed if name in matched}, **current}
-
-
-def redirects(members: list[Member], outdated: list[Member], listed: Listed) -> dict[int, list[str]]:
-    """Return the URLs of --initial-cluster for the members whose entries are outdated, by ID."""
-    return {m.id: sorted(listed[m.name]) for m in members if m.name in listed and Member(m.id, m.peer_urls) in outdated}
-
-
-def _agreed_urls(members: list[Member], reports: Mapping[int, PeerReport]) -> dict[int, list[str]]:
-    """Return the URLs that a quorum's --initial-cluster gives to members instead of their registered ones, by ID."""
-    voters = [member.id for member in members if not member.is_learner]
-    lists = [parse_listed(reports[voter].initial_cluster) for voter in voters if voter in reports]
-    agreed = {}
-    for member in members:
-        votes = Counter(tuple(sorted(listed[member.name])) for listed in lists if member.name in listed)
-        for urls, count in votes.items():
-            if 2 * count > len(voters) and list(urls) != sorted(member.peer_urls):
-                agreed[member.id] = list(urls)
-    return agreed
-
-
-def parse_listed(text: str) -> Listed:
-    """Parse a reported or stored --initial-cluster. A malformed one has no entries."""
-    try:
-        return parse_initial_cluster(text)
-    except ValueError:
-        return {}
-
-
-def _next_update(members: list[Member], moved: Mapping[int, list[str]]) -> Member | None:
-    """Return a move to URLs that are free. After a swap there is none, so one member gets a temporary URL first."""
-    holders = {
-        member_id: [each.id for each in members if each.id != member_id and not set(urls).isdisjoint(each.peer_urls)]
-        for member_id, urls in moved.items()
-    }
-    if free := [member_id for member_id in moved if not holders[member_id]]:
-        return Member(free[0], moved[free[0]])
-    blocking = [each for ids in holders.values() if all(each in moved for each in ids) for each in ids]
-    parked = [Member(each, [parking_url(each, moved[each][0])]) for each in blocking]
-    return parked[0] if parked else None
 
 
 # -- The leader

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from quorate.auto_membership.decisions import Action, Decision, Reports, decide_empty
-from quorate.auto_membership.report import EMPTY, STARTING
+from quorate.auto_membership.report import EMPTY, STARTING, PeerReport
 from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State
 from quorate.base.promotion_mark import with_promotion_mark
@@ -36,40 +36,55 @@ class Backups(Protocol):
 class Empty:
     """The phase EMPTY. Its methods block, and raise OSError."""
 
-    def __init__(self, setup: Setup, rounds: Rounds, backups: Backups | None) -> None:
-        self._loop, self._disk, self._log, self._config, self._options = setup
+    def __init__(self, setup: Setup, rounds: Rounds, backups: Backups | None, force_flag: bool) -> None:
+        self._loop, self._disk, self._log, self._config, self._options, self._file = setup
         self._rounds = rounds
-        self._file = rounds.file
         self._backups = backups
         self._archive_due_ns = 0
-        self._force_flag = self._options.force_new_cluster
+        self._force_flag = force_flag
+        self.phase = ""  # EMPTY from `begin` on; STARTING once it restores, founds or joins
+        self._joining = False
+        self._plan = ""
+        self._backup: str | None = None  # None until the archive has been read
+        self._note = ""
 
     def begin(self) -> None:
         """Enter the phase. Raises StartError if --initial-cluster does not fit the member."""
-        own, listed = self._rounds.own, self._options.initial_cluster
-        check_initial(own.name, listed, None)
+        name, listed, advertised = self._config.name, self._options.initial_cluster, sorted(self._options.peer_urls)
+        check_initial(name, listed, None)
         if not self._file.state.member_id:
             self._file.save(State(self.random_id(), self._file.state.cluster_id))
-        own.phase, own.member_id, own.cluster_id, own.history = EMPTY, 0, 0, ""
-        if own.peer_urls != sorted(listed[own.name]):  # not an error, because both may resolve to one address
+        self.phase = EMPTY
+        if advertised != sorted(listed[name]):  # not an error, because both may resolve to one address
             text = "--initial-cluster and --initial-advertise-peer-urls differ for this member; using the former"
-            self._log.warn(CALLER, text, name=own.name, listed=listed[own.name], advertised=own.peer_urls)
-        own.peer_urls = sorted(listed[own.name])
-        own.initial_cluster = format_initial_cluster(listed)
-        own.archive_checked = self._backups is None
-        own.may_restore = self._backups is not None and self._backups.may_restore
+            self._log.warn(CALLER, text, name=name, listed=listed[name], advertised=advertised)
+
+    def report(self, base: PeerReport) -> PeerReport:
+        """Return the member's report in this phase."""
+        return replace(
+            base,
+            phase=self.phase,
+            peer_urls=sorted(self._options.initial_cluster[base.name]),
+            note=self._note,
+            initial_cluster=format_initial_cluster(self._options.initial_cluster),
+            joining=self._joining,
+            archive_checked=self._backups is None or self._backup is not None,
+            backup=self._backup or "",
+            may_restore=self._backups is not None and self._backups.may_restore,
+            plan=self._plan,
+        )
 
     def random_id(self) -> int:
         """Return a new member ID."""
         return with_promotion_mark(self._loop.random_bits(64), True)
 
-    def decide(self, reports: Reports) -> None:
+    def decide(self, own: PeerReport, reports: Reports) -> None:
         """Take the next step."""
-        decision = decide_empty(self._rounds.report(), self._options.initial_cluster, reports)
-        action, own = decision.action, self._rounds.own
-        own.joining = action is Action.ASK
+        decision = decide_empty(own, self._options.initial_cluster, reports)
+        action = decision.action
+        self._joining = action is Action.ASK
         if decision.plan and self._loop.monotonic_ns() >= self._rounds.began_ns + LISTEN_NS:
-            own.plan = decision.plan
+            self._plan = decision.plan
         if action in (Action.FOUND, Action.JOIN):
             self._start(decision)
         elif action is Action.RESTORE:
@@ -80,14 +95,14 @@ class Empty:
             if action is not Action.WAIT:
                 member_id = self.random_id() if action is Action.NEW_ID else self._file.state.member_id
                 self._file.save(State(member_id, decision.cluster_id))
-                own.archive_checked = self._backups is None  # a running cluster changes the archive
+                self._backup = None  # a running cluster changes the archive
             self._rounds.wait(decision.reason)
 
     def _start(self, decision: Decision) -> None:
         founding = decision.action is Action.FOUND
         members = [replace(member, client_urls=[]) for member in decision.members]  # as in every founder's entries
         self._file.save(State(decision.member_id, decision.cluster_id, members, founding, self._force_flag))
-        self._rounds.own.phase = STARTING
+        self.phase = STARTING
         text = "forming a new cluster, because all members were empty" if founding else "joining the cluster"
         self._log.info(CALLER, text, cluster_id=hex_id(decision.cluster_id), local_member_id=hex_id(decision.member_id))
         self._rounds.then()
@@ -99,12 +114,12 @@ class Empty:
             if error:
                 self._archive_failed(f"cannot read --backup-url: {error}")
             else:
-                self._rounds.own.backup, self._rounds.own.archive_checked, self._rounds.own.note = backup, True, ""
+                self._backup, self._note = backup, ""
                 self._rounds.ask()
 
         assert self._backups is not None
         if self._loop.monotonic_ns() < self._archive_due_ns:
-            self._rounds.wait(self._rounds.own.note)
+            self._rounds.wait(self._note)
         else:
             self._rounds.reason = reason
             self._backups.find(found)
@@ -117,16 +132,16 @@ class Empty:
                 self._rounds.then()
             else:
                 self._file.rewrite()  # a restore replaces the directory
-                self._rounds.own.phase = EMPTY
+                self.phase = EMPTY
                 self._archive_failed(f"failed to restore the backup: {error}")
 
         assert self._backups is not None
-        self._rounds.own.phase = STARTING
-        self._rounds.reason = self._rounds.own.note = decision.reason
+        self.phase = STARTING
+        self._rounds.reason = self._note = decision.reason
         self._backups.restore(hex_id(self.random_id()), restored)
 
     def _archive_failed(self, error: str) -> None:
-        self._rounds.own.archive_checked = False
-        self._rounds.own.note = f"all members are empty, and {self._rounds.own.name} {error}"
+        self._backup = None
+        self._note = f"all members are empty, and {self._config.name} {error}"
         self._archive_due_ns = self._loop.monotonic_ns() + ARCHIVE_RETRY_NS
-        self._rounds.wait(self._rounds.own.note)
+        self._rounds.wait(self._note)

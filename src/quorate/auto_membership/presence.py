@@ -7,26 +7,17 @@ and those who hear of it dial the new addresses and, as the leader, correct the 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from quorate.auto_membership import addresses
 from quorate.auto_membership.admission import Admission
 from quorate.auto_membership.calls import Contacts, ask_all, serve_report
-from quorate.auto_membership.decisions import (
-    Moves,
-    Reports,
-    decide_moves,
-    is_at_home,
-    is_copy,
-    parse_listed,
-    redirects,
-    sift_settings,
-)
+from quorate.auto_membership.decisions import Reports, parse_listed
 from quorate.auto_membership.report import RUNNING, PeerReport
 from quorate.auto_membership.state import StateFile
-from quorate.base.units import SECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member, format_initial_cluster, hex_id
 from quorate.peer.exchange import Dialer, Dialled
@@ -39,6 +30,7 @@ from quorate.server.shared.state import STOPPED
 from quorate.wire.web import HttpHandler, HttpReply, HttpRequest
 
 STEP_NS: Final = 1 * SECOND
+REPLAY_POLL_NS: Final = 5 * MILLISECOND
 UNCONFIRMED_NS: Final = 5 * SECOND  # between checks while the registered URLs do not lead to this process
 CONFIRMED_NS: Final = 60 * SECOND
 GATE_NS: Final = 1 * SECOND  # a member that advertises its registered URLs waits no longer for the first check
@@ -96,23 +88,26 @@ class Presence(HttpHandler):
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
         self._updating = False
-        # A sole member has no peer to harm, so it may leave its old URLs to its original, as in a recovery drill.
-        self._left_behind = self._registered() if len(server.cluster.members) == 1 and self._is_moving() else []
-        self._followed: list[Member] | None = None  # the member list of the previous round, if it had no reports
-        self._shuns = False  # whether a restart would not dial the outdated entries either
 
     def start(self) -> None:
         """Begin the rounds, which open the gate, and the admission of other members."""
-        server, network, gate, file = self._server, self._network, self._gate, self._file
         if self._admission is not None:
             self._admission.start()
-        if file is not None:
-            self._sift_settings(file)
-            self._shuns = bool(file.state.outdated)
-            network.redirect(redirects(server.cluster.member_list(), file.state.outdated, self._listed))
+        self._begin_after(self._server.node.raft.log.committed)
+
+    def _begin_after(self, index: int) -> None:
+        """Wait for the replay of the WAL, which can change the member list, as after --force-new-cluster."""
+        server = self._server
+        if self._server.state.is_stopping():
+            return
+        if server.applier.applied_index < index:
+            server.loop.later(REPLAY_POLL_NS, partial(self._begin_after, index))
+            return
+        if self._file is not None:
+            self._follow(self._decide_moves(self._file, {}))
         if self._registered() == self._own.peer_urls:
-            server.loop.later(GATE_NS, gate.open)
-        self._when_stored(self._step)
+            server.loop.later(GATE_NS, self._gate.open)
+        self._step()
 
     # -- The peer port
 
@@ -126,18 +121,18 @@ class Presence(HttpHandler):
             return None
         if self._admission is None:
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
-        if not self._shunned().isdisjoint(caller.peer_urls):
-            return PeerReport(note="a majority has moved, and no longer talks to this address")
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
+        # An original at an abandoned URL must not join the clones.
+        note = "the cluster is moving to new addresses" if self._abandoned() else self._admission.asked_by(caller)
         return replace(
             self._report(),
-            note=self._admission.asked_by(caller),
+            note=note,
             members=server.cluster.member_list(),
             leading=server.raft.leading,
             ready=server.members.published,
             caller_removed=caller.member_id in server.cluster.removed,
-            shuns=self._shuns,
+            shuns=self._own.rolling or bool(self._abandoned()),
             database_bytes=server.backend.size(),
         )
 
@@ -149,65 +144,50 @@ class Presence(HttpHandler):
         return [] if own is None else sorted(own.peer_urls)
 
     def _is_moving(self) -> bool:
-        """Return whether its settings have changed, as opposed to its entry, which `member update` changes first."""
-        urls = self._own.peer_urls
-        return self._file is not None and urls != self._file.state.peer_urls and urls != self._registered()
+        """Return whether both of its settings give it URLs that the member list lacks."""
+        listed = parse_listed(self._own.initial_cluster).get(self._own.name, [])
+        return sorted(listed) == self._own.peer_urls and self._registered() not in ([], self._own.peer_urls)
 
-    def _shunned(self) -> set[str]:
-        """Return the old URLs at which the originals of this member and its peers may run."""
-        outdated = [] if self._file is None else self._file.state.outdated
-        old = set(self._left_behind).union(*(member.peer_urls for member in outdated))
-        return old.difference(self._own.peer_urls, *self._listed.values())
+    def _abandoned(self) -> list[Member]:
+        return [] if self._file is None else self._file.state.outdated
+
+    def _urls_to_ask(self) -> dict[int, list[str]]:
+        return addresses.urls_to_ask(self._server.cluster.member_list(), self._abandoned())
 
     # -- One round
 
-    def _when_stored(self, then: Callable[[], None]) -> None:
-        if self._file is None:
-            then()
-        else:
-            self._file.flush(then)
-
     def _step(self) -> None:
-        server, registered = self._server, self._registered()
-        if server.state.is_stopping():
+        if self._server.state.is_stopping():
             return
-        members, movers = server.cluster.member_list(), self._movers.urls()
-        due = registered != self._checked or server.loop.monotonic_ns() >= self._due_ns
-        urls = registered if due and len(members) > 1 else []
-        searching = bool(movers) or (bool(registered) and self._is_moving())
-        if searching:
-            urls = [url for each in (movers, *self._listed.values(), *(m.peer_urls for m in members)) for url in each]
-        then = partial(self._decide, registered, searching)
-        ask_all(server.loop, self._gate.dialer, set(urls) - self._shunned(), self._report(), then)
+        server, registered, movers = self._server, self._urls_to_ask(), self._movers.urls()
+        own, urls = self._report(), registered.get(server.member_id, [])
+        if movers or own.moving:
+            urls = [url for each in (movers, *self._listed.values(), *registered.values()) for url in each]
+        elif urls == self._checked and server.loop.monotonic_ns() < self._due_ns:
+            urls = []
+        ask_all(server.loop, self._gate.dialer, urls, own, self._decide)
 
-    def _decide(self, registered: list[str], searching: bool, reports: Reports) -> None:
-        server, own = self._server, self._report()
-        if server.state.is_stopping():
+    def _decide(self, reports: Reports) -> None:
+        if self._server.state.is_stopping():
             return
-        if registered != self._left_behind:
-            self._left_behind = []
-        if registered == self._registered():
-            if is_copy(own, registered, reports):
+        registered = self._urls_to_ask().get(self._own.member_id, [])
+        if all(url in reports for url in registered):
+            if addresses.is_copy(self._own, registered, reports):
                 self._stay_out(registered)
                 return
-            at_home = is_at_home(own, registered, reports)
-            if reports:
-                self._checked = registered
-                self._due_ns = server.loop.monotonic_ns() + (CONFIRMED_NS if at_home else UNCONFIRMED_NS)
-            if self._file is not None and (at_home or registered == own.peer_urls):
-                self._file.remember(peer_urls=own.peer_urls)
-        moves = None if self._file is None else self._decide_moves(self._file, reports if searching else {})
-        self._when_stored(partial(self._act, moves))
+            pause_ns = CONFIRMED_NS if addresses.leads_to(self._own, registered, reports) else UNCONFIRMED_NS
+            self._checked, self._due_ns = registered, self._server.loop.monotonic_ns() + pause_ns
+        if self._file is None:
+            self._act({})
+        else:
+            self._file.flush(partial(self._act, self._decide_moves(self._file, reports)))
 
-    def _act(self, moves: Moves | None) -> None:
-        """End a round. Its decisions are durable, so a restart cannot lead a moved majority back to the originals."""
-        server = self._server
-        if server.state.is_stopping():
-            return
-        if moves is not None:
-            self._follow(moves)
-        self._gate.open()
-        server.loop.later(STEP_NS, self._step)
+    def _act(self, moved: dict[int, list[str]]) -> None:
+        """End a round. Its decisions are durable, so a restart cannot lead clones back to their originals."""
+        if not self._server.state.is_stopping():
+            self._follow(moved)
+            self._gate.open()
+            self._server.loop.later(STEP_NS, self._step)
 
     def _stay_out(self, registered: list[str]) -> None:
         found = f"another process answers as member {hex_id(self._own.member_id)} at {','.join(registered)}"
@@ -220,35 +200,27 @@ class Presence(HttpHandler):
 
     # -- Moves
 
-    def _sift_settings(self, file: StateFile) -> None:
-        members, matched = self._server.cluster.member_list(), parse_listed(file.state.initial_cluster)
-        reported, matched = sift_settings(members, self._listed, matched)
-        self._own.initial_cluster = format_initial_cluster(dict(reported))
-        file.remember(initial_cluster=format_initial_cluster(dict(matched)))
-
-    def _decide_moves(self, file: StateFile, reports: Reports) -> Moves | None:
-        """Return None if nothing has changed since the previous round."""
+    def _decide_moves(self, file: StateFile, reports: Reports) -> dict[int, list[str]]:
         members = self._server.cluster.member_list()
-        if not reports and members == self._followed:
-            return None
-        self._followed = None if reports else [member.clone() for member in members]
-        self._sift_settings(file)
-        moves = decide_moves(self._report(), members, file.state.outdated, reports)
-        file.remember(outdated=moves.outdated)
-        return moves
+        current, matched = addresses.current_settings(members, self._listed, parse_listed(file.state.initial_cluster))
+        self._own.initial_cluster = format_initial_cluster(dict(current))
+        moves = addresses.decide_moves(self._report(), members, file.state.outdated, reports)
+        self._own.rolling = moves.rolling and self._is_moving()
+        file.remember(initial_cluster=format_initial_cluster(dict(matched)), outdated=moves.abandoned)
+        return moves.urls
 
-    def _follow(self, moves: Moves) -> None:
+    def _follow(self, moved: dict[int, list[str]]) -> None:
         server = self._server
-        self._shuns = bool(moves.outdated)
-        wanted = {**redirects(server.cluster.member_list(), moves.outdated, self._listed), **moves.found}
+        wanted = {member_id: urls for member_id, urls in moved.items() if member_id != server.member_id}
         for member_id, urls in wanted.items():
             if urls != self._network.redirects.get(member_id):
                 text = "dialing a member at the address in --initial-cluster, instead of its registered one"
                 server.log.warn(CALLER, text, member_id=hex_id(member_id), peer_urls=urls)
         self._network.redirect(wanted)
-        if moves.update is not None and server.raft.term_begun and not self._updating:
+        update = addresses.next_update(server.cluster.member_list(), moved)
+        if update is not None and server.raft.term_begun and not self._updating:
             self._updating = True
-            server.members.update(moves.update.id, moves.update.peer_urls, partial(self._updated, moves.update))
+            server.members.update(update.id, update.peer_urls, partial(self._updated, update))
 
     def _updated(self, member: Member, error: RpcError | None) -> None:
         self._updating = False

@@ -8,7 +8,7 @@ from typing import Final
 from quorate.auto_membership.damaged_files import DamagedFiles
 from quorate.auto_membership.decisions import Action, Reports, decide_damaged, has_successor
 from quorate.auto_membership.empty import Empty
-from quorate.auto_membership.report import COPY, DAMAGED, REMOVED
+from quorate.auto_membership.report import COPY, DAMAGED, REMOVED, PeerReport
 from quorate.auto_membership.rounds import Rounds, Setup
 from quorate.auto_membership.state import State
 from quorate.base.units import SECOND
@@ -27,12 +27,14 @@ class Repair:
     """The phases DAMAGED, REMOVED and COPY. Its methods block, and raise OSError."""
 
     def __init__(self, setup: Setup, rounds: Rounds, empty: Empty) -> None:
-        self._loop, self._disk, self._log, self._config, self._options = setup
+        self._loop, self._disk, self._log, self._config, self._options, self._file = setup
         self._rounds = rounds
-        self._file = rounds.file
         self._empty = empty
         self._files = DamagedFiles(self._disk, self._config)
         self._quarantine = quarantine.Quarantine(self._disk, self._config.snap_dir)
+        self.phase = ""  # "" if nothing keeps the member out
+        self._owner = (0, 0, "")  # the cluster ID, member ID and history ID of its files
+        self._joining = False
         self._diagnosis = ""  # of a damaged member
         self._fingerprint: list[object] = []  # of the files because of which the member waits
 
@@ -46,9 +48,9 @@ class Repair:
     def begin(self) -> None:
         """Enter one of the phases, if an earlier run has recorded a reason for that."""
         config, (finding, reason) = self._config, self._quarantine.read()
-        if finding == quarantine.COPY:
+        if finding == quarantine.COPY and not self._options.force_new_cluster:
             self._fingerprint = self._files.fingerprint()
-            self._rounds.own.phase, self._rounds.reason = COPY, self._quarantine.copy_advice(reason)
+            self.phase, self._rounds.reason = COPY, self._quarantine.copy_advice(reason)
         elif self._file.state.removed:
             self._begin_without_raft(REMOVED)
             files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
@@ -60,10 +62,8 @@ class Repair:
             self._begin_damaged(f"its volume was reverted to an earlier state ({reason}); {undo}")
 
     def _begin_without_raft(self, phase: str) -> None:
-        own = self._rounds.own
-        own.phase = phase
-        own.peer_urls = sorted(self._options.initial_cluster.get(own.name, []))
-        own.cluster_id, own.member_id, own.history = read_owner(self._disk, self._config.snap_dir)
+        self.phase, self._joining = phase, False
+        self._owner = read_owner(self._disk, self._config.snap_dir)
 
     def _begin_damaged(self, diagnosis: str) -> None:
         self._begin_without_raft(DAMAGED)
@@ -84,16 +84,30 @@ class Repair:
 
     # -- One round
 
+    def report(self, base: PeerReport) -> PeerReport:
+        """Return the member's report in these phases. A copy claims no member ID."""
+        if self.phase == COPY:
+            return replace(base, phase=COPY)
+        cluster_id, member_id, history = self._owner
+        return replace(
+            base,
+            phase=self.phase,
+            peer_urls=sorted(self._options.initial_cluster.get(base.name, [])),
+            member_id=self._file.state.replacing or member_id or base.member_id,
+            cluster_id=cluster_id or base.cluster_id,
+            history=history,
+            joining=self._joining,
+        )
+
     def have_files_changed(self) -> bool:
         """Return whether a person has changed the files because of which the member waits."""
-        return self._rounds.own.phase in (DAMAGED, COPY) and self._files.fingerprint() != self._fingerprint
+        return self.phase in (DAMAGED, COPY) and self._files.fingerprint() != self._fingerprint
 
-    def decide(self, reports: Reports) -> None:
+    def decide(self, own: PeerReport, reports: Reports) -> None:
         """Take the next step."""
-        phase = self._rounds.own.phase
-        if phase == DAMAGED:
-            self._repair(reports)
-        elif phase == REMOVED and has_successor(self._rounds.report(), reports):
+        if self.phase == DAMAGED:
+            self._repair(own, reports)
+        elif self.phase == REMOVED and has_successor(own, reports):
             self._begin_damaged(_REVERTED_TO_OLD_ID)
             self._rounds.wait(self._rounds.reason)
         else:
@@ -108,12 +122,10 @@ class Repair:
         except OSError as error:
             return str(error)
 
-    def _repair(self, reports: Reports) -> None:
+    def _repair(self, own: PeerReport, reports: Reports) -> None:
         advice = damage.advice(self._config.data_dir, self._config.dedicated_wal_dir)
-        decision = decide_damaged(
-            self._rounds.report(), bool(self._file.state.replacing), self._obstacle, reports, advice
-        )
-        self._rounds.own.joining = decision.action is Action.ASK
+        decision = decide_damaged(own, bool(self._file.state.replacing), self._obstacle, reports, advice)
+        self._joining = decision.action is Action.ASK
         if decision.action is Action.MOVE_ASIDE:
             self._move_aside()
             self._rounds.ask()
@@ -130,4 +142,5 @@ class Repair:
         self._log.warn(CALLER, text, directory=self._config.member_dir, suffix=suffix)
         self._file.save(State(self._empty.random_id(), self._file.state.cluster_id))
         self._options.force_new_cluster = False
+        self.phase = ""
         self._empty.begin()

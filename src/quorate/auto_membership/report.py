@@ -68,8 +68,11 @@ class PeerReport:
     moving: bool = False
     """Whether its own settings have new peer URLs, which the member list lacks."""
 
+    rolling: bool = False
+    """Whether it knows that its move is a rolling one."""
+
     shuns: bool = False
-    """Whether it has stored that a majority has moved."""
+    """Only a leader of the release 0.2.0 reads this. It registers the URLs of a moved majority once all have set it."""
 
 
 def encode(record: object) -> bytes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 from quorate.auto_membership.calls import PATH, Contacts, ask_all, serve_report
@@ -34,23 +33,19 @@ class Setup(NamedTuple):
     log: Log
     config: ServerConfig
     options: BootstrapOptions
+    file: StateFile
 
 
 class Rounds(HttpHandler):
     """Each round passes the peers' reports to `decide`, which must go on to call `wait`, `ask` or `then`."""
 
-    def __init__(
-        self, loop: Loop, log: Log, file: StateFile, options: BootstrapOptions, decide: Callable[[Reports], None]
-    ) -> None:
-        self._loop = loop
-        self._log = log
-        self.file = file
-        self._options = options
+    def __init__(self, setup: Setup, report: Callable[[], PeerReport], decide: Callable[[Reports], None]) -> None:
+        loop = self._loop = setup.loop
+        self._log = setup.log
+        self._options = setup.options
+        self._report = report
         self._decide = decide
         self._contacts = Contacts(loop)
-        self.own = PeerReport()
-        """The member's report, without the IDs that only its state has."""
-
         self.reason = "contacting the other members"
         """Why the member has not started yet."""
 
@@ -84,13 +79,7 @@ class Rounds(HttpHandler):
 
     def _answer(self, caller: PeerReport) -> PeerReport:
         self._contacts.add(caller.peer_urls)
-        return self.report()
-
-    def report(self) -> PeerReport:
-        """Return what the member tells its peers."""
-        own, state = self.own, self.file.state
-        member_id = state.replacing or own.member_id or state.member_id
-        return replace(own, member_id=member_id, cluster_id=own.cluster_id or state.cluster_id)
+        return self._report()
 
     # -- One round
 
@@ -98,7 +87,7 @@ class Rounds(HttpHandler):
         """Begin the next round now."""
         if self.stopped:
             return
-        own = self.report()
+        own = self._report()
         urls = set(self._contacts.urls()).union(*self._options.initial_cluster.values()) - set(own.peer_urls)
         if own.phase == REMOVED:
             own.peer_urls = []  # or empty members would count it among their peers

@@ -23,6 +23,7 @@ from quorate.interfaces import Disk, Log, Loop
 from quorate.membership.cluster import Cluster
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.has_data import has_data
+from quorate.server.history.quarantine import COPY, Quarantine
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
 
@@ -36,40 +37,51 @@ class Startup:
     def __init__(
         self, loop: Loop, disk: Disk, log: Log, config: ServerConfig, options: BootstrapOptions, backups: Backups | None
     ) -> None:
-        setup = Setup(loop, disk, log, config, options)
-        self._loop, self._disk, self._log, self._config, self._options = setup
+        self._setup = Setup(loop, disk, log, config, options, StateFile(loop, disk, log, config.data_dir))
+        self._loop, self._disk, self._log, self._config, self._options, self.file = self._setup
+        self._backups = backups
         self._force_flag = options.force_new_cluster
         self._token = loop.random_bits(63) + 1
-        self.file = StateFile(loop, disk, log, config.data_dir)
-        self.rounds = Rounds(loop, log, self.file, options, self._decide)
-        self._empty = Empty(setup, self.rounds, backups)
-        self.repair = Repair(setup, self.rounds, self._empty)
+        self._quarantine = Quarantine(disk, config.snap_dir)
+        self.rounds = Rounds(self._setup, self._report, self._decide)
         self._begin()
 
     def _begin(self) -> None:
         config, options = self._config, self._options
-        self.rounds.own = PeerReport(STARTING, config.name, sorted(options.peer_urls), token=self._token)
+        self._empty = Empty(self._setup, self.rounds, self._backups, self._force_flag)
+        self.repair = Repair(self._setup, self.rounds, self._empty)
         self.file.load(lambda: has_data(self._loop, self._disk, config))
         if self.repair.resume_move():
             return
         if has_data(self._loop, self._disk, config):
-            self.repair.begin()
-            if self.rounds.own.phase == STARTING and self._force_flag and self.file.state.force_flag_seen:
+            # A copy that stays out cannot start once without the flag.
+            lone_copy = self._quarantine.read()[0] == COPY and len(options.initial_cluster) == 1
+            if self._force_flag and self.file.state.force_flag_seen and not lone_copy:
                 self._ignore_force("the previous start had it too; to use it again, start once without it")
+            self.repair.begin()
         else:
             options.force_new_cluster = False
             if not self.file.state.is_decided:
                 self._empty.begin()
 
+    def _report(self) -> PeerReport:
+        """Build what the member tells its peers."""
+        state, urls = self.file.state, sorted(self._options.peer_urls)
+        base = PeerReport(STARTING, self._config.name, urls, state.member_id, state.cluster_id, token=self._token)
+        if self.repair.phase:
+            return self.repair.report(base)
+        return self._empty.report(base) if self._empty.phase else base
+
     # -- The steps of a start
 
     def must_wait(self) -> bool:
         """Return whether the member needs `rounds.run` before it can start."""
-        return self.rounds.own.phase != STARTING or self._options.force_new_cluster
+        return self._report().phase != STARTING or self._options.force_new_cluster
 
     def configure(self) -> None:
         """Put the decided first start, if there is one, into the bootstrap options."""
         state, options = self.file.state, self._options
+        self._quarantine.check_copy(options.force_new_cluster)
         options.new_cluster = state.founding
         if state.is_decided:
             options.assigned = Cluster(self._log, self._config.max_learners)
@@ -83,7 +95,7 @@ class Startup:
         peers = [] if components.member_id in cluster.members else self.file.state.members
         components.first_peers.update({member.id: member.peer_urls for member in peers})
         old = self.file.state
-        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag, peer_urls=old.peer_urls)
+        state = State(0, cluster.cluster_id, peers, force_flag_seen=self._force_flag)
         state.initial_cluster, state.outdated = old.initial_cluster, old.outdated
         if old.member_id or (self._force_flag and not old.force_flag_seen):
             self.file.save(state)  # otherwise a later start could reuse the ID, or force a new cluster again
@@ -93,15 +105,17 @@ class Startup:
     # -- One round
 
     def _decide(self, reports: Reports) -> None:
+        own = self._report()
         if self.repair.have_files_changed():
+            self._log.info(CALLER, "the member's files have changed; starting again")
             self._begin_again()
-        elif self.rounds.own.phase == EMPTY:
-            self._empty.decide(reports)
-        elif self.rounds.own.phase != STARTING:
-            self.repair.decide(reports)
-        elif has_quorum(self.rounds.own, self._options.initial_cluster, reports):
+        elif own.phase == EMPTY:
+            self._empty.decide(own, reports)
+        elif own.phase != STARTING:
+            self.repair.decide(own, reports)
+        elif has_quorum(own, self._options.initial_cluster, reports):
             self._ignore_force("this member's cluster has a quorum")
-            self.rounds.then()
+            self._begin_again()
         elif self._loop.monotonic_ns() < self.rounds.began_ns + FORCE_WAIT_NS:
             self.rounds.wait("checking that the cluster has no quorum before --force-new-cluster is obeyed")
         else:
@@ -112,7 +126,6 @@ class Startup:
         self._log.warn(CALLER, "ignoring --force-new-cluster; remove the flag", reason=reason)
 
     def _begin_again(self) -> None:
-        self._log.info(CALLER, "the member's files have changed; starting again")
         try:
             self._begin()
         except (StartError, CorruptError, OSError) as error:

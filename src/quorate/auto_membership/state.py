@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -13,6 +12,7 @@ from quorate.base.start_error import StartError
 from quorate.interfaces import DISK_FULL, Disk, Log, Loop
 from quorate.membership.member import Member
 from quorate.server.boot.dirs import MEMBERSHIP_STATE, make_path_durable
+from quorate.storage.atomic_file import replace_file
 
 CALLER: Final = "auto_membership/state.py"
 
@@ -36,14 +36,11 @@ class State:
     replacing: int = 0
     """The ID that this member has asked the leader to remove, because its files are damaged."""
 
-    peer_urls: list[str] = field(default_factory=list)
-    """The URLs that this member advertised when its entry in the member list was last known to be right."""
-
     initial_cluster: str = ""
     """For each member, the latest entry of --initial-cluster that has matched the member list."""
 
     outdated: list[Member] = field(default_factory=list)
-    """The entries of the member list whose URLs must not be dialed, because a majority has moved."""
+    """The entries of the member list whose URLs a moved majority has abandoned, until the leader updates them."""
 
     @property
     def is_decided(self) -> bool:
@@ -64,11 +61,7 @@ def save_state(disk: Disk, data_dir: str, state: State) -> None:
     """Replace the stored state atomically and durably. Raises OSError."""
     path = f"{data_dir}/member/{MEMBERSHIP_STATE}"
     disk.make_dirs(f"{data_dir}/member")
-    with closing(disk.open(f"{path}.tmp", create=True)) as file:
-        file.truncate(0)
-        file.write_at(encode(state), 0)
-        file.sync()
-    disk.rename(f"{path}.tmp", path)
+    replace_file(disk, path, f"{path}.tmp", encode(state))
     make_path_durable(disk, path)
 
 

@@ -125,7 +125,7 @@ class Member:
             if self.settings.auto_membership:
                 self._start_automatically(options)
             else:
-                Quarantine(self._disk, self.settings.server.snap_dir).refuse_copy()
+                Quarantine(self._disk, self.settings.server.snap_dir).check_copy(options.force_new_cluster)
                 self._start_server(options)
             failed.pop_all()
 

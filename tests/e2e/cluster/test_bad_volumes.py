@@ -79,6 +79,29 @@ def test_copy_stays_out_without_any_setting():
         assert copy.log().count("its data directory is a copy: another process answers") == 2
 
 
+def test_copy_with_a_long_wal_becomes_a_separate_cluster_with_force_new_cluster():
+    with cluster(["quorate"] * 3) as members:
+        original, copy, _ = members.members
+        copy.stop()
+        members.call(original, "KV/Put", PutRequest(key=b"data"))
+        with members.channel(original) as channel:
+            put = channel.unary_unary("/etcdserverpb.KV/Put", PutRequest.SerializeToString)
+            for _ in range(30):
+                for pending in [put.future(PutRequest(key=b"data"), timeout=30) for _ in range(100)]:
+                    pending.exception()
+        original.stop()
+        shutil.rmtree(copy.data_dir)
+        copy_sparse(original.data_dir, Path(copy.data_dir))
+        Path(copy.data_dir, "member/snap/quarantine").write_text("copy\nfound by an earlier start\n")
+        original.start()
+        flags = copy.flags
+        for extra in (["--force-new-cluster"], []):
+            copy.flags = [*flags, *extra]
+            assert members.call(copy.start(), "KV/Range", RangeRequest(key=b"data")).count == 1
+            copy.stop()
+        assert len(members.call(original, "Cluster/MemberList", MemberListRequest(linearizable=True)).members) == 3
+
+
 def test_whole_cluster_moves_to_new_addresses():
     with automatic() as members:
         members.start().puts(members.members[0], ["data"])

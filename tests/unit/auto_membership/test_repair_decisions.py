@@ -1,18 +1,18 @@
-"""The rules for damaged, copied and moved members: one example for each row of the table in `decisions`."""
+"""The rules for damaged, copied and moved members: one example for each row of the tables of rules."""
 
 from dataclasses import replace
 
 import pytest
 
+from quorate.auto_membership.addresses import Moves, decide_moves, is_copy
 from quorate.auto_membership.decisions import (
     Action,
     decide_admission,
     decide_damaged,
-    decide_moves,
     has_successor,
-    is_copy,
 )
-from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, PeerReport
+from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, PeerReport, decode
+from quorate.auto_membership.state import State
 from quorate.base.promotion_mark import with_promotion_mark
 from quorate.membership.member import Member
 
@@ -117,20 +117,33 @@ OLD, ONE_MOVED, ALL_MOVED = f"a={A},b={B},c={C}", f"a={X},b={B},c={C}", f"a={X},
     [
         (ONE_MOVED, {X: running(1, X, ONE_MOVED, True)}, {1: [X]}),
         (OLD, {X: running(1, X, ONE_MOVED, True), C: running(3, C, OLD)}, {}),
-        (ONE_MOVED, {X: running(1, X, ONE_MOVED, True), A: running(1, A, ONE_MOVED)}, {}),
+        (ONE_MOVED, {X: running(1, X, ONE_MOVED, True), A: replace(running(1, A, ONE_MOVED), token=5)}, {}),
+        (ONE_MOVED, dict.fromkeys((A, X), running(1, X, ONE_MOVED, True)), {1: [X]}),
         (ONE_MOVED, {X: running(1, X, ONE_MOVED, moving=False)}, {}),
         (OLD, {X: running(1, X, ALL_MOVED, True), Z: running(3, Z, ALL_MOVED, True)}, {}),
     ],
-    ids=["moved", "no-quorum", "old-address-answers", "updated-by-hand", "copies-of-a-majority"],
+    ids=["moved", "no-quorum", "old-address-answers", "at-both-addresses", "updated-by-hand", "copies-of-a-majority"],
 )
 def test_member_is_followed_to_a_new_address(own_list, reports, found):
     moves = decide_moves(running(2, B, own_list), MEMBERS, [], reports)
-    assert (moves.found, moves.outdated, moves.update) == (found, [], Member(1, [X]) if found else None)
+    assert moves == Moves(found, [])
 
 
-def test_moved_majority_shuns_the_old_address_of_a_silent_member_until_its_entry_changes():
+def test_majority_that_moves_at_once_abandons_each_old_url_until_its_entry_changes():
     own, peer = running(1, X, ALL_MOVED, True), running(2, Y, ALL_MOVED, True)
-    outdated = decide_moves(own, MEMBERS, [], {X: own, Y: peer, C: running(3, C, OLD)}).outdated
-    assert [entry.id for entry in outdated] == [1, 2, 3]
+    moves = decide_moves(own, MEMBERS, [], {X: own, Y: peer, C: running(3, C, OLD)})
+    assert list(moves.urls.items()) == [(3, [Z]), (1, [X]), (2, [Y])]
     corrected = [Member(1, [X], "a"), Member(2, [Y], "b"), MEMBERS[2]]
-    assert decide_moves(own, corrected, outdated, {}).outdated == [Member(3, [C])]
+    assert decide_moves(own, corrected, moves.abandoned, {}) == Moves({3: [Z]}, [Member(3, [C])])
+    assert decide_moves(running(1, A, OLD), MEMBERS, moves.abandoned, {}) == Moves({}, [])
+
+
+@pytest.mark.parametrize(("second", "rolling"), [(2, True), (0, True), (3, False)], ids=["own", "upstream", "swapped"])
+def test_move_is_rolling_if_a_quorum_runs_at_its_registered_urls(second, rolling):
+    reports = {B: running(second, B, OLD), C: running(3, C, OLD)}
+    assert decide_moves(running(1, X, ALL_MOVED, True), MEMBERS, [], reports).rolling is rolling
+
+
+def test_urls_that_the_release_0_2_0_has_abandoned_stay_abandoned():
+    stored = b'{"peer_urls": ["http://x:2380"], "outdated": [{"id": 3, "peerURLs": ["http://c:2380"]}]}'
+    assert decide_moves(running(1, X, ALL_MOVED), MEMBERS, decode(State, stored).outdated, {}).urls == {3: [Z]}

@@ -1,16 +1,16 @@
 """The file `member/snap/quarantine`: a finding about this data directory that a restart must not forget.
 
-Its first line is the kind of finding, and the rest is the explanation. It is beside the database, so that a restore or
-a recovery removes it. Upstream etcd ignores it. A file with an unknown kind counts as no finding.
+Its first line is the kind of finding, and the rest is the explanation. It is in `snap`, so that a restore or a
+recovery removes it. Upstream etcd ignores it. A file with an unknown kind counts as no finding.
 """
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import Final
 
 from quorate.base.start_error import StartError
 from quorate.interfaces import Disk
+from quorate.storage.atomic_file import replace_file
 from quorate.storage.snapfile import QUARANTINE_FILE
 
 COPY: Final = "copy"  # another process has answered under this member's ID, at its registered address
@@ -45,25 +45,23 @@ class Quarantine:
         """Return a finding of the kind COPY, with what a person can do."""
         return (
             f"its data directory is a copy: {found}. To join as a new member, stop it and empty the directory. To use "
-            "the data in a separate cluster, run `quorate recover` with --peer-urls. If this one should be the member, "
-            f"stop the other for good, and delete {self.path}"
+            "the data in a separate cluster, start it with --force-new-cluster and only itself in --initial-cluster. "
+            f"If this one should be the member, stop the other for good, and delete {self.path}"
         )
 
-    def refuse_copy(self) -> None:
-        """Raise CopyError if the finding is COPY."""
+    def check_copy(self, force_new_cluster: bool) -> None:
+        """Raise CopyError if the finding is COPY. --force-new-cluster leaves no peer to harm, and removes it."""
         kind, found = self.read()
         if kind == COPY:
-            raise CopyError(self.copy_advice(found))
+            if not force_new_cluster:
+                raise CopyError(self.copy_advice(found))
+            self.write("", "")
 
     def write(self, kind: str, reason: str) -> None:
         """Replace the finding atomically and durably, or remove it if `kind` is ""."""
         disk, temporary = self._disk, f"{self._directory}/tmp-{QUARANTINE_FILE}"
         if kind:
-            with closing(disk.open(temporary, create=True)) as file:
-                file.truncate(0)
-                file.write_at(f"{kind}\n{reason}\n".encode(), 0)
-                file.sync()
-            disk.rename(temporary, self.path)
+            replace_file(disk, self.path, temporary, f"{kind}\n{reason}\n".encode())
         elif disk.exists(self.path):
             disk.remove(self.path)
         disk.sync_dir(self._directory)

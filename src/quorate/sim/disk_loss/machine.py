@@ -75,6 +75,7 @@ class Machine(Node):
         self.force_flag = False
         self.may_force = False  # the operator wants --force-new-cluster to be obeyed
         self.new_cluster = True  # --initial-cluster-state
+        self.advertised: list[str] = []  # its peer URLs, if they are not those of --initial-cluster
         self.cut_in_boot = False  # the power fails while the next server starts
         self.down_until_ns = 0
         self.options = BootstrapOptions()
@@ -144,8 +145,8 @@ class Machine(Node):
         """Return what the member is doing."""
         if not self.alive:
             return "down"
-        if self.server is None and self.startup is not None and self.startup.rounds.own.phase in (DAMAGED, COPY):
-            return self.startup.rounds.own.phase
+        if self.server is None and self.startup is not None and self.startup.repair.phase in (DAMAGED, COPY):
+            return self.startup.repair.phase
         if self.server is None:
             return "restoring" if self._archive is not None and self._archive.restoring else "waiting"
         own = self.server.cluster.member(self.server.member_id)
@@ -159,7 +160,7 @@ class Machine(Node):
         site = self.site
         self._port = site.ports[self.url] = _Port(site, self, lambda: self._handler)
         self.on_end = self._close
-        urls = self._listed[self._config.name]
+        urls = self.advertised or self._listed[self._config.name]
         self.options = BootstrapOptions(dict(self._listed), "sim", urls, self.new_cluster, self.force_flag)
         self.options.replay_old_database = site.plan.auto
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns

@@ -161,6 +161,25 @@ class VolumeRun(LossRun):
         self.reach("moves of a majority" if 2 * len(movers) > len(self.machines) else "moves of a minority")
         self.calm = False
 
+    def _rolling_move(self) -> None:
+        """Give all members new addresses, one at a time. All must serve from when a quorum has the new list."""
+        machines, prepared = self._rng.sample(self.machines, len(self.machines)), self._rng.random() < 0.3
+        for machine in machines:
+            self.initial[machine.name] = [f"http://{machine.name}-rolled-{self.injected['rolling-move']}:2380"]
+            machine.advertised = [machine.url]
+            if prepared:
+                machine.kill()
+        for moved, machine in enumerate(machines, 1):
+            self.wait(_GAP_NS, partial(is_whole, machines))
+            machine.kill()
+            machine.url, machine.advertised = self.initial[machine.name][0], []
+            self._sleep(self._rng.choice((0, 2 * _GAP_NS)))
+            self.wait(_COMPARE_NS, partial(is_whole, machines))
+            if self.plan.one_volume and (prepared or 2 * moved > len(machines)) and not is_whole(machines):
+                raise Violation("a rolling move has cut off a member")
+        self.reach("rolling moves")
+        self.calm = False
+
     def _cut_repair(self) -> None:
         """Cut the power while a member moves its files aside, or soon after."""
         self.wait(_GAP_NS, lambda: any(each.activity() == "damaged" for each in self.machines))
@@ -223,7 +242,7 @@ class VolumeRun(LossRun):
     def _must_repair(self) -> bool:
         if self.ledger.diverged or self.reached[RAN_AS_ORIGINAL]:
             return False
-        if set(self.injected) == {"move"}:
+        if self.injected and set(self.injected) <= {"move", "rolling-move"}:
             return True
         return self.plan.one_volume and len(self._bad) <= 1 and len(self.machines) >= 3
 
