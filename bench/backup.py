@@ -36,7 +36,7 @@ from bench.settings import tuned
 from quorate.cli.benchmark.context import DIAL_TIMEOUT_S
 from quorate.cli.benchmark.load import Call, Run
 from quorate.cli.benchmark.pool import Pool
-from quorate.cli.benchmark.report import Report
+from quorate.cli.benchmark.report import LatencyReport
 from quorate.client import BlockingClient, Client
 from quorate.client.policy import client_limits
 from quorate.ops.backup.catalog import history_names, read_tip
@@ -117,7 +117,7 @@ async def put_all(member: Member, requests: Iterable[pb.PutRequest], total: int)
     pool = Pool([member.endpoint], None, DIAL_TIMEOUT_S, client_limits())
     try:
         await pool.open(10)
-        report = Report("put")
+        report = LatencyReport("put")
         calls = (Call(b"/etcdserverpb.KV/Put", request.SerializeToString(), report) for request in requests)
         await Run(SimpleNamespace(pool=pool, clients=200), calls, total).go()
         report.finish()

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.benchmark.report import BAR, PERCENTILES, Report, go_float, percentiles
+from quorate.cli.benchmark.report import BAR, PERCENTILES, LatencyReport, go_float, percentiles
 
 
-def make_report(latencies: list[float], precise: bool = False, total: float = 2.0) -> Report:
-    report = Report("put", precise)
+def make_report(latencies: list[float], precise: bool = False, total: float = 2.0) -> LatencyReport:
+    report = LatencyReport("put", precise)
     for each in latencies:
         report.add(0.0, each)
     report.total = total
@@ -81,7 +81,7 @@ def test_precise_numbers_use_go_percent_g_format(value: float, text: str) -> Non
 
 
 def test_time_series_includes_seconds_without_requests() -> None:
-    report = Report("put", sample=True)
+    report = LatencyReport("put", sample=True)
     report._clock = 100.0
     for began, ended in ((0.1, 0.2), (0.5, 0.8), (2.0, 2.0015)):
         report.add(began, ended)

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.client import KeyValue
 from quorate.console import api, display
-from quorate.ops.keys.history import PUT, History, Revision
+from quorate.ops.keys.history import PUT, KeyHistory, Revision
 
 PAIR = KeyValue(key=b"a", value=b"value", mod_revision=2, version=2)
 FOUND = SimpleNamespace(kvs=[PAIR], events=[SimpleNamespace(type=0, DELETE=1, kv=PAIR, prev_kv=PAIR)])
@@ -27,8 +27,8 @@ async def pair(*_: Any) -> KeyValue:
     return PAIR
 
 
-async def history(*_: Any, **__: Any) -> History:
-    return History([Revision(PUT, revision, value=b"%d" % revision) for revision in (3, 2)])
+async def history(*_: Any, **__: Any) -> KeyHistory:
+    return KeyHistory([Revision(PUT, revision, value=b"%d" % revision) for revision in (3, 2)])
 
 
 async def times(*_: Any) -> list[None]:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from quorate.base.protowire import varint
 from quorate.cli.benchmark.pool import Pool
-from quorate.cli.benchmark.report import Report
+from quorate.cli.benchmark.report import LatencyReport
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import Context as BaseContext
 
@@ -30,7 +30,7 @@ class Context(BaseContext):
     def __init__(self, path: Sequence[Command]) -> None:
         super().__init__(path)
         self.as_json = False  # if set, `print` is silent, and the results are printed as one JSON object at the end
-        self.reports: list[Report] = []  # the finished ones
+        self.reports: list[LatencyReport] = []  # the finished ones
         self.json_fields: dict[str, object] = {}  # results other than the reports
 
     def print(self, text: str) -> None:
@@ -46,10 +46,10 @@ class Context(BaseContext):
         """The number of concurrent requests."""
         return self.number("clients")
 
-    def report(self, operation: str = "") -> Report:
-        return Report(operation or self.path[-1].name, self.on("precise"), self.on("sample"))
+    def report(self, operation: str = "") -> LatencyReport:
+        return LatencyReport(operation or self.path[-1].name, self.on("precise"), self.on("sample"))
 
-    def finished(self, report: Report) -> str:
+    def finished(self, report: LatencyReport) -> str:
         """Finish a report, and return its text."""
         report.finish()
         self.reports.append(report)

@@ -12,7 +12,7 @@ from time import perf_counter
 
 from quorate.cli.benchmark.context import Context
 from quorate.cli.benchmark.pool import Conn
-from quorate.cli.benchmark.report import Report
+from quorate.cli.benchmark.report import LatencyReport
 from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.terminal import Bar
 from quorate.errors import RpcError
@@ -48,7 +48,7 @@ class Call:
 
     __slots__ = ("data", "path", "report", "revision")
 
-    def __init__(self, path: bytes, data: bytes, report: Report, revision: int = 0) -> None:
+    def __init__(self, path: bytes, data: bytes, report: LatencyReport, revision: int = 0) -> None:
         self.path = path
         self.data = data
         self.report = report

@@ -29,7 +29,7 @@ def go_float(value: float, precise: bool) -> str:
     return text if abs(value) >= 1e6 or 0 < abs(value) < 1e-4 else repr(value).removesuffix(".0")
 
 
-class Report:
+class LatencyReport:
     """Collects the latencies and errors of one kind of operation, from its creation until `finish`."""
 
     def __init__(self, operation: str, precise: bool = False, sample: bool = False) -> None:

@@ -13,7 +13,7 @@ from quorate.base.gotext import encode, format_duration
 from quorate.base.units import human_bytes
 from quorate.cli.benchmark.context import Context, RefusedError, ShowUsageError, numbered_key
 from quorate.cli.benchmark.load import Call, Follow, Run
-from quorate.cli.benchmark.report import Report
+from quorate.cli.benchmark.report import LatencyReport
 from quorate.client import methods
 from quorate.client.ranges import prefix_end
 from quorate.errors import RpcError
@@ -119,7 +119,7 @@ async def range_(context: Context) -> None:
     context.print(context.finished(report))
 
 
-def _pages(first: pb.RangeRequest, report: Report) -> Follow:
+def _pages(first: pb.RangeRequest, report: LatencyReport) -> Follow:
     request = pb.RangeRequest()
     request.CopyFrom(first)
 

@@ -17,7 +17,7 @@ from typing import Any
 from quorate.cli.benchmark.context import Context, RefusedError, numbered_key
 from quorate.cli.benchmark.load import Call, Rate, Run
 from quorate.cli.benchmark.pool import Pool
-from quorate.cli.benchmark.report import Report
+from quorate.cli.benchmark.report import LatencyReport
 from quorate.cli.etcdctl.session import public_text
 from quorate.cli.framework.terminal import Bar
 from quorate.client import methods
@@ -187,7 +187,7 @@ async def watch_get(context: Context) -> None:
     context.print(f"Get during watch summary:\n{context.finished(report)}")
 
 
-async def _read_until(expected: Expected, pool: Pool, report: Report) -> None:
+async def _read_until(expected: Expected, pool: Pool, report: LatencyReport) -> None:
     request = pb.RangeRequest(key=b"abc", serializable=True)
     while not expected.over.done():
         began = time.perf_counter()

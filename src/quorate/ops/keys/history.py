@@ -2,7 +2,7 @@
 
 A read at the revision before a key's last change returns its previous value, so one read per revision leads back to the
 key's creation. No single read finds an earlier deletion. Instead, each earlier revision is tested for the key with
-count-only reads, batched in transactions, which load no values. `History.searched` says how far back that search went.
+count-only reads, batched in transactions, which load no values. `KeyHistory.searched` says how far back that search went.
 
 A watch from an old revision would work too, but upstream etcd would read everything written since then, including
 values, before it serves the next write.
@@ -40,7 +40,7 @@ class Revision:
 
 
 @dataclass
-class History:
+class KeyHistory:
     """A key's revisions, newest first."""
 
     revisions: list[Revision] = field(default_factory=list)
@@ -51,12 +51,12 @@ class History:
 
 async def history(
     client: Client, key: bytes, *, limit: int = REVISIONS_MAX, bytes_max: int = BYTES_MAX, since: int = 0
-) -> History:
+) -> KeyHistory:
     """Return up to `limit` revisions of a key, with about `bytes_max` bytes of values at most. Raises EtcdError.
 
     Deletions are searched back to the revision `since`. If it is 0, the last SEARCHED_REVISIONS are searched.
     """
-    found = History()
+    found = KeyHistory()
     size, revision = 0, 0
     try:
         while len(found.revisions) < limit:

@@ -27,7 +27,7 @@ from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.key_changes import search, value_at
 from quorate.ops.backup.target import Target, choose_history, locate
 from quorate.ops.keys.changes import Changes, changes_under
-from quorate.ops.keys.history import DELETE, History, Revision, history
+from quorate.ops.keys.history import DELETE, KeyHistory, Revision, history
 from quorate.ops.keys.rendering import difference
 from quorate.ops.keys.times import times_of
 
@@ -97,13 +97,13 @@ def _from_archive(
     changes = Changes(found.last, found.first, False, deque(each.change for each in found.seen), found.more)
     steps = [each.step for each in found.seen if each.step]
     if wants_json:
-        of_key = History(steps, found.more, found.first, found.last)
+        of_key = KeyHistory(steps, found.more, found.first, found.last)
         fields = _changes_json(key, changes, times) if has_prefix else as_json(key, of_key, times)
         return json.dumps({**fields, "archive_history": chosen.name, "notes": notes}) + "\n"
     end = "".join(f"{clean(note)}\n" for note in notes) + (_MORE if found.more else "")
     if has_prefix:
         return _changes_text(context, changes, times, end)
-    return (as_text(History(steps), times) if steps else "no changes of this key found\n") + end
+    return (as_text(KeyHistory(steps), times) if steps else "no changes of this key found\n") + end
 
 
 def _span(wanted: str) -> tuple[int, int]:
@@ -132,7 +132,7 @@ def _difference(span: tuple[int, int], values: list[bytes]) -> str:
 _COLOURS = {"+": GREEN, "-": RED, "@": CYAN}
 
 
-def as_text(found: History, times: Sequence[float | None]) -> str:
+def as_text(found: KeyHistory, times: Sequence[float | None]) -> str:
     """Format one line per revision, newest first, with the number of lines added to and removed from the value.
 
     `times` has the write time of each revision, or None if it is unknown.
@@ -164,7 +164,7 @@ def _lines(older: Revision | None, step: Revision) -> str:
     return f"+{sum(line[0] == '+' for line in changed)} -{sum(line[0] == '-' for line in changed)}"
 
 
-def as_json(key: bytes, found: History, times: Sequence[float | None]) -> dict[str, object]:
+def as_json(key: bytes, found: KeyHistory, times: Sequence[float | None]) -> dict[str, object]:
     """Return the JSON output. As in `get -w json`, keys and values are base64, and the field names match."""
     entries = []
     for step, time_s in zip(found.revisions, times, strict=True):
