@@ -180,7 +180,9 @@ class Server(RaftEvents):
     # -- Start, tick and shutdown
 
     def load(self) -> None:
-        """Read the applied position and the users from the database. Call this first. Raises CorruptError."""
+        """Read the history ID, the applied position and the users. Call this first. Raises CorruptError."""
+        if self.history.searching:
+            self.history.search()  # also replaces a file that has outlived its WAL
         self.applier.load(self._raft_storage.snapshot())
 
     def start(self) -> None:
@@ -188,8 +190,6 @@ class Server(RaftEvents):
         raft = self.raft
         self.state.enter(STARTING)
         self.readiness.update()
-        if self.history.searching:
-            self.history.search()  # also replaces a file that has outlived its WAL
         raft.run()
         if self.state.phase == STOPPED:
             return
