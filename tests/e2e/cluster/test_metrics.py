@@ -64,6 +64,7 @@ CREATED_ON_DEMAND = ("etcd_debugging_server_alarms", "etcd_network_peer_received
 # appended to match the results of `missing()`, which have the form `name[matchers]`.
 BACKUP = tuple(f"{name}[" for _, name, _, _ in METRICS)
 AUDIT = tuple(f"{name}[" for name in AUDIT_FAMILIES)
+TLS = tuple(f"quorate_certificate_not_{end}_timestamp_seconds[" for end in ("before", "after"))  # only with TLS
 
 
 def dashboard() -> list[str]:
@@ -100,7 +101,9 @@ def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cl
     expressions = dashboard() + alerts()
     assert len(expressions) > 40
     for expression in expressions:
-        absent = [one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP + AUDIT)]
+        absent = [
+            one for one in missing(expression, scraped) if not one.startswith(CREATED_ON_DEMAND + BACKUP + AUDIT + TLS)
+        ]
         assert set(absent) <= {"alarm_type"}, expression
 
 

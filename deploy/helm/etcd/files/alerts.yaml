@@ -1,6 +1,7 @@
 # Alert rules for a cluster of Quorate or upstream etcd members. The rules assume one Prometheus job per cluster, with
 # "etcd" in its name. Change the job selector if yours differs. Alerts that etcd's mixin also has keep its names.
 # After a change, run tools/gen_monitoring_doc.py, which copies the rules and runbooks to docs/reference/monitoring.md.
+# Each alert needs cases in tests/e2e/deploy/alert_cases.yaml.
 groups:
   - name: etcd
     rules:
@@ -16,7 +17,8 @@ groups:
           description: "{{ $value }} member(s) of {{ $labels.job }} do not respond to scrapes or to their peers."
           runbook: >-
             Run `quorate doctor`. If it finds all members up, check the scrape configuration and see
-            `quorate doctor --explain peers-apart`. Otherwise see `quorate doctor --explain members-down`.
+            `quorate doctor --explain peers-apart`. A member that waits to join a cluster fails its scrapes too; see
+            `quorate doctor --explain members-waiting`. Otherwise see `quorate doctor --explain members-down`.
       - alert: etcdInsufficientMembers
         expr: sum by (job) (up{job=~".*etcd.*"}) < (count by (job) (up{job=~".*etcd.*"}) + 1) / 2
         for: 3m
@@ -27,6 +29,17 @@ groups:
           runbook: >-
             Start the members that are down. Force a new cluster only if a majority is permanently lost. See
             `quorate doctor --explain members-down`.
+      - alert: etcdMemberNotServing
+        expr: quorate_server_state{job=~".*etcd.*", state!="serving"} == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A member is running, but does not serve.
+          description: "{{ $labels.instance }} of {{ $labels.job }} does not serve. Its state is {{ $labels.state }}."
+          runbook: >-
+            Run `quorate doctor` for the reason. Do not restart, empty or remove the member before that, because it may
+            have the only copy of some data. For the states `starting`, `no_quorum` and `files_gone`, see
+            `quorate doctor --explain no-leader`. Otherwise see `quorate doctor --explain members-waiting`.
       - alert: etcdNoLeader
         expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
         for: 1m
@@ -63,10 +76,11 @@ groups:
             and see `quorate doctor --explain no-space` and `quorate doctor --explain lagging`. For DataLoss, see
             `quorate doctor --explain corrupt`. For other codes, read the server log.
       - alert: etcdGRPCRequestsSlow
-        # Requires members that run with --metrics=extensive.
+        # Requires members that run with --metrics=extensive. Lock and Campaign wait for other clients.
         expr: |
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le) (rate(
-            grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_method!="Defragment", grpc_type="unary"}[5m]))) > 0.15
+            grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary",
+              grpc_method!~"Defragment|Lock|Campaign"}[5m]))) > 0.15
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -144,11 +158,13 @@ groups:
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} / etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} < 0.5
-            and etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} > 104857600
-        for: 10m
+            and
+          etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} - etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} > 104857600
+        # New writes soon reuse what a periodic compaction frees. For that reason autopilot may wait an hour.
+        for: 90m
         labels: {severity: warning}
         annotations:
-          summary: More than half of a database file is free space.
+          summary: More than half of a database file, and more than 100 MiB, is free space.
           description: "Only {{ $value | humanizePercentage }} of the database file of {{ $labels.instance }} is in use."
           runbook: >-
             Defragment one member at a time. See `quorate doctor --explain fragmented`.
@@ -240,6 +256,39 @@ groups:
           description: "The audit log of {{ $labels.instance }} is incomplete."
           runbook: >-
             Check the free space and the latency of the disk of `--audit-log`. See `quorate doctor --explain audit-log`.
+      - alert: etcdCertificateExpiring
+        # The share of the lifetime keeps this silent for short-lived certificates that are renewed in time.
+        expr: |
+          quorate_certificate_not_after_timestamp_seconds{job=~".*etcd.*"} - time() < clamp_max(0.1 * (
+            quorate_certificate_not_after_timestamp_seconds{job=~".*etcd.*"}
+              - quorate_certificate_not_before_timestamp_seconds{job=~".*etcd.*"}), 30 * 86400)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A member's certificate or CA has less than both 30 days and 10% of its lifetime left.
+          description: >-
+            The time left for the {{ $labels.certificate }} certificate of {{ $labels.instance }} is
+            {{ $value | humanizeDuration }}.
+          runbook: >-
+            Renew the certificate. If its renewal is automatic, find out why that has failed. See
+            `quorate doctor --explain member-certificate`. For `client-ca` or `peer-ca`, see
+            `quorate doctor --explain authority-certificate`.
+      - alert: etcdCertificateAlmostExpired
+        expr: |
+          quorate_certificate_not_after_timestamp_seconds{job=~".*etcd.*"} - time() < clamp_max(0.05 * (
+            quorate_certificate_not_after_timestamp_seconds{job=~".*etcd.*"}
+              - quorate_certificate_not_before_timestamp_seconds{job=~".*etcd.*"}), 7 * 86400)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A member's certificate or CA has expired, or has less than both 7 days and 5% of its lifetime left.
+          description: >-
+            The time left for the {{ $labels.certificate }} certificate of {{ $labels.instance }} is
+            {{ $value | humanizeDuration }}.
+          runbook: >-
+            Renew the certificate now, because new connections fail after it expires. See
+            `quorate doctor --explain member-certificate`. For `client-ca` or `peer-ca`, see
+            `quorate doctor --explain authority-certificate`.
   # Continuous backup. These rules match any job with the quorate_backup_* metrics: members with --backup-url, or
   # `quorate backup run --listen-metrics`. Give that agent its own job, with "quorate-backup" and without "etcd" in its
   # name, so that the rules above do not count it as a member. Every member reports the archive's state, and an agent

@@ -54,7 +54,7 @@ UPSTREAM_LISTS, UPSTREAM_LIST_BYTES = 3, 10_000_000  # within a few seconds; one
 LIST_RESPONSE_BYTES = 64 << 10  # a range with a smaller response is not a list
 
 # Certificates. The time left must be below both the days and the share of the certificate's lifetime, so that a
-# short-lived certificate that is renewed automatically is not reported all the time.
+# short-lived certificate that is renewed automatically is not reported all the time. The alerts have these values too.
 CERTIFICATE_DAYS, CERTIFICATE_SHARE = 30, 0.1
 URGENT_DAYS, URGENT_SHARE = 7, 0.05
 RECENT_AUDIT_DROP_S = 15 * 60  # as in the alert etcdAuditLogFailing

@@ -44,6 +44,7 @@ RUNBOOKS = {
         meaning="""
             A member refuses requests and says why. It waits for its peers before it forms or joins a cluster, it was
             removed, its volume is damaged, reverted or a copy, or its keys or its history differ from its peers'.
+            If the member reports a state, such as `diverged`, the finding names it.
         """,
         impact="""
             The member passes `/livez` and fails `/readyz`. It does not vote, unless only its keys differ. A restart
