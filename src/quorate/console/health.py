@@ -83,9 +83,11 @@ class Health:
         return {"findings": found, "checks": len(CHECKS), "unknown": state.not_checked(), "leases": state.leases}
 
     def _outline(self) -> object:
-        """Return the members, their reachability and the leader. A change in these invalidates the cached findings."""
+        """Return the members, their reachability and state, and the leader. A change invalidates the findings."""
         moment = self._recorder.moments[-1] if self._recorder.moments else None
-        return moment and [(each.endpoint, bool(each.error), each is moment.leader) for each in moment.members]
+        return moment and [
+            (each.endpoint, bool(each.error), each.state, each is moment.leader) for each in moment.members
+        ]
 
     def pool(self) -> Pool:
         """Return the clients for single members. They are closed when their member leaves or the recording stops."""

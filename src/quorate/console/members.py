@@ -10,6 +10,7 @@ from quorate.ops.doctor.thresholds import LAG_ENTRIES
 from quorate.ops.probe.metrics import software
 from quorate.ops.probe.recorder import Moment, Recorder
 from quorate.ops.probe.sampler import Reading
+from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.statuses import alarms_of
 from quorate.proto import rpc_pb2 as pb
 
@@ -57,14 +58,18 @@ def _as_json(moment: Moment, member: Reading) -> dict[str, Any]:
         "leads": member is moment.leader,
         "lag": 0 if member.error else moment.lag(member),
         "software": member.version and software(member.version, None if member.proxy else member.quorate_version),
-        "problems": [] if member.error else _problems(moment, member),
+        "problems": _problems(moment, member),
     }
 
 
 def _problems(moment: Moment, member: Reading) -> list[str]:
-    """Return why a member that responds is not healthy. An alarm affects all members, whichever has raised it."""
+    """Return why a running member is not healthy. An alarm affects all members, whichever has raised it."""
     alarms = alarms_of([pb.StatusResponse(errors=member.alarms)])
     found = sorted({f"{pb.AlarmType.Name(each.alarm)} alarm" for each in alarms})
+    if refuses_clients(member.state):
+        return [f"not serving ({member.state})", *found]
+    if member.error:
+        return []
     if not member.leader or (member.learner and not moment.leader_name):
         found.append("no leader")
     elif member.read_s is None and not member.learner:

@@ -116,7 +116,7 @@ def test_doctor_explains_the_survivor_and_recover_brings_its_data_back():
         survivor.wait_for_log(reason)
         assert reason in doctor(survivor).stderr
         found = {each["check"]: each["text"] for each in json.loads(doctor(*made.members).stdout)["findings"]}
-        assert reason in found["members-waiting"]
+        assert f"(other_history): {reason}" in found["members-waiting"]
         assert survivor.peer_url in found["histories-differ"]
 
         for member in made.members:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -20,7 +21,7 @@ from tests.e2e.console.serving import console
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.samples import assert_sample
 from tests.support.cluster import NO_RECONFIG_CHECK, cluster
-from tests.support.oracle import Member
+from tests.support.oracle import QUORATE, Member, run
 from tests.support.ports import free_port
 
 LEADER = Reading("a:1", id=1, name="a", leader=1, version="3.7.4", applied=9000, read_s=0.001, in_use=10)
@@ -40,6 +41,10 @@ def recorded(*samples: list[Reading]) -> Recorder:
         ({"learner": True, "read_s": None}, []),
         ({"read_s": None}, ["reads are slow or fail"]),
         ({"leader": 0, "read_s": None, "alarms": ("etcdserver: no leader",)}, ["no leader"]),
+        ({"state": "serving", "leader": 0}, ["no leader"]),
+        ({"state": "diverged", "read_s": None, "applied": 1}, ["not serving (diverged)"]),
+        ({"state": "other_history", "error": "refused"}, ["not serving (other_history)"]),
+        ({"state": "serving", "error": "login failed", "leader": 0}, []),
         ({"applied": 1}, ["lagging"]),
         ({"alarms": ("memberID:1 alarm:NOSPACE ", "memberID:2 alarm:NOSPACE ")}, ["NOSPACE alarm"]),
     ],
@@ -51,6 +56,21 @@ def test_problems_of_a_responding_member_are_named(fields, problems) -> None:
 @pytest.mark.parametrize("fields", [{"quorate_version": None}, {"quorate_version": "", "proxy": True}])
 def test_server_is_not_called_etcd_without_its_own_metrics(fields) -> None:
     assert all_members(recorded([replace(LEADER, **fields)]))["members"][0]["software"] == "etcd 3.7.4 or Quorate"
+
+
+@pytest.mark.parametrize(
+    ("state", "error", "margin"),
+    [
+        ("", "", 0),
+        ("serving", "", 0),
+        ("diverged", "", 0),
+        ("not_compared", "refused", 1),
+        ("other_history", "refused", 0),
+    ],
+)
+def test_state_decides_whether_a_member_that_fails_reads_counts_toward_quorum(state, error, margin) -> None:
+    third = replace(FOLLOWER, id=3, state=state, error=error, read_s=None)
+    assert all_members(recorded([LEADER, FOLLOWER, third]))["margin"] == margin
 
 
 def test_learner_is_unhealthy_if_the_voters_have_no_leader() -> None:
@@ -106,6 +126,28 @@ def test_pages_follow_a_mixed_cluster_through_a_failure_and_a_removal(browser: B
             assert served.get(f"member?id={first}")["last"]["leader_changes"] >= 1
             made.retry(made.members[0], "member", "remove", third)
             shows(browser, third, "Removed", "from its last response")
+
+
+@pytest.mark.process
+@pytest.mark.long
+def test_pages_and_doctor_name_the_state_of_a_diverged_member(browser: Browser) -> None:
+    browser.size(390, 800)
+    with cluster(["quorate"] * 3, ["--autopilot"]) as made:
+        healthy, victim, _ = made.members
+        victim_id = made.id_of(victim)
+        made.puts(victim, ["data"], "balance=1000")
+        victim.stop()
+        database = Path(victim.data_dir, "member/snap/db")
+        database.write_bytes(database.read_bytes().replace(b"balance=1000", b"balance=9000"))
+        victim.start(wait=False)
+        with console(healthy.endpoint) as served:
+            browser.open(served.next_address())
+            browser.until("document.querySelector('nav')")
+            shows(browser, "", "m2 follower, not serving (diverged)")
+            shows(browser, victim_id, "Unhealthy follower", "Not serving (diverged)")
+        report = run(*QUORATE, "doctor", f"--endpoints={healthy.endpoint}").stdout
+        assert "m2 is running, but does not serve (diverged): " in report
+        assert "\nstates: serving (m1, m3), diverged (m2)\n" in report
 
 
 @pytest.mark.process

@@ -18,10 +18,10 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from quorate.base.permissions import Grant
-from quorate.cli.quorate.doctor.command import as_text
+from quorate.cli.quorate.doctor.command import as_json, as_text
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.target import TlsOptions
-from quorate.errors import INVALID_ARGUMENT
+from quorate.errors import INVALID_ARGUMENT, WAITING
 from quorate.ops.doctor.checks import CHECKS, check_id, run_checks
 from quorate.ops.doctor.divergence import COMPARE
 from quorate.ops.doctor.finding import ERROR, WARNING
@@ -155,6 +155,28 @@ def test_report_shows_the_version_of_each_member(releases, line, checks) -> None
     findings = run_checks(state)
     assert f"versions: {line}" in as_text(state, findings).splitlines()
     assert [each.check for each in findings] == checks
+
+
+@pytest.mark.parametrize(
+    ("reported", "leader", "errors", "check", "text"),
+    [
+        ("diverged", 1, [f"{WAITING}why"], "members-waiting", "m2 is running, but does not serve (diverged): why"),
+        ("", 1, [f"{WAITING}why"], "members-waiting", "m2 is running, but does not serve: why"),
+        ("starting", 1, [], "members-waiting", "m2 is running, but does not serve (starting)"),
+        ("no_quorum", 0, [], "no-leader", "no leader on m2"),
+        ("serving", 1, [], "stuck", "m2 responds but fails linearizable reads"),
+    ],
+)
+def test_member_that_fails_reads_gets_one_finding_and_its_state_is_shown(reported, leader, errors, check, text) -> None:
+    state = healthy()
+    state.has_quorum, member = True, state.members[1]
+    member.name, member.serving_state, member.agrees, member.status.leader = "m2", reported, False, leader
+    member.status.errors.extend(errors)
+    (finding,) = run_checks(state)
+    assert finding.check == check
+    assert finding.text.startswith(text)
+    assert json.loads(as_json(state, []))["states"] == ([{"member": "m2", "state": reported}] if reported else [])
+    assert (f"states: {reported} (m2)\n" in as_text(state, [])) == (reported not in ("", "serving"))
 
 
 @pytest.mark.parametrize("use", ["server", "peer", "peer-client", "client-ca", "peer-ca"])

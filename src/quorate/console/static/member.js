@@ -53,8 +53,8 @@ function condition({ member, removed }) {
 	if (loading) return ["Connecting…"];
 	const advice = [" See the findings on the ", h("a", { href: link("overview") }, "Overview"), "."];
 	if (down) return [learner ? "Learner down" : "Down", [sentence(error), advice]];
-	if (error) return ["Unreachable from the console", `${sentence(error)} The member may still be running.`];
 	if (problems.length) return [`Unhealthy ${role(member)}`, [sentence(problems.join(", ")), advice]];
+	if (error) return ["Unreachable from the console", `${sentence(error)} The member may still be running.`];
 	return [
 		`Healthy ${role(member)}`,
 		learner && ["A learner does not vote or count toward quorum until it is promoted.", advice],

@@ -103,7 +103,7 @@ export async function follow(part, show, path = "pulse", params) {
 }
 
 export const dot = ({ down, error, problems }) =>
-	h(`i.dot.${down ? "down" : error ? "" : problems.length ? "warn" : "up"}`);
+	h(`i.dot.${down ? "down" : problems.length ? "warn" : error ? "" : "up"}`);
 
 export const role = ({ proxy, leads, learner, error }) =>
 	proxy ? "proxy" : leads ? "leader" : learner ? "learner" : error ? "" : "follower";
@@ -114,7 +114,7 @@ export function members(all, columns = COLUMNS, more) {
 		const label = [
 			dot(member),
 			h(id === "0" ? "span" : "a", { href: link("members", { id }), dir: "auto" }, name || endpoint || id),
-			h(member.leads ? "b" : "span.note", " ", [role(member), ...problems].join(", ")),
+			h(member.leads ? "b" : "span.note", " ", [role(member), ...problems].filter(Boolean).join(", ")),
 			more?.(member),
 		];
 		const cells = Object.values(columns).map(([field, write]) =>
@@ -122,7 +122,11 @@ export function members(all, columns = COLUMNS, more) {
 		);
 		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
 		if (!error) return [label, ...cells];
-		const state = down ? `Down${id === "0" ? "" : ` (ID ${id})`}: ` : "Unreachable from the console: ";
+		const state = down
+			? `Down${id === "0" ? "" : ` (ID ${id})`}: `
+			: problems.length
+				? ""
+				: "Unreachable from the console: ";
 		return [label, h(down ? "td.problem" : "td", { colspan: cells.length }, state, error)];
 	});
 	return table("numbers.members", rows, ["Member", ...Object.keys(columns)]);

@@ -31,6 +31,7 @@ from quorate.ops.doctor.split_brain import STARTED, leaders_of, lists_differ, na
 from quorate.ops.probe.cluster import MIN_RECENT_SAMPLES
 from quorate.ops.probe.metrics import APPLIED_INDEX, COMPACT_REVISION, SYNCS, Metrics, quota_of
 from quorate.ops.probe.quorum import QUORUM_ADVICE
+from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 
@@ -72,11 +73,16 @@ def _metrics(state: ClusterState) -> Iterator[tuple[MemberState, Metrics]]:
 
 
 def members_waiting(state: ClusterState) -> Found:
-    """Members that run but do not serve. Each explains why, and what to do."""
-    for member in state.waiting() + [each for each in state.answering() if each.withheld_reason()]:
-        reason = member.waiting_reason() or member.withheld_reason()
-        text = f"{member.label} is running, but does not serve: {reason}"
-        yield ERROR, text, "Follow the member's explanation. Do not empty its data directory unless you have a copy."
+    """Members that run but do not serve. `no_leader` reports those that have no leader and give no other reason."""
+    for member in state.waiting() + [each for each in state.answering() if each.is_withheld()]:
+        text = f"{member.label} is running, but does not serve"
+        if refuses_clients(member.serving_state):
+            text += f" ({member.serving_state})"
+        if reason := member.waiting_reason() or member.withheld_reason():
+            advice = "Follow the member's explanation. Do not empty its data directory unless you have a copy."
+            yield ERROR, f"{text}: {reason}", advice
+        elif member.status.leader:
+            yield ERROR, text, f"Run doctor again. If the member stays in this state, {CHECK_LOG}."
 
 
 def members_down(state: ClusterState) -> Found:

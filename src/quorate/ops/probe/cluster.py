@@ -53,6 +53,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
         requests = [measure(access, each) for each in [*state.answering(), *state.others]]
+        requests += [_read_serving_state(access, each) for each in state.waiting()]
         requests += [_probe_ports(access, state, each, compare) for each in state.members]
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
         if voters:
@@ -220,6 +221,12 @@ async def _measure_again(access: Access, state: ClusterState) -> None:
         if not any(0 < count < MIN_RECENT_SAMPLES for count in syncs) or time.monotonic() - begun_s > MAX_SAMPLING_S:
             return
         await asyncio.sleep(WATCHED_S)
+
+
+async def _read_serving_state(access: Access, member: MemberState) -> None:
+    """Read the state of a member that refuses its status. No check may use its other metrics."""
+    await measure(access, sample := replace(member))
+    member.serving_state = sample.serving_state
 
 
 async def _ask_for_foreign(clients: Clients, member: MemberState) -> None:

@@ -16,6 +16,7 @@ from quorate.ops.probe.metrics import (
     Metrics,
 )
 from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.serving import serving_state
 from quorate.ops.probe.state import MemberState
 
 
@@ -55,7 +56,7 @@ async def ask_together(clients: Clients, members: list[MemberState]) -> None:
 
 
 async def measure(access: Access, state: MemberState) -> None:
-    """Read a member's metrics, clock and certificate."""
+    """Read a member's metrics, state, clock and certificate."""
     try:
         async with asyncio.timeout(access.timeout_s):
             found = await scrape(access.target(state.endpoint), access.tls)
@@ -71,8 +72,9 @@ async def measure(access: Access, state: MemberState) -> None:
     except ValueError:
         state.metrics_text = "# the response is not in the Prometheus format\n"
         return
-    if metrics.is_from(state.id):
+    if not state.id or metrics.is_from(state.id):
         state.metrics_text, state.metrics = found.text, metrics
+        state.serving_state = serving_state(metrics)
     else:
         state.metrics_text = "# a different member responds at this endpoint\n"
 

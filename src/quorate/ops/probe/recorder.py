@@ -22,6 +22,7 @@ from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.metrics import Growth
 from quorate.ops.probe.quorum import find_down, has_started, quorum_lost, spare_voters
 from quorate.ops.probe.sampler import Reading, Sampler
+from quorate.ops.probe.serving import NOT_VOTING
 from quorate.proto import rpc_pb2 as pb
 
 INTERVAL_S = 5.0
@@ -75,13 +76,14 @@ class Moment:
     def margin(self) -> int | None:
         """How many more voters can fail before quorum is lost; negative if it is lost; None if the voters are unknown.
 
-        Two kinds of responding member count as failed: one without a leader (partitioned), and one whose linearizable
-        read fails while it succeeds on another member (stalled disk).
+        Three kinds of running member count as failed: one without a leader (partitioned), one whose linearizable read
+        fails while it succeeds on another member (stalled disk), and one whose state excludes it from Raft.
         """
         asked = [each for each in self.members if not each.error and not each.learner]
         has_quorum = any(each.read_s is not None for each in asked) if asked else None
         stuck = [each for each in asked if has_quorum and each.read_s is None]
-        running = sum(not each.down if each.error else each.leader > 0 and each not in stuck for each in self.voters)
+        voting = [each for each in self.voters if each.state not in NOT_VOTING]
+        running = sum(not each.down if each.error else each.leader > 0 and each not in stuck for each in voting)
         return spare_voters(len(self.voters), running, has_quorum) if self.voters else None
 
     @property

@@ -23,6 +23,7 @@ from quorate.ops.probe.cluster import agrees, greet
 from quorate.ops.probe.metrics import SYNCS, Histogram, Metrics, Volume, quota_of
 from quorate.ops.probe.ports import hangs
 from quorate.ops.probe.scrape import scrape
+from quorate.ops.probe.serving import serving_state
 from quorate.proto import rpc_pb2 as pb
 
 WINDOW_S = 60.0
@@ -52,6 +53,7 @@ class Reading:
     error: str = ""
     down: bool = False  # no other member reaches it either
     loading: bool = False  # its first sample is still in flight; it has an `error`, but nothing has failed
+    state: str = ""  # see `serving_state`; it may be known despite an `error`
     id: int = 0
     name: str = ""
     learner: bool = False
@@ -158,8 +160,10 @@ class Sampler:
             self.answered_by = 0
             has_metrics = metrics is not None and (not self.member.ID or metrics.is_from(self.member.ID))
             self.metrics_only = has_metrics and isinstance(error, EtcdError) and self._client is not None
-            self._reading = Reading(
-                self.endpoint, f"running, but serves only metrics: {text}" if self.metrics_only else text
+            self._reading = (
+                Reading(self.endpoint, f"running, but serves only metrics: {text}", state=serving_state(metrics))
+                if self.metrics_only
+                else Reading(self.endpoint, text)
             )
             self._forget()
             self.hung = await hangs(self._access.target(self.endpoint))
@@ -248,6 +252,7 @@ class Sampler:
             watchers=int(metrics.value("etcd_debugging_mvcc_watcher_total")),
             memory=int(metrics.value("process_resident_memory_bytes")) or None,
             cores=cores,
+            state=serving_state(metrics),
             quorate_version=metrics.quorate_version(),
             started_at=metrics.value("process_start_time_seconds") or None,
             leader_changes=int(metrics.value("etcd_server_leader_changes_seen_total")),

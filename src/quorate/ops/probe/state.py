@@ -19,6 +19,7 @@ from quorate.ops.probe.metrics import (
 )
 from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.quorum import has_started, quorum_lost, spare_voters
+from quorate.ops.probe.serving import refuses_clients
 from quorate.proto import rpc_pb2 as pb
 
 
@@ -30,6 +31,7 @@ class MemberState:
     id: int = 0
     error: str = ""
     refusal: PermissionDeniedError | None = None  # set if the error is a rejected credential
+    serving_state: str = ""  # see `serving.serving_state`; it may be known despite an `error`
     down: bool = False  # no other member reaches it either
     status: pb.StatusResponse = field(default_factory=pb.StatusResponse)
     members: list[pb.Member] = field(default_factory=list)
@@ -69,6 +71,10 @@ class MemberState:
     def withheld_reason(self) -> str:
         """Return the member's own explanation if it reports its status, but refuses clients because of its data."""
         return next((error.partition(WAITING)[2] for error in self.status.errors if WAITING in error), "")
+
+    def is_withheld(self) -> bool:
+        """Return whether the member refuses clients on purpose. Without a state, only its explanation shows that."""
+        return refuses_clients(self.serving_state) or bool(self.withheld_reason())
 
     def has_expired(self) -> bool:
         """Return whether the connection failed because the member's certificate, or one of its CAs, has expired."""
@@ -177,7 +183,7 @@ class ClusterState:
 
     def stuck(self) -> list[MemberState]:
         """Return the members that follow a leader but failed a linearizable read that succeeded elsewhere."""
-        following = [each for each in self.answering() if each.status.leader and not each.withheld_reason()]
+        following = [each for each in self.answering() if each.status.leader and not each.is_withheld()]
         return [each for each in following if self.has_quorum and each.agrees is False]
 
     def running_voters(self) -> int:

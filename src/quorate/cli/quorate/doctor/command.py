@@ -31,6 +31,7 @@ from quorate.ops.doctor.security import authority_certificate, client_certificat
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import fetch_state, read_local_certificates
 from quorate.ops.probe.metrics import software
+from quorate.ops.probe.serving import refuses_clients
 from quorate.ops.probe.state import ClusterState, MemberState
 
 if TYPE_CHECKING:
@@ -139,6 +140,14 @@ def _field(label: str, text: str) -> str:
     return runbook_text.wrap(text, _width(), head) if is_ansi_terminal(sys.stdout) else head + text
 
 
+def _grouped(title: str, values: list[tuple[str, str]]) -> str:
+    """Return a line that lists each value with the names of the members that have it."""
+    names: dict[str, list[str]] = {}
+    for name, value in values:
+        names.setdefault(value, []).append(name)
+    return clean(f"{title}: " + ", ".join([f"{each} ({', '.join(names[each])})" for each in names])) + "\n"
+
+
 def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     lines = []
     for finding in findings:
@@ -147,11 +156,10 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
         fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
         lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
-    names: dict[str, list[str]] = {}
-    for name, version in versions(state):
-        names.setdefault(version, []).append(name)
-    if names:
-        lines.append(clean("versions: " + ", ".join([f"{each} ({', '.join(names[each])})" for each in names])) + "\n")
+    if any(refuses_clients(each) for _, each in states(state)):
+        lines.append(_grouped("states", states(state)))
+    if running := versions(state):
+        lines.append(_grouped("versions", running))
     counts = [sum(finding.severity == each for finding in findings) for each in (found.ERROR, found.WARNING)]
     outcome = ", ".join(
         [f"{n} {name}{'s' * (n > 1)}" for n, name in zip(counts, ("error", "warning"), strict=True) if n]
@@ -166,7 +174,13 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
 def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     running = [{"member": name, "version": version} for name, version in versions(state)]
-    return json.dumps({**report, "unknown": state.not_checked(), "versions": running}) + "\n"
+    serving = [{"member": name, "state": each} for name, each in states(state)]
+    return json.dumps({**report, "unknown": state.not_checked(), "versions": running, "states": serving}) + "\n"
+
+
+def states(state: ClusterState) -> list[tuple[str, str]]:
+    """Return the name and the state of each member that reports one."""
+    return sorted((each.label, each.serving_state) for each in state.members + state.outside if each.serving_state)
 
 
 def versions(state: ClusterState) -> list[tuple[str, str]]:
