@@ -12,7 +12,7 @@ from pathlib import Path
 
 from quorate.interfaces import NullLog
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, history_names, load_histories, load_history
+from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_histories, load_history
 from quorate.ops.backup.codec import read_identities
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.restore import Restored, restore_file
@@ -96,10 +96,10 @@ class AgentProcess:
         process.send_signal(number)
         return process.wait(30)
 
-    def history(self) -> History:
+    def history(self) -> ArchiveHistory:
         store = open_store(str(self.archive))
         names = history_names(store)
-        return load_history(store, names[-1]) if names else History(store, "")
+        return load_history(store, names[-1]) if names else ArchiveHistory(store, "")
 
     def wait(self, condition):
         """Wait until `condition` is true for the newest history in the archive."""

@@ -15,7 +15,7 @@ from quorate.client import BlockingClient
 from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.clock import TOLERANCE_US, Jump
 from quorate.ops.backup.objects import now_us
-from quorate.ops.backup.records import Refusal
+from quorate.ops.backup.records import RefusedCluster
 from quorate.ops.backup.store import open_store
 from tests.e2e.backup.harness import backing_up, fails, keygen, succeeds
 from tests.support.oracle import running
@@ -130,7 +130,7 @@ def test_undo_refuses_to_bring_back_an_emptied_namespace() -> None:
 def test_history_notes_refusals_and_clock_steps(recorded: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [loaded] = load_histories(open_store(str(recorded)))
     loaded.head.jumps = [Jump(4, now_us(), now_us() - 100 * TOLERANCE_US, 0, is_step=True)]
-    loaded.refusals.append(Refusal("aa", revision=3))
+    loaded.refusals.append(RefusedCluster("aa", revision=3))
     monkeypatch.setattr("quorate.cli.quorate.history.command.load_histories", lambda *_: [loaded])
     notes = str(history(recorded, "/p/a")["notes"])
     assert "clock went back" in notes

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.interfaces import NullLog
 from quorate.ops.backup import database, objects, records, store
-from quorate.ops.backup.agent import lineage, maintenance, snapshots, upkeep
+from quorate.ops.backup.agent import continuity, maintenance, snapshots, upkeep
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.feed import Revisions
 from quorate.ops.backup.errors import ArchiveError, RefusedError
@@ -139,9 +139,9 @@ def virtualized(world):
         id(store.open_store): lambda *args, **kwargs: world.store,
         id(upkeep._run_child): lambda job: _inline(maintenance.run_job, job),
         id(snapshots.take_snapshot): take_snapshot,
-        id(lineage.position_of): Cluster.position_of,
-        id(lineage.is_compacted): Cluster.is_compacted,
-        id(lineage.read_witness): Cluster.read_witness,
+        id(continuity.position_of): Cluster.position_of,
+        id(continuity.is_compacted): Cluster.is_compacted,
+        id(continuity.read_change_hash): Cluster.read_change_hash,
         # These depend only on their arguments, and would take most of the time.
         **{id(each): cache(each) for each in (objects.parse_name, objects.json_time, records.decode_record)},
     }

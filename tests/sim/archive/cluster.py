@@ -10,7 +10,7 @@ import google_crc32c
 
 from quorate.mvcc.record import encode_key_value
 from quorate.mvcc.revision import revision_key
-from quorate.ops.backup.agent.lineage import Position, witness_of
+from quorate.ops.backup.agent.continuity import Position, change_hash_of
 from quorate.ops.backup.database import write_snapshot
 from quorate.proto import rpc_pb2 as pb
 from quorate.storage import schema
@@ -85,8 +85,8 @@ class Cluster:
     async def is_compacted(self, revision):
         return self.compacted > revision
 
-    async def read_witness(self, history, revision):
-        return witness_of(history, self.events[revision]) if revision > self.compacted else ""
+    async def read_change_hash(self, history, revision):
+        return change_hash_of(history, self.events[revision]) if revision > self.compacted else ""
 
     def client(self):
         return nullcontext(self)

@@ -7,7 +7,7 @@ import io
 import json
 
 from quorate.ops.backup import codec
-from quorate.ops.backup.agent.lineage import witness_of
+from quorate.ops.backup.agent.continuity import change_hash_of
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
 from quorate.ops.backup.objects import history_name, segment_name, snapshot_name
 from tests.sim.archive.ledger import DAY, HOUR, Ledger
@@ -31,7 +31,7 @@ def write_archive(world):
         store.add(segment, content)
         snapshot = _snapshot(world, history, "age")
     head = {"writer": WRITER, "time_us": world.now_us, "revision": revision, "segment": segment, "snapshot": snapshot}
-    head |= {"witness": witness_of(history, cluster.events[revision]), "raft": [2, cluster.index, revision]}
+    head |= {"witness": change_hash_of(history, cluster.events[revision]), "raft": [2, cluster.index, revision]}
     head |= {"window_start_us": begun_us, "keep": str(world.terms)}
     store.add(f"{history}/writers/{WRITER}.json", _record(head))
     store.add(f"{history}/retention.json", _record({"base": "", "kept": []}))

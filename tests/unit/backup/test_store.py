@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.ops.backup.bucket import Refusal, cause_of, is_missing_object, parse_bucket
+from quorate.ops.backup.bucket import RejectionReason, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.store import ABANDONED_S, Entry, is_abandoned, open_store
 
@@ -241,12 +241,12 @@ def test_root_changes_nothing_through_the_links_of_another_user(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("response", "expected"),
     [
-        ("429 Too Many Requests", {Refusal.THROTTLED}),
-        ("403 Forbidden, body <Code>ObjectLocked</Code>", {Refusal.LOCKED, Refusal.PERMANENT}),
-        ("<Code>QuotaExceeded</Code>", {Refusal.FULL}),
+        ("429 Too Many Requests", {RejectionReason.THROTTLED}),
+        ("403 Forbidden, body <Code>ObjectLocked</Code>", {RejectionReason.LOCKED, RejectionReason.PERMANENT}),
+        ("<Code>QuotaExceeded</Code>", {RejectionReason.FULL}),
         ("nothing after 429 ms", set()),
     ],
 )
-def test_refusal_is_recognized_if_obstore_changes_its_wording(response: str, expected: set[Refusal]) -> None:
+def test_refusal_is_recognized_if_obstore_changes_its_wording(response: str, expected: set[RejectionReason]) -> None:
     error = Exception(f"the request for /SlowDown/507 got {response}")
-    assert {each for each in Refusal if each.matches(error)} == expected
+    assert {each for each in RejectionReason if each.matches(error)} == expected

@@ -27,7 +27,7 @@ from quorate.errors import CorruptError
 from quorate.ops.backup.agent.settings import CALLER
 from quorate.ops.backup.agent.sidecar import MemberLog, send
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, history_names, is_written, load_history
+from quorate.ops.backup.catalog import ArchiveHistory, history_names, is_written, load_history
 from quorate.ops.backup.codec import read_identities
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED, show_time
@@ -60,7 +60,7 @@ class _Progress:
             _LOG.info(CALLER, "restoring", stage=stage, done=human_bytes(done), total=human_bytes(total))
 
 
-def _histories(store: Store) -> list[History]:
+def _histories(store: Store) -> list[ArchiveHistory]:
     if isinstance(store, DirectoryStore) and not os.path.isdir(store.url):
         raise ArchiveError(
             f"the archive directory {store.url} does not exist; mount its volume, or create it for a new cluster"

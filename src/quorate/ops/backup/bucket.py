@@ -80,7 +80,7 @@ _HINTS: Final = (
 )
 
 
-class Refusal(Enum):
+class RejectionReason(Enum):
     """Why a server refused a request. The values match the responses of S3, Google, Azure, R2, MinIO and Ceph."""
 
     LOCKED = (

@@ -39,7 +39,7 @@ from quorate.ops.backup.objects import (
     snapshot_named,
 )
 from quorate.ops.backup.progress import Progress, no_progress
-from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, Refusal
+from quorate.ops.backup.records import WRITERS, Disagreement, Head, Horizon, RefusedCluster
 from quorate.ops.backup.runs import Run, list_runs, runs_of, start_for
 from quorate.ops.backup.store import DirectoryStore, Store
 
@@ -96,7 +96,7 @@ class Gap:
 
 
 @dataclass(eq=False)
-class History:
+class ArchiveHistory:
     """The objects of one history. `snapshots` is sorted. Methods about segments call `load_segments`."""
 
     store: Store
@@ -104,13 +104,13 @@ class History:
     snapshots: list[Snapshot] = field(default_factory=list)
     heads: list[Head] = field(default_factory=list)
     horizon: Horizon = field(default_factory=Horizon)
-    refusals: list[Refusal] = field(default_factory=list)
+    refusals: list[RefusedCluster] = field(default_factory=list)
     damaged: list[DamagedError] = field(default_factory=list)  # JSON objects that could not be read
     disagreements: dict[str, Disagreement] = field(default_factory=dict)  # by name; nobody has acknowledged them
     acknowledged: set[str] = field(default_factory=set)  # the names of disagreements and of lost snapshots
     progress: Progress = no_progress
     listed: list[Run] | None = None
-    part_of: History | None = None  # set in a result of `since`
+    part_of: ArchiveHistory | None = None  # set in a result of `since`
 
     @cached_property
     def head(self) -> Head:
@@ -159,15 +159,15 @@ class History:
                 self.horizon = read_horizon(self.store, self.name, [])
         return self.listed
 
-    def load_recent(self) -> History:
+    def load_recent(self) -> ArchiveHistory:
         """Return at least the part that the newest state depends on. The first call lists that part."""
         return self._from_newest if self.listed is None and self.snapshots else self
 
     @cached_property
-    def _from_newest(self) -> History:
+    def _from_newest(self) -> ArchiveHistory:
         return self.since(self.snapshots[-1])
 
-    def since(self, snapshot: Snapshot) -> History:
+    def since(self, snapshot: Snapshot) -> ArchiveHistory:
         """Return the part from a snapshot on, which is quicker to list, or the whole history if that part has a gap."""
         runs = list_runs(self.store, self.name, start_for(self.store, self.name, snapshot.revision), FOREVER)
         part = replace(self, snapshots=[s for s in self.snapshots if s >= snapshot], listed=runs, part_of=self)
@@ -189,7 +189,7 @@ class History:
             pending.sort(key=lambda each: each.last)
         yield from reversed(pending)
 
-    def without(self, names: Collection[str]) -> History:
+    def without(self, names: Collection[str]) -> ArchiveHistory:
         """Return the history as it would be without some snapshots and segments."""
         runs = self.load_segments()
         if names:
@@ -277,7 +277,7 @@ def history_names(store: Store) -> list[str]:
     return sorted(filter(HISTORY.fullmatch, store.folders()), key=lambda name: (history_number(name), name))
 
 
-def load_histories(store: Store, progress: Progress = no_progress) -> list[History]:
+def load_histories(store: Store, progress: Progress = no_progress) -> list[ArchiveHistory]:
     """Read the histories, in the order in which they began. Raises ArchiveError if there is none."""
     names = history_names(store)
     if not names:
@@ -290,7 +290,7 @@ def load_histories(store: Store, progress: Progress = no_progress) -> list[Histo
     return [load_history(store, name, progress) for name in names]
 
 
-def load_history(store: Store, name: str, progress: Progress = no_progress) -> History:
+def load_history(store: Store, name: str, progress: Progress = no_progress) -> ArchiveHistory:
     """Read one history, except for its segments."""
     damaged: list[DamagedError] = []
     with ThreadPoolExecutor(1) as pool:
@@ -304,14 +304,14 @@ def load_history(store: Store, name: str, progress: Progress = no_progress) -> H
     return replace(history, heads=heads, refusals=refusals, damaged=damaged + history.damaged, progress=progress)
 
 
-def _read_snapshots(store: Store, name: str) -> History:
+def _read_snapshots(store: Store, name: str) -> ArchiveHistory:
     """The retention record comes last, so that it explains whatever a concurrent prune has deleted."""
     items = [parse_name(entry.name, entry.size) for entry in store.entries(f"{name}/{SNAPSHOTS}")]
-    history = History(store, name, sorted(each for each in items if isinstance(each, Snapshot)))
+    history = ArchiveHistory(store, name, sorted(each for each in items if isinstance(each, Snapshot)))
     return with_records(history, history.damaged)
 
 
-def with_records(history: History, damaged: list[DamagedError]) -> History:
+def with_records(history: ArchiveHistory, damaged: list[DamagedError]) -> ArchiveHistory:
     """Return a history with the current records of what must exist and be kept."""
     store, name = history.store, history.name
     acknowledged = read_acknowledged(store, name)
@@ -320,7 +320,7 @@ def with_records(history: History, damaged: list[DamagedError]) -> History:
     return replace(history, acknowledged=acknowledged, disagreements=disagreements, horizon=horizon)
 
 
-def acknowledge(history: History, dry_run: bool = False) -> list[str]:
+def acknowledge(history: ArchiveHistory, dry_run: bool = False) -> list[str]:
     """End the findings that only a person can end, and describe them. This deletes nothing."""
     found = {name: str(each) for name, each in history.disagreements.items()}
     found |= {each.name: str(MissingError(each.name)) for each in history.lost_snapshots()}
@@ -334,7 +334,7 @@ def read_tip(store: Store, history: str) -> Head:
     return newest_head(read_heads(store, history, [], HEADS_READ))
 
 
-def later_tips(history: History, trust_stop: bool = True) -> Iterator[Head]:
+def later_tips(history: ArchiveHistory, trust_stop: bool = True) -> Iterator[Head]:
     """Yield the tip whenever an agent has seen the history's cluster again, until that has paused for a few seconds.
 
     The head's time says nothing about a running agent, because its clock may be wrong.
@@ -348,6 +348,6 @@ def later_tips(history: History, trust_stop: bool = True) -> Iterator[Head]:
             yield tip
 
 
-def is_written(history: History) -> bool:
+def is_written(history: ArchiveHistory) -> bool:
     """Return whether an agent has seen the history's cluster since it was loaded, or does within a few seconds."""
     return any(later_tips(history))

@@ -5,7 +5,7 @@
     HISTORY/checkpoints/STEADY-WRITER.json      a copy of one head per hour
     HISTORY/retention.json                      the first `Horizon`
     HISTORY/retention/NUMBER-RANDOM.json        the later ones
-    HISTORY/refusals/STEADY-CLUSTER.json        a `Refusal`; STEADY is `seen_us` of the head at that time
+    HISTORY/refusals/STEADY-CLUSTER.json        a `RefusedCluster`; STEADY is `seen_us` of the head at that time
     HISTORY/disagreements/STEADY-WRITER.json    a `Disagreement`; the name is that of its snapshot
     HISTORY/acknowledgements/NUMBER-RANDOM.json an `Acknowledgement`
 
@@ -33,7 +33,7 @@ from quorate.ops.backup.records import (
     Head,
     Horizon,
     Record,
-    Refusal,
+    RefusedCluster,
     decode_record,
     encode_record,
     horizon_name,
@@ -180,17 +180,17 @@ def write_acknowledgement(store: Store, history: str, names: list[str]) -> None:
     write_record(store, _next_name(store, history, ACKNOWLEDGEMENTS), Acknowledgement(names, now_us()))
 
 
-def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[Refusal]:
-    """Return the clusters that were refused since the history was last written, or recently ran beside its cluster."""
+def read_refusals(store: Store, history: str, tip: Head, damaged: list[DamagedError]) -> list[RefusedCluster]:
+    """Return the clusters that were refused since the history was last written, or recently while it was written."""
     found = []
     for each in {r.author: r for r in list_records(store, history, REFUSALS, tip.seen_us - REFUSAL_AGE_US)}.values():
-        for refusal in _read_newest(store, Refusal, [[each.name]], damaged):
-            if refusal.is_beside or each.number >= tip.seen_us:
+        for refusal in _read_newest(store, RefusedCluster, [[each.name]], damaged):
+            if refusal.is_concurrent or each.number >= tip.seen_us:
                 found.append(refusal)
     return found
 
 
-def write_refusal(store: Store, history: str, refusal: Refusal) -> None:
+def write_refusal(store: Store, history: str, refusal: RefusedCluster) -> None:
     """Record a refusal, unless that cluster has the same one at this tip."""
     cluster = hashlib.sha256(f"{refusal.cluster_id} {refusal.history_id} {refusal.address}".encode()).hexdigest()[:12]
     name = record_name(history, REFUSALS, refusal.seen_us, cluster)

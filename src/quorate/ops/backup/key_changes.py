@@ -12,7 +12,7 @@ from itertools import groupby, takewhile
 
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.archive import Archive, SegmentContent
-from quorate.ops.backup.catalog import History
+from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.errors import DamagedError, IdentityError
 from quorate.ops.backup.frames import EVENTS, changes_in
 from quorate.ops.backup.objects import SECOND_US, show_revisions, show_time
@@ -48,7 +48,7 @@ class Found:
     notes: list[str] = field(default_factory=list)
 
 
-def search(archive: Archive, history: History, key: bytes, *, prefix: bool, limit: int, since: int) -> Found:
+def search(archive: Archive, history: ArchiveHistory, key: bytes, *, prefix: bool, limit: int, since: int) -> Found:
     """Return the last `limit` changes from the revision `since` on. Raises ArchiveError."""
     segments = takewhile(lambda each: each.last >= since, history.changes_backward())
     total, done = sum(each.size for each in history.load_segments() if each.last >= since), 0
@@ -104,13 +104,13 @@ def _matches(content: SegmentContent, key: bytes, prefix: bool) -> Iterator[Seen
             yield seen
 
 
-def _gap(history: History, first: int, last: int) -> str:
+def _gap(history: ArchiveHistory, first: int, last: int) -> str:
     text = f"the archive lacks the changes of {show_revisions(first, last)}"
     gaps = [gap for gap in history.gaps(history.windows()) if gap.first <= last and first <= gap.last]
     return f"{text}, after {show_time(gaps[0].start_us)}: {gaps[0].explanation}" if gaps else text
 
 
-def _before(history: History, first: int) -> str:
+def _before(history: ArchiveHistory, first: int) -> str:
     """Describe the part of a history that precedes its oldest segment."""
     older = [each for each in history.snapshots if each.revision < first]
     if not older:

@@ -19,6 +19,7 @@ from quorate.ops.backup.objects import HOUR_US, Segment, Snapshot, show_duration
 FORMAT: Final = 2
 WRITERS: Final = "writers"
 RECORD_BYTES_MAX: Final = 16 << 20
+_STORED_AS: Final = {"change_hash": "witness", "is_concurrent": "is_beside"}  # other fields are stored by their names
 
 
 class RaftMark(NamedTuple):
@@ -51,7 +52,7 @@ class Head:
     agent: str = ""  # the host or member, for people
     time_us: int = 0  # the archive has all writes that were acknowledged before this time
     revision: int = 0  # the last revision that was uploaded
-    witness: str = ""  # identifies the changes of that revision; see `agent.lineage`
+    change_hash: str = ""  # identifies the changes of that revision; see `agent.continuity`
     raft: RaftMark = field(default_factory=RaftMark)
     segment: str = ""  # the newest segment
     snapshot: str = ""  # the newest snapshot; empty while the first one, or the one after a gap, is being taken
@@ -69,7 +70,7 @@ class Head:
     verified_us: int = 0  # when a verification last succeeded
     verified_revision: int = 0
     verify_error: str = ""  # why the latest verification failed, if it did
-    history_id: str = ""  # the cluster's, if a member has reported it; see `agent.lineage`
+    history_id: str = ""  # the cluster's, if a member has reported it; see `agent.continuity`
     steady_us: int = 0  # the steady time at which this head was written
     clock_us: int = 0  # the agent's wall clock at `steady_us`
     seen_us: int = 0  # the steady time at `time_us`
@@ -85,7 +86,7 @@ class Head:
     state: StateHash = field(default_factory=StateHash)  # of the last successful test restore
     disagreements: int = 0  # how many the archive has that nobody has acknowledged
     addresses: list[str] = field(default_factory=list)  # of the members, from `address_of`; empty if unknown
-    replaces: str = ""  # the history that this one took the place of
+    replaces: str = ""  # the history that this one took the place of; version 0.2.0 reads it
     shared: bool = False  # another cluster uses the archive
 
     def __post_init__(self) -> None:
@@ -137,7 +138,7 @@ class Horizon:
 
 
 @dataclass(frozen=True)
-class Refusal:
+class RefusedCluster:
     """A cluster that was not allowed to write. See `journal.read_refusals` for how long that counts."""
 
     cluster_id: str = ""
@@ -147,11 +148,11 @@ class Refusal:
     agent: str = ""
     address: str = ""  # of the member that the agent asked
     seen_us: int = 0  # that of the history's head
-    is_beside: bool = False  # the history's own cluster went on meanwhile, so this one has not taken its place
+    is_concurrent: bool = False  # the history's own cluster went on meanwhile, so this one has not taken its place
 
     def __str__(self) -> str:
         refused = f"was refused at {show_time(self.time_us)} (agent {self.agent}, revision {self.revision})"
-        if self.is_beside:
+        if self.is_concurrent:
             return f"a second cluster, {self.cluster_id} at {self.address}, {refused}; it needs its own archive"
         return f"cluster {self.cluster_id} {refused}, after the last upload; its writes are not in the archive"
 
@@ -182,7 +183,7 @@ class Acknowledgement:
     time_us: int = 0
 
 
-Record = TypeVar("Record", Head, Horizon, Refusal, Disagreement, Acknowledgement)
+Record = TypeVar("Record", Head, Horizon, RefusedCluster, Disagreement, Acknowledgement)
 
 
 def address_of(peer_urls: Iterable[str], client_urls: Iterable[str]) -> str:
@@ -202,7 +203,7 @@ def horizon_name(history: str) -> str:
 
 def encode_record(record: Record) -> bytes:
     """Return the content of a record's object."""
-    return _wrap(FORMAT, {each.name: getattr(record, each.name) for each in fields(record)})
+    return _wrap(FORMAT, {_STORED_AS.get(f.name, f.name): getattr(record, f.name) for f in fields(record)})
 
 
 def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
@@ -216,7 +217,7 @@ def decode_record(kind: type[Record], name: str, content: bytes) -> Record:
     if not intact:
         raise DamagedError(name, "is corrupt: SHA-256 checksum mismatch")
     check_format(name, version)
-    return kind(**{each.name: data[each.name] for each in fields(kind) if each.name in data})
+    return kind(**{f.name: data[key] for f in fields(kind) if (key := _STORED_AS.get(f.name, f.name)) in data})
 
 
 def check_format(name: str, version: object) -> None:

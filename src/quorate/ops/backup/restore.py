@@ -17,7 +17,7 @@ from quorate.interfaces import Disk, NullLog
 from quorate.mvcc.record import record_fields
 from quorate.mvcc.revision import TOMBSTONE_LENGTH, revision_key
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, is_written, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, is_written, load_histories
 from quorate.ops.backup.database import Batch, live_records, write_snapshot
 from quorate.ops.backup.errors import DamagedError
 from quorate.ops.backup.objects import history_cluster
@@ -118,7 +118,9 @@ def _for_state(options: offline.RestoreOptions, digest: bytes, bump: int) -> off
     return replace(options, initial_cluster_token=token, bump_revision=bump, mark_compacted=bump > 0)
 
 
-def _safe_bump(disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[History]) -> int:
+def _safe_bump(
+    disk: Disk, options: offline.RestoreOptions, restored: Restored, histories: Sequence[ArchiveHistory]
+) -> int:
     """Return a multiple of BUMP that puts the revision well above all that earlier restores have reached.
 
     A running cluster with the ID that this member would get does not count: the member is late, and must join it.

@@ -23,7 +23,7 @@ from typing import Final
 
 from quorate.ops.backup import journal
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History
+from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import DamagedError, FullError, LockedError
 from quorate.ops.backup.objects import (
@@ -58,12 +58,12 @@ class Pruned:
     locked: bool = False  # the store keeps some expired objects for now
 
 
-def archive_time(histories: Sequence[History]) -> Instant:
+def archive_time(histories: Sequence[ArchiveHistory]) -> Instant:
     """Return the current time for a process that is not an agent."""
     return Instant(now_us(), max(each.steady_us for each in histories))
 
 
-def prune(archive: Archive, history: History, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
+def prune(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
     """Apply a policy to a history. Raises ArchiveError."""
     store, horizon = archive.store, _decide(archive, history, policy, now)
     _assert_expendable(filter(horizon.expires, history.snapshots), history, horizon)
@@ -80,7 +80,7 @@ def prune(archive: Archive, history: History, policy: Policy, now: Instant, dry_
     return result
 
 
-def _with_evidence(history: History, horizon: Horizon) -> Horizon:
+def _with_evidence(history: ArchiveHistory, horizon: Horizon) -> Horizon:
     """Also keep the objects that `_note_changes` has just read, in case the store stays too full for the record."""
     kept, changes = list(horizon.kept), {}
     for snapshot, following in pairwise(history.snapshots):
@@ -90,7 +90,7 @@ def _with_evidence(history: History, horizon: Horizon) -> Horizon:
     return replace(horizon, kept=kept, kept_changes=changes | horizon.kept_changes)
 
 
-def _decide(archive: Archive, history: History, policy: Policy, now: Instant) -> Horizon:
+def _decide(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instant) -> Horizon:
     """Return the new horizon."""
     previous, present = history.horizon, _unexpired(history)
     lost = replace(history, acknowledged=set()).lost_snapshots()  # an acknowledged one still needs its substitute
@@ -109,7 +109,7 @@ def _decide(archive: Archive, history: History, policy: Policy, now: Instant) ->
     return _with_ends(horizon, known, corrupt)
 
 
-def _unexpired(history: History) -> list[Snapshot]:
+def _unexpired(history: ArchiveHistory) -> list[Snapshot]:
     return [each for each in history.snapshots if not history.horizon.expires(each)]
 
 
@@ -150,7 +150,7 @@ def snapshots_to_keep(
     return [each.name for each in known if base is None or each >= base or each in wanted]
 
 
-def _keep_disputed_changes(history: History, oldest: Snapshot, base: Snapshot, horizon: Horizon) -> None:
+def _keep_disputed_changes(history: ArchiveHistory, oldest: Snapshot, base: Snapshot, horizon: Horizon) -> None:
     """Before the changes from `oldest` to `base` expire, keep those up to each disagreement."""
     for snapshot, revision in history.disputed().items():
         if oldest <= snapshot < base and revision > snapshot.revision:
@@ -165,7 +165,7 @@ def _with_ends(horizon: Horizon, known: list[Snapshot], corrupt: Collection[str]
     return replace(horizon, kept=kept, corrupt=[name for name in kept if name in corrupt])
 
 
-def _assert_expendable(items: Iterable[Snapshot | Segment], history: History, horizon: Horizon) -> None:
+def _assert_expendable(items: Iterable[Snapshot | Segment], history: ArchiveHistory, horizon: Horizon) -> None:
     """Whatever the policy, the newest intact snapshot and the disputed ones survive, with the changes after them."""
     previous, intact = history.horizon, [each for each in _unexpired(history) if each.name not in horizon.corrupt]
     needed = history.disputed() | dict.fromkeys(intact[-1:], FOREVER)
@@ -178,7 +178,7 @@ def _assert_expendable(items: Iterable[Snapshot | Segment], history: History, ho
             assert not (is_change and has_changes), f"retention would delete {item.name}, which {snapshot.name} needs"
 
 
-def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon) -> None:
+def _note_changes(history: ArchiveHistory, snapshots: list[Snapshot], horizon: Horizon) -> None:
     """Before the changes between snapshots expire, record when each kept snapshot stopped being current.
 
     If the next snapshot came late, as after failed uploads or an outage, only the changes have the states in between.
@@ -209,7 +209,7 @@ def _note_changes(history: History, snapshots: list[Snapshot], horizon: Horizon)
             horizon.kept_changes[snapshot.name] = revisions
 
 
-def _delete_expired(history: History, horizon: Horizon, result: Pruned, dry_run: bool) -> None:
+def _delete_expired(history: ArchiveHistory, horizon: Horizon, result: Pruned, dry_run: bool) -> None:
     if base := horizon.base_snapshot:
         _delete_data(history, horizon, base, result, dry_run)
     if not dry_run:
@@ -217,7 +217,7 @@ def _delete_expired(history: History, horizon: Horizon, result: Pruned, dry_run:
             _delete(history.store, names)
 
 
-def _delete_data(history: History, horizon: Horizon, base: Snapshot, result: Pruned, dry_run: bool) -> None:
+def _delete_data(history: ArchiveHistory, horizon: Horizon, base: Snapshot, result: Pruned, dry_run: bool) -> None:
     store = history.store
     segments = (parse_name(each.name, each.size) for each in entries_between(store, history.name, 0, base.revision + 2))
     for items in (segments, history.snapshots):
@@ -233,7 +233,7 @@ def _delete_data(history: History, horizon: Horizon, base: Snapshot, result: Pru
             result.size += sum(each.size for each in batch)
 
 
-def _leftovers(history: History, horizon: Horizon) -> Iterator[str]:
+def _leftovers(history: ArchiveHistory, horizon: Horizon) -> Iterator[str]:
     """Yield the first heads of writers whose objects have all expired, and the files of interrupted writes."""
     if base := horizon.base_snapshot:
         needed = {each.writer for each in history.snapshots if not horizon.expires(each)}

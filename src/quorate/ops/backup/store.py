@@ -23,7 +23,7 @@ from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
 from quorate.errors import reason_of
 from quorate.interfaces import DISK_FULL
-from quorate.ops.backup.bucket import OPTIONS, Refusal, cause_of, is_missing_object, parse_bucket
+from quorate.ops.backup.bucket import OPTIONS, RejectionReason, cause_of, is_missing_object, parse_bucket
 from quorate.ops.backup.credentials import client_environment, read_variables
 from quorate.ops.backup.errors import ArchiveError, FullError, LockedError, MissingError, StoreError
 
@@ -310,7 +310,7 @@ class BucketStore(Store):
         self.url = url
         self._clients: dict[tuple[object, ...], Any] = {}
         self._lock = threading.Lock()
-        self._needed: set[Refusal] = set()  # the refusals whose workaround has succeeded
+        self._needed: set[RejectionReason] = set()  # the reasons whose workaround has succeeded
         self._from_file: dict[str, str] | None = None
         if not self._bucket.credentials_file:  # the file may appear later
             with self._accessing("open", ""):
@@ -358,26 +358,26 @@ class BucketStore(Store):
                 raise MissingError(name) from None
             where = f"{name} in {self.url}" if name else self.url
             text = f"failed to {action} {where}: {cause_of(error, self._from_file)}"
-            if Refusal.LOCKED.matches(error):
+            if RejectionReason.LOCKED.matches(error):
                 raise LockedError(text) from None
-            if Refusal.FULL.matches(error):
+            if RejectionReason.FULL.matches(error):
                 raise FullError(text) from None
-            if action == "write" and self._bucket.scheme == "s3" and Refusal.DENIED.matches(error):
+            if action == "write" and self._bucket.scheme == "s3" and RejectionReason.DENIED.matches(error):
                 text += "; check the permissions, and if the bucket requires encryption, the URL option sse"
             raise StoreError(text) from None
 
-    def _adapting(self, request: Callable[..., None], refusal: Refusal, **workaround: str) -> None:
+    def _adapting(self, request: Callable[..., None], reason: RejectionReason, **workaround: str) -> None:
         """Make a request, with other S3 settings if the server needs them. No settings suit every server."""
-        if refusal not in self._needed:
+        if reason not in self._needed:
             try:
                 request()
             except Exception as error:
-                if self._bucket.scheme != "s3" or not refusal.matches(error) or Refusal.LOCKED.matches(error):
+                if self._bucket.scheme != "s3" or not reason.matches(error) or RejectionReason.LOCKED.matches(error):
                     raise
             else:
                 return
         request(**workaround)
-        self._needed.add(refusal)
+        self._needed.add(reason)
 
     def put(self, name: str, file: IO[bytes]) -> None:
         def upload(**config: str) -> None:
@@ -394,10 +394,10 @@ class BucketStore(Store):
 
         with self._accessing("write", name):
             try:
-                self._adapting(upload, Refusal.NO_CHECKSUM, checksum_algorithm="sha256")
+                self._adapting(upload, RejectionReason.NO_CHECKSUM, checksum_algorithm="sha256")
             except Exception as error:
                 # If only the response to an earlier attempt was lost, an immutable bucket refuses this one.
-                if not (Refusal.PERMANENT.matches(error) and self._has(name, file)):
+                if not (RejectionReason.PERMANENT.matches(error) and self._has(name, file)):
                     raise
 
     def _has(self, name: str, file: IO[bytes]) -> bool:
@@ -475,7 +475,7 @@ class BucketStore(Store):
                     _delete(client, [name])
 
         with self._accessing("delete from", ""):
-            self._adapting(delete, Refusal.PERMANENT, disable_bulk_delete="true")
+            self._adapting(delete, RejectionReason.PERMANENT, disable_bulk_delete="true")
 
 
 def _delete(client: Any, names: list[str]) -> bool:
@@ -502,7 +502,7 @@ def _retried(request: Callable[..., _T], *args: object, **kwargs: object) -> _T:
         except Exception as error:
             if not has_stalled and time.monotonic() - begun_s >= RESPONSE_TIMEOUT_S:
                 has_stalled = True
-            elif Refusal.THROTTLED.matches(error) and (pause_s := next(pauses_s, 0)):
+            elif RejectionReason.THROTTLED.matches(error) and (pause_s := next(pauses_s, 0)):
                 time.sleep(pause_s)
             else:
                 raise

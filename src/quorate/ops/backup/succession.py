@@ -9,43 +9,43 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.ops.backup.catalog import History
+from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, show_time
-from quorate.ops.backup.records import Refusal
+from quorate.ops.backup.records import RefusedCluster
 
 SETTLED_US: Final = DAY_US  # of two histories that overlapped, one that went on this much longer is the current one
 _STOP_FIRST: Final = ". If the member is waiting, first stop it and move its directory `member` elsewhere"
 
 
-def latest(histories: Sequence[History]) -> History:
+def latest(histories: Sequence[ArchiveHistory]) -> ArchiveHistory:
     """Return the history that was written last."""
     return max(histories, key=lambda each: (each.seen_us, history_number(each.name)))
 
 
-def at_address(histories: Sequence[History], address: str) -> list[History]:
+def at_address(histories: Sequence[ArchiveHistory], address: str) -> list[ArchiveHistory]:
     """Return the histories that concern a member: those written from its address, or all if there is none."""
     is_known = any(address in each.head.addresses for each in histories)
     return [each for each in histories if each.head.is_at(address) or not is_known]
 
 
-def contenders(histories: Sequence[History]) -> list[History]:
+def contenders(histories: Sequence[ArchiveHistory]) -> list[ArchiveHistory]:
     """Return the latest history, and those whose clusters were running beside its cluster until recently."""
     last = latest(histories)
     return [h for h in histories if h is last or (_overlaps(h, last) and last.seen_us - h.seen_us < SETTLED_US)]
 
 
-def _overlaps(other: History, history: History) -> bool:
+def _overlaps(other: ArchiveHistory, history: ArchiveHistory) -> bool:
     """Return whether `other` went on after `history` had begun or, if `other` is younger, had taken its place again."""
     begun_us = history.begun_us
     is_younger = history_number(other.name) > history_number(history.name)
     return other.seen_us > (max(history.head.resumed_us, begun_us) if is_younger else begun_us)
 
 
-def doubts(histories: Sequence[History], chosen: History) -> list[str]:
+def doubts(histories: Sequence[ArchiveHistory], chosen: ArchiveHistory) -> list[str]:
     """Return why the newest state of a history may not be the state that was lost."""
-    found = [str(each) for each in chosen.refusals if not each.is_beside]
+    found = [str(each) for each in chosen.refusals if not each.is_concurrent]
     others = [each for each in histories if each is not chosen and each.snapshots]
     # A young history may be a restore of the wrong point, or an empty cluster.
     replaced = latest(others) if others and chosen.seen_us - chosen.begun_us < SETTLED_US else None
@@ -60,16 +60,16 @@ def doubts(histories: Sequence[History], chosen: History) -> list[str]:
     return found
 
 
-def conflicts(histories: Sequence[History]) -> list[str]:
+def conflicts(histories: Sequence[ArchiveHistory]) -> list[str]:
     """Return the signs that more than one cluster uses an archive."""
-    refusals = {(r.cluster_id, r.history_id, r.is_beside): r for h in contenders(histories) for r in h.refusals}
+    refusals = {(r.cluster_id, r.history_id, r.is_concurrent): r for h in contenders(histories) for r in h.refusals}
     found = list(map(str, refusals.values()))  # each member of a refused cluster has a record
     if len(names := [each.name for each in contenders(histories) if each.snapshots]) > 1:
         found.append(f"the histories {', '.join(names)} were written at the same time, so a restore needs --history")
     return found
 
 
-def certain_history(histories: Sequence[History], address: str) -> History:
+def certain_history(histories: Sequence[ArchiveHistory], address: str) -> ArchiveHistory:
     """Return what an empty member may restore without asking. Raises ArchiveError if a person must choose."""
     own = at_address(histories, address)
     last, usable = latest(own), [each for each in own if each.snapshots]
@@ -91,24 +91,24 @@ def certain_history(histories: Sequence[History], address: str) -> History:
     return last
 
 
-def _rollback(history: History, address: str) -> Refusal | None:
+def _rollback(history: ArchiveHistory, address: str) -> RefusedCluster | None:
     """Return the sign that the history's cluster went on from an earlier state, so that its newest is abandoned."""
     cluster_id = f"{history_cluster(history.name):x}"
     for each in history.refusals:
         is_new_cluster = each.revision <= 1 or len({each.history_id, history.head.history_id} - {""}) > 1
-        is_drill = each.is_beside or not (history.head.is_at(each.address) or each.address == address)
+        is_drill = each.is_concurrent or not (history.head.is_at(each.address) or each.address == address)
         if each.cluster_id == cluster_id and not is_new_cluster and not is_drill:
             return each
     return None
 
 
-def origin_text(histories: Sequence[History], restored: str) -> str:
+def origin_text(histories: Sequence[ArchiveHistory], restored: str) -> str:
     """Return what a restored member records: its history's name, and on a second line how far the archive had got."""
     last = latest(histories)
     return f"{restored}\n{last.revision} {last.seen_us} {last.name}"
 
 
-def went_on_after(history: History, origin: str) -> bool:
+def went_on_after(history: ArchiveHistory, origin: str) -> bool:
     """Return whether a history's cluster was running after a restore, which was therefore a drill or was abandoned."""
     words = origin.split()[1:]
     numbers = [int(word) for word in words if word.isdecimal()]

@@ -6,7 +6,7 @@ from itertools import chain
 from typing import Any
 
 from quorate.ops.backup import succession
-from quorate.ops.backup.catalog import Gap, History, Window, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, Gap, Window, load_histories
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, json_time
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Store
@@ -18,7 +18,7 @@ def summarize(store: Store, progress: Progress = no_progress) -> dict[str, Any]:
     return {"url": store.url, "histories": [_history(each, histories) for each in histories]}
 
 
-def _history(history: History, histories: list[History]) -> dict[str, Any]:
+def _history(history: ArchiveHistory, histories: list[ArchiveHistory]) -> dict[str, Any]:
     head, windows = history.head, history.windows()
     verified = head if head.verified_us else max([head, *history.heads], key=lambda each: each.verified_us)
     is_latest = history is succession.latest(histories)
@@ -65,7 +65,7 @@ def _history(history: History, histories: list[History]) -> dict[str, Any]:
     }
 
 
-def _earlier_recipients(history: History) -> list[dict[str, Any]]:
+def _earlier_recipients(history: ArchiveHistory) -> list[dict[str, Any]]:
     """Describe the objects that none of the current keys can decrypt."""
     current = set(history.head.recipients)
     keys = {h.writer: tuple(h.recipients) for h in history.heads if h.recipients and current.isdisjoint(h.recipients)}
@@ -80,7 +80,7 @@ def _earlier_recipients(history: History) -> list[dict[str, Any]]:
     ]
 
 
-def _gap(gap: Gap, history: History, steady_us: int) -> dict[str, Any]:
+def _gap(gap: Gap, history: ArchiveHistory, steady_us: int) -> dict[str, Any]:
     ended_us = next((each.steady_us for each in history.snapshots if each.revision > gap.last), steady_us)
     age_s = (steady_us - ended_us) // SECOND_US
     return {

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.ops.backup import succession, timeline
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import EXPIRED, MISSING, History, Window
+from quorate.ops.backup.catalog import EXPIRED, MISSING, ArchiveHistory, Window
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
@@ -34,7 +34,7 @@ class Target:
 class Point:
     """A revision in a history. Leases and users can change while the revision stays; `limit_us` says up to when."""
 
-    history: History
+    history: ArchiveHistory
     revision: int
     limit_us: int = FOREVER
     warnings: Sequence[str] = ()
@@ -44,7 +44,7 @@ class Point:
         return (snapshot.revision, snapshot.time_us) <= (self.revision, self.limit_us)
 
 
-def locate(archive: Archive, histories: Sequence[History], target: Target, address: str = "") -> Point:
+def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target, address: str = "") -> Point:
     """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
     own = succession.at_address(histories, address)
     history = choose_history(own, target)
@@ -68,11 +68,11 @@ def locate(archive: Archive, histories: Sequence[History], target: Target, addre
     return replace(point, warnings=[*point.warnings, *_disagreements(histories, history)])
 
 
-def _newest_part(history: History) -> History:
+def _newest_part(history: ArchiveHistory) -> ArchiveHistory:
     return history if history.disagreements else history.load_recent()
 
 
-def _disagreements(histories: Sequence[History], chosen: History) -> Iterator[str]:
+def _disagreements(histories: Sequence[ArchiveHistory], chosen: ArchiveHistory) -> Iterator[str]:
     """Yield a warning for each history with a disagreement. A later history may have inherited the damage."""
     for history in histories:
         if history.disagreements and history_number(history.name) <= history_number(chosen.name):
@@ -82,7 +82,7 @@ def _disagreements(histories: Sequence[History], chosen: History) -> Iterator[st
             yield f"{first}; {advice * bool(first.revision)}see `quorate doctor --explain continuous-backup`"
 
 
-def choose_history(histories: Sequence[History], target: Target) -> History:
+def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> ArchiveHistory:
     """Return the history that the target names, or else the only one that can be meant."""
     if target.history:
         named = [
@@ -126,7 +126,7 @@ def naming_readable_points(archive: Archive, point: Point) -> Iterator[None]:
         raise unrestorable(readable, point.revision, error) from None
 
 
-def unrestorable(history: History, revision: int, cause: object) -> ArchiveError:
+def unrestorable(history: ArchiveHistory, revision: int, cause: object) -> ArchiveError:
     """Return the error for a revision that cannot be restored, with the nearest revisions that can."""
     windows = history.windows()
     before = [each for each in windows if each.last < revision]
@@ -142,11 +142,11 @@ def _nearest(before: list[Window], after: list[Window]) -> str:
     return f"; the nearest restorable {'points are' if len(points) > 1 else 'point is'} {shown}"
 
 
-def _names(histories: Sequence[History]) -> str:
+def _names(histories: Sequence[ArchiveHistory]) -> str:
     return ", ".join(history.name for history in histories)
 
 
-def _why_not(archive: Archive, history: History, windows: list[Window], revision: int) -> object:
+def _why_not(archive: Archive, history: ArchiveHistory, windows: list[Window], revision: int) -> object:
     if revision < windows[0].first:
         name = _missing_name(archive, history, revision)
         return MissingError(name) if name else "it is older than the oldest snapshot of this history"
@@ -161,7 +161,7 @@ def _why_not(archive: Archive, history: History, windows: list[Window], revision
     return "it is newer than the archive's newest revision"
 
 
-def _missing_name(archive: Archive, history: History, revision: int) -> str:
+def _missing_name(archive: Archive, history: ArchiveHistory, revision: int) -> str:
     """Return the name of a missing object that a revision depends on, if a later segment or a head has it."""
     named = [name for head in history.heads for name in (head.segment, head.snapshot)]
     for _, content in archive.segments(islice(history.segments(revision), NAMING_SEGMENTS)):
@@ -173,7 +173,7 @@ def _missing_name(archive: Archive, history: History, revision: int) -> str:
     return needed[0].name if needed else ""
 
 
-def _point_at(archive: Archive, history: History, time_us: int) -> Point:
+def _point_at(archive: Archive, history: ArchiveHistory, time_us: int) -> Point:
     """Return the last revision that an agent had seen by a time."""
     failure, windows = f"cannot restore the state at {show_time(time_us)}", history.windows()
     matches = timeline.matches(history, time_us)
@@ -208,7 +208,7 @@ def _why_no_match(windows: list[Window], time_us: int) -> str:
     )
 
 
-def _why_outside(archive: Archive, history: History, windows: list[Window], revision: int) -> str:
+def _why_outside(archive: Archive, history: ArchiveHistory, windows: list[Window], revision: int) -> str:
     """Explain a time at which a later revision than `revision` may have existed."""
     before = [each for each in windows if each.first <= revision]
     after = [each for each in windows if each.first > revision]
@@ -219,7 +219,7 @@ def _why_outside(archive: Archive, history: History, windows: list[Window], revi
     return f"{cause}{_nearest(before, after)}"
 
 
-def _refine(archive: Archive, history: History, match: timeline.Match, time_us: int) -> int:
+def _refine(archive: Archive, history: ArchiveHistory, match: timeline.Match, time_us: int) -> int:
     """Return the exact revision of a match."""
     revision = match.revision
     for segment, content in archive.segments(match.straddling):
@@ -230,7 +230,7 @@ def _refine(archive: Archive, history: History, match: timeline.Match, time_us: 
     return revision
 
 
-def _check_observed(archive: Archive, history: History, revision: int, time_us: int) -> None:
+def _check_observed(archive: Archive, history: ArchiveHistory, revision: int, time_us: int) -> None:
     """Raise ArchiveError if the next revision may be much older than the time, because every agent read it late."""
     following = history.segments(revision + 1, revision + 1)
     periods = [c.unobserved_us for _, c in archive.segments(following) if not isinstance(c, DamagedError)]
@@ -243,7 +243,7 @@ def _check_observed(archive: Archive, history: History, revision: int, time_us: 
         )
 
 
-def _deletion_of(archive: Archive, history: History, key: bytes) -> int:
+def _deletion_of(archive: Archive, history: ArchiveHistory, key: bytes) -> int:
     """Return the revision of a key's most recent deletion."""
     total, done, deleted = sum(each.size for each in history.load_segments()), 0, 0
     for segment, content in archive.segments(history.changes_backward()):

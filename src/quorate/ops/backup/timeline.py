@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from quorate.ops.backup.catalog import History, Window
+from quorate.ops.backup.catalog import ArchiveHistory, Window
 from quorate.ops.backup.clock import TOLERANCE_US, Jump
 from quorate.ops.backup.objects import DAY_US, FOREVER, Segment
 
@@ -36,21 +36,21 @@ class Match:
     straddling: list[Segment] = field(default_factory=list)
 
 
-def _epochs(history: History) -> list[Epoch]:
+def _epochs(history: ArchiveHistory) -> list[Epoch]:
     return [Epoch(*each) for each in pairwise([_BEGINNING, *history.head.jumps, _END])]
 
 
-def _last_time(history: History, epoch: Epoch) -> int:
+def _last_time(history: ArchiveHistory, epoch: Epoch) -> int:
     """Return the time up to which a head shows that an epoch has lasted."""
     if epoch.end is not _END:
         return epoch.end.before_us
     return history.head.time_us if history.head.seen_us >= epoch.start.steady_us else epoch.start.after_us
 
 
-def histories_at(histories: Sequence[History], time_us: int) -> list[History]:
+def histories_at(histories: Sequence[ArchiveHistory], time_us: int) -> list[ArchiveHistory]:
     """Return the histories that were being written at a time, or else the one that was last written before it."""
 
-    def distance(history: History) -> int:
+    def distance(history: ArchiveHistory) -> int:
         starts = {
             e: history.snapshots[0].time_us if e.start is _BEGINNING else e.start.after_us for e in _epochs(history)
         }
@@ -60,7 +60,7 @@ def histories_at(histories: Sequence[History], time_us: int) -> list[History]:
     return [each for each in histories if not distance(each)] or [min(histories, key=distance)]
 
 
-def matches(history: History, time_us: int) -> list[Match]:
+def matches(history: ArchiveHistory, time_us: int) -> list[Match]:
     """Return each place in a history at which the agent's clock passed a time."""
     found: list[Match] = []
     for epoch in _epochs(history):
@@ -73,7 +73,7 @@ def matches(history: History, time_us: int) -> list[Match]:
     return [Match(Epoch(each, each), each.revision) for each in jumps if each.before_us < time_us < each.after_us]
 
 
-def _search(history: History, epoch: Epoch, time_us: int) -> list[Match]:
+def _search(history: ArchiveHistory, epoch: Epoch, time_us: int) -> list[Match]:
     start, end = epoch
     snapshots = [each for each in history.snapshots if start.steady_us <= each.steady_us < end.steady_us]
     revision = max([start.revision, *[each.revision for each in snapshots if each.time_us <= time_us]])
@@ -102,7 +102,7 @@ def _search(history: History, epoch: Epoch, time_us: int) -> list[Match]:
     return [*earlier, Match(epoch, revision, straddling)] if revision else []
 
 
-def was_current(history: History, windows: list[Window], epoch: Epoch, revision: int, time_us: int) -> bool:
+def was_current(history: ArchiveHistory, windows: list[Window], epoch: Epoch, revision: int, time_us: int) -> bool:
     """Return whether a revision can be restored, and the archive shows that no later one existed at a time."""
     window = next((each for each in windows if each.first <= revision <= each.last), None)
     if window is None:
@@ -112,7 +112,7 @@ def was_current(history: History, windows: list[Window], epoch: Epoch, revision:
     return time_us <= window.end_us + (TOLERANCE_US if revision == history.revision else 0)
 
 
-def steps_near(history: History, epoch: Epoch, time_us: int) -> list[Jump]:
+def steps_near(history: ArchiveHistory, epoch: Epoch, time_us: int) -> list[Jump]:
     """Return the steps that suggest that the clock was wrong at a time, nearest first."""
     start, end = epoch
     if start is _BEGINNING:

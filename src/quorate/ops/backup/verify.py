@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, load_histories
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError, StoreError
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import Segment, Snapshot
@@ -27,7 +27,7 @@ from quorate.ops.backup.target import Target, choose_history, locate
 class Verdict:
     """The result for one history. `history` lacks the objects that are damaged."""
 
-    history: History
+    history: ArchiveHistory
     objects: int
     size: int
     problems: list[str] = field(default_factory=list)
@@ -47,7 +47,7 @@ def verify(archive: Archive, only: str = "") -> list[Verdict]:
     return list(verdicts.values())
 
 
-def _verify_history(archive: Archive, history: History) -> Verdict:
+def _verify_history(archive: Archive, history: ArchiveHistory) -> Verdict:
     count = len(history.snapshots) + sum(each.count for each in history.load_segments())
     size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.load_segments())
     damaged = _read_all(archive, history, size)
@@ -64,7 +64,7 @@ def _verify_history(archive: Archive, history: History) -> Verdict:
     return verdict
 
 
-def _read_all(archive: Archive, history: History, total: int) -> list[DamagedError]:
+def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> list[DamagedError]:
     """Return the objects that are corrupt or missing."""
     failed: list[DamagedError] = []
     named = {history.horizon.base, *history.horizon.kept}
@@ -107,7 +107,7 @@ def _read_snapshot(archive: Archive, snapshot: Snapshot) -> list[DamagedError]:
     return []
 
 
-def _current_horizon(history: History) -> Horizon:
+def _current_horizon(history: ArchiveHistory) -> Horizon:
     damaged: list[DamagedError] = []
     horizon = read_horizon(history.store, history.name, damaged)
     if damaged:  # reported itself; assume that it explains whatever is older than the oldest segment

@@ -188,7 +188,7 @@ def _content(history: dict[str, Any]) -> Found:
 
 
 def _archived_progress(state: ClusterState, archive: ArchiveListing, history: dict[str, Any]) -> Progress:
-    """The agent's clock is not known. It probably runs beside a member or here, so assume the clock furthest behind."""
+    """The agent's clock is not known. It probably runs on a member's host or here, so assume the earliest clock."""
     members = state.answering()
     uptimes = [state.now.timestamp() + m.clock_s - m.metrics.value(STARTED) for m in members if m.metrics]
     return Progress(

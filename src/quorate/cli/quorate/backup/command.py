@@ -18,7 +18,7 @@ from quorate.cli.quorate.shared.archive import explained, opened, url_of
 from quorate.cli.quorate.shared.hints import plural
 from quorate.ops.backup import retention
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, acknowledge, history_names, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, acknowledge, history_names, load_histories
 from quorate.ops.backup.codec import generate_key
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.policy import is_shorter, parse_policy
@@ -107,7 +107,7 @@ def _can_ask(context: Context) -> bool:
         return True
 
 
-def _confirm_policy(archive: Archive, histories: list[History], keep: str) -> None:
+def _confirm_policy(archive: Archive, histories: list[ArchiveHistory], keep: str) -> None:
     """Ask before a policy that is shorter than the recorded one deletes something."""
     recorded, policy = latest(histories).head.keep, parse_policy(keep)
     if recorded and not is_shorter(policy, parse_policy(recorded)):

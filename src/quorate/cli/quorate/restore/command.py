@@ -80,11 +80,11 @@ def _to_file(context: Context, url: str, target: Target, path: str) -> Restored:
 
 
 def _to_data_dir(context: Context, url: str, target: Target, data_dir: str) -> Restored:
-    beside = os.path.abspath(data_dir)
-    while not os.path.isdir(beside):
-        beside = os.path.dirname(beside)
+    parent = os.path.abspath(data_dir)
+    while not os.path.isdir(parent):
+        parent = os.path.dirname(parent)
     bump = context.number("bump-revision") if "bump-revision" in context.changed else None
-    with opened(context, url, beside) as archive:
+    with opened(context, url, parent) as archive:
         return restore_member(archive, target, OsDisk(), _options(context), bump)
 
 

@@ -1,6 +1,6 @@
 """Decides which history a cluster may write to, and remembers a refusal.
 
-A history belongs to one cluster: the one that has its data (see `lineage`) and one of its addresses. A copy has the
+A history belongs to one cluster: the one that has its data (see `continuity`) and one of its addresses. A copy has the
 data too, and nothing tells it from a cluster that has moved. So neither continues the history:
 
     the cluster                                     no other cluster is writing     another one is, or was meanwhile
@@ -25,14 +25,14 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Final
 
-from quorate.ops.backup.agent.lineage import Fit, Position
+from quorate.ops.backup.agent.continuity import Fit, Position
 from quorate.ops.backup.agent.settings import AgentSettings
-from quorate.ops.backup.catalog import BUMP_MIN, History, is_written, later_tips
+from quorate.ops.backup.catalog import BUMP_MIN, ArchiveHistory, is_written, later_tips
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, history_cluster, history_name, history_number, now_us
-from quorate.ops.backup.records import Head, Refusal
+from quorate.ops.backup.records import Head, RefusedCluster
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
 
@@ -46,7 +46,7 @@ class Applicant:
 
     position: Position
     fits: Mapping[str, Fit]  # by history
-    refused: Mapping[str, Refusal]  # by history: the last refusal of this process, which the store may lack
+    refused: Mapping[str, RefusedCluster]  # by history: the last refusal of this process, which the store may lack
     origin: str = ""  # see `succession.origin_text`
     new_history: bool = False
 
@@ -55,18 +55,18 @@ class Applicant:
 class Choice:
     """The history that a cluster continues or replaces, or for which it is refused."""
 
-    history: History
+    history: ArchiveHistory
     has_data: bool = False  # false: it can only replace the history
     objection: str = ""
 
 
-def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
+def choose(histories: Sequence[ArchiveHistory], applicant: Applicant) -> Choice:
     """Decide as far as that is possible without watching the archive."""
     position = applicant.position
     own, origin = at_address(histories, position.address), applicant.origin.partition("\n")[0].strip()
     last = next((each for each in contenders(own) if each.name == origin), latest(own))
     found = _history_with_same_data(histories, last, applicant)
-    original = next((each for each in (last, found or last) if _ran_beside(each, applicant)), None)
+    original = next((each for each in (last, found or last) if _ran_concurrently(each, applicant)), None)
     if found is not None and original is None:
         return Choice(found, has_data=True)
     if applicant.new_history:
@@ -76,12 +76,14 @@ def choose(histories: Sequence[History], applicant: Applicant) -> Choice:
     if origin not in [each.name for each in histories]:
         lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
         return Choice(last, objection=applicant.fits[last.name].objection or lacks_proof)
-    if went_on_after(last, applicant.origin) or applicant.refused.get(last.name, Refusal()).is_beside:
+    if went_on_after(last, applicant.origin) or applicant.refused.get(last.name, RefusedCluster()).is_concurrent:
         return Choice(last, objection=f"its history {last.name} went on after this member was restored")
     return Choice(last)
 
 
-def _history_with_same_data(histories: Sequence[History], last: History, applicant: Applicant) -> History | None:
+def _history_with_same_data(
+    histories: Sequence[ArchiveHistory], last: ArchiveHistory, applicant: Applicant
+) -> ArchiveHistory | None:
     """Try the histories at the cluster's address first, and then the newer ones at other addresses."""
     position = applicant.position
     same_id = [each for each in histories if history_cluster(each.name) == position.cluster_id]
@@ -96,24 +98,24 @@ def _history_with_same_data(histories: Sequence[History], last: History, applica
     return None
 
 
-def _ran_beside(history: History, applicant: Applicant) -> bool:
+def _ran_concurrently(history: ArchiveHistory, applicant: Applicant) -> bool:
     """Return whether the cluster is known to be a copy. At the same address, a record could mean the original too."""
     position = applicant.position
     recorded = [] if history.head.is_at(position.address) else _against(history, position)
-    return any(each.is_beside for each in [*recorded, applicant.refused.get(history.name, Refusal())])
+    return any(each.is_concurrent for each in [*recorded, applicant.refused.get(history.name, RefusedCluster())])
 
 
-def _against(history: History, position: Position) -> list[Refusal]:
+def _against(history: ArchiveHistory, position: Position) -> list[RefusedCluster]:
     """Like `_refusals`, without those that could mean the original: of a copy at its address, and not bumped."""
     head = history.head
     return [
         each
         for each in _refusals(history, position)
-        if not (each.is_beside and head.is_at(each.address) and each.revision < head.revision + BUMP_MIN)
+        if not (each.is_concurrent and head.is_at(each.address) and each.revision < head.revision + BUMP_MIN)
     ]
 
 
-def _refusals(history: History, position: Position) -> list[Refusal]:
+def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluster]:
     """Return the recorded refusals that may be of this cluster."""
     return [
         each
@@ -130,7 +132,7 @@ def is_own(tip: Head, position: Position) -> bool:
     return tip.is_at(position.address) and tip.raft.term >= position.term
 
 
-def tip_of(history: History) -> Head:
+def tip_of(history: ArchiveHistory) -> Head:
     """Return the head to continue from. If the heads are lost, derive one from the listing."""
     if history.head.revision or not history.snapshots:
         return history.head
@@ -143,9 +145,11 @@ class Admission:
 
     def __init__(self, settings: AgentSettings) -> None:
         self._settings = settings
-        self._refused: dict[str, Refusal] = {}
+        self._refused: dict[str, RefusedCluster] = {}
 
-    def admit(self, histories: Sequence[History], position: Position, fits: Mapping[str, Fit]) -> tuple[str, Head]:
+    def admit(
+        self, histories: Sequence[ArchiveHistory], position: Position, fits: Mapping[str, Fit]
+    ) -> tuple[str, Head]:
         """Return the history to write to, and its tip. A new one has revision 0."""
         if not histories:
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
@@ -177,7 +181,7 @@ class Admission:
         """Return the newest tip of the chosen history, unless the cluster is refused."""
         history = choice.history
         if choice.objection:
-            self._remember(history, position, is_beside=False)
+            self._remember(history, position, is_concurrent=False)
             raise RefusedError(
                 f"the archive {history.store.url} is not this cluster's: {choice.objection}. If this cluster has lost "
                 "its data, restore it with `quorate restore`. If it replaces the archived one, start `quorate backup "
@@ -187,19 +191,19 @@ class Admission:
             return tip
         if not choice.has_data and not is_written(history):
             return history.head
-        self._remember(history, position, is_beside=True)
+        self._remember(history, position, is_concurrent=True)
         raise RefusedError(
             f"the archive {history.store.url} is in use: another cluster is writing to its history {history.name}. "
             "Give this cluster its own URL. If it replaces the other one, stop that cluster, and start `quorate backup "
             "run` with --new-history once"
         )
 
-    def _remember(self, history: History, position: Position, is_beside: bool) -> None:
+    def _remember(self, history: ArchiveHistory, position: Position, is_concurrent: bool) -> None:
         recorded, seen_us = _refusals(history, position), history.head.seen_us
-        before = self._refused.get(history.name, Refusal(seen_us=seen_us))
-        is_beside |= seen_us > before.seen_us + TOLERANCE_US
-        is_beside |= any(each.is_beside for each in [before, *_against(history, position)])
-        refusal = self._refused[history.name] = Refusal(
+        before = self._refused.get(history.name, RefusedCluster(seen_us=seen_us))
+        is_concurrent |= seen_us > before.seen_us + TOLERANCE_US
+        is_concurrent |= any(each.is_concurrent for each in [before, *_against(history, position)])
+        refusal = self._refused[history.name] = RefusedCluster(
             cluster_id=f"{position.cluster_id:x}",
             history_id=position.history_id,
             revision=position.revision,
@@ -207,15 +211,17 @@ class Admission:
             agent=self._settings.name,
             address=position.address,
             seen_us=seen_us,
-            is_beside=is_beside,
+            is_concurrent=is_concurrent,
         )
-        is_recorded = any(each.is_beside == is_beside and seen_us < each.seen_us + RENEW_US for each in recorded)
+        is_recorded = any(
+            each.is_concurrent == is_concurrent and seen_us < each.seen_us + RENEW_US for each in recorded
+        )
         # A separate agent with a mistyped URL exits, and should leave nothing behind.
         if not is_recorded and (self._settings.supervised or history_cluster(history.name) == position.cluster_id):
             with suppress(StoreError):  # the refusal is the more important error
                 write_refusal(history.store, history.name, refusal)
 
-    def _refuse_plaintext(self, history: History) -> None:
+    def _refuse_plaintext(self, history: ArchiveHistory) -> None:
         if not self._settings.recipients and (recipients := tip_of(history).recipients):
             raise RefusedError(
                 f"the archive {history.store.url} is encrypted to {', '.join(recipients)}, and this agent has no "
@@ -223,7 +229,7 @@ class Admission:
             )
 
 
-def _watch(history: History, position: Position) -> Head | None:
+def _watch(history: ArchiveHistory, position: Position) -> Head | None:
     """Return the tip once it is this cluster's or has stopped advancing, or None if another cluster is writing."""
     tip = history.head
     if is_own(tip, position) or (tip.stopped and tip.is_at(position.address)):

@@ -24,7 +24,7 @@ from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedErr
 from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
-from quorate.ops.backup.agent import lineage
+from quorate.ops.backup.agent import continuity
 from quorate.ops.backup.agent.admission import Admission, tip_of
 from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
@@ -155,12 +155,12 @@ class Agent:
         """Return the history to write to, and its tip."""
         while True:
             async with self._access.client() as client:
-                await lineage.position_of(client)  # a cluster that is down should cost no requests to the store
+                await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
                 names = await in_thread(history_names, self._store)
                 histories = [await in_thread(load_history, self._store, name) for name in names]
                 tips = {each.name: await in_thread(tip_of, each) for each in histories}
-                position = await lineage.position_of(client)  # another agent may be writing, so this must be the newer
-                fits = {name: await lineage.fit_of(client, position, name, tip) for name, tip in tips.items()}
+                position = await continuity.position_of(client)  # after the tips, because another agent may be writing
+                fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
             history, tip = await in_thread(self._admission.admit, histories, position, fits)
             # That can take seconds, in which another agent may have started a history, even one of the same name.
             if await in_thread(history_names, self._store) == names:
@@ -258,19 +258,20 @@ class Agent:
         """Return the feed that continues the writer's revisions, or None if this cluster has other ones."""
         await client.status()  # connects, with a timeout
         link = await client.channel.link(True)
-        position = await lineage.position_of(client)
+        position = await continuity.position_of(client)
         tip = writer.tip()
-        if why := await lineage.divergence(client, position, writer.history, tip):
+        if why := await continuity.divergence(client, position, writer.history, tip):
             self._log.warn(CALLER, f"the cluster no longer continues the history {writer.history}", reason=why)
             return None
         writer.head.history_id = tip.history_id or position.history_id
         # A compaction at the next revision counts too: etcd before 3.5.16 drops that revision's deletions.
-        if not tip.revision or await lineage.is_compacted(client, tip.revision):
+        if not tip.revision or await continuity.is_compacted(client, tip.revision):
             if tip.window_start_us and position.revision - tip.revision < BUMP_MIN:
                 self._gaps += 1
                 text = "the cluster has compacted revisions that are not archived; the archive has a gap"
                 self._log.warn(CALLER, text, after=tip.revision, until=position.revision)
-            writer.skip_to(position.revision, await lineage.read_witness(client, writer.history, position.revision))
+            change_hash = await continuity.read_change_hash(client, writer.history, position.revision)
+            writer.skip_to(position.revision, change_hash)
         return Feed(client, writer.revision + 1, link)
 
     async def _session(self, client: Client, feed: Feed, writer: Writer, upkeep: Upkeep) -> None:

@@ -24,7 +24,7 @@ from typing import Final
 
 from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import MISSING, History, load_history, with_records
+from quorate.ops.backup.catalog import MISSING, ArchiveHistory, load_history, with_records
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database, hash_kv, state_hash
 from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, StoreError
@@ -123,7 +123,7 @@ def run_job(job: Job) -> Outcome:
     return outcome
 
 
-def _compare_with_previous(archive: Archive, history: History, snapshot: Snapshot, job: Job) -> str:
+def _compare_with_previous(archive: Archive, history: ArchiveHistory, snapshot: Snapshot, job: Job) -> str:
     """Record a disagreement if a new snapshot contradicts the earlier objects. Return why it cannot be compared."""
     previous = snapshot_named(job.previous)
     if previous is None or previous.name == snapshot.name or previous > snapshot:
@@ -149,7 +149,7 @@ def _compare_with_previous(archive: Archive, history: History, snapshot: Snapsho
     return ""
 
 
-def _compare_with_cluster(archive: Archive, history: History, snapshot: Snapshot, job: Job) -> int:
+def _compare_with_cluster(archive: Archive, history: ArchiveHistory, snapshot: Snapshot, job: Job) -> int:
     """Restore the job's revision, and return its `state_hash`. Raises ArchiveError unless the cluster agrees."""
     with _restored(archive, history, snapshot, job.revision) as database:
         # Upstream answers for its compact revision from a cache, with a hash over records that are deleted by now.
@@ -168,7 +168,7 @@ def _record(archive: Archive, snapshot: Snapshot, revision: int, job: Job) -> No
 
 
 @contextmanager
-def _restored(archive: Archive, history: History, base: Snapshot, revision: int) -> Iterator[Database]:
+def _restored(archive: Archive, history: ArchiveHistory, base: Snapshot, revision: int) -> Iterator[Database]:
     """Restore a revision from one snapshot and the changes after it. Raises ArchiveError if anything is damaged."""
     base = next((each for each in history.snapshots if each.name == base.name), base)  # with its size
     history = history.since(base)

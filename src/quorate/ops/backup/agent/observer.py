@@ -14,7 +14,7 @@ from quorate.client import methods
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.ops.backup import frames
-from quorate.ops.backup.agent.lineage import addresses_of
+from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster, now_us
@@ -120,7 +120,7 @@ class Observer:
             await self._poll_auth(status)
         if not self._writer.head.history_id and time.monotonic() >= self._history_at_s:
             self._history_at_s = time.monotonic() + HISTORY_POLL_S
-            # A migrated cluster takes this ID while it runs. Any other is recorded only after `lineage` has checked it.
+            # A migrated cluster takes this ID while it runs. Any other is recorded only if `continuity` accepts it.
             if (await ask_history(self._client)).id == UNRECORDED:
                 self._writer.head.history_id = UNRECORDED
 

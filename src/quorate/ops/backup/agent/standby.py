@@ -17,7 +17,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.client.process import in_thread
 from quorate.interfaces import Log
-from quorate.ops.backup.agent.lineage import addresses_of
+from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer

@@ -38,4 +38,4 @@ def _conflicts(store: Store, history: str, head: Head, others: list[str]) -> lis
     since_us = max(head.begun_us, head.resumed_us, head.seen_us - SETTLED_US)
     if written := [name for name in others if any(journal.list_records(store, name, journal.HEADS, since_us))]:
         return conflicts([load_history(store, name) for name in [*written, history]])
-    return [str(each) for each in journal.read_refusals(store, history, head, []) if each.is_beside]
+    return [str(each) for each in journal.read_refusals(store, history, head, []) if each.is_concurrent]

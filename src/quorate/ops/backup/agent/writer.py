@@ -17,8 +17,8 @@ from typing import IO, Final
 
 from quorate.client.process import in_thread
 from quorate.ops.backup import codec, journal
+from quorate.ops.backup.agent.continuity import change_hash_of
 from quorate.ops.backup.agent.feed import Revisions
-from quorate.ops.backup.agent.lineage import witness_of
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.clock import TOLERANCE_US, Clock, Instant
 from quorate.ops.backup.errors import StoreError
@@ -50,7 +50,7 @@ class _Batch:
 
     first: int
     last: int
-    witness: str = ""
+    change_hash: str = ""
     size: int = 0
     frames: list[Frame] = field(default_factory=list)
     unobserved: Period | None = None
@@ -87,7 +87,7 @@ class Writer:
 
         self.due = asyncio.Event()  # set when `upload` should run
         self._has_space = asyncio.Event()
-        self._open = _Batch(tip.revision + 1, tip.revision, tip.witness)
+        self._open = _Batch(tip.revision + 1, tip.revision, tip.change_hash)
         self._sealed: deque[_Batch] = deque()
         self._last: Revisions | None = None
         self._marks: deque[tuple[Instant, RaftMark]] = deque(maxlen=MARKS_MAX)
@@ -106,9 +106,9 @@ class Writer:
 
     def tip(self) -> Head:
         """Return the head as it will be once all that was received is uploaded."""
-        self._note_witness()
+        self._note_change_hash()
         raft = self._marks[-1][1] if self._marks else self.head.raft
-        return replace(self.head, revision=self._open.last, witness=self._open.witness, raft=raft)
+        return replace(self.head, revision=self._open.last, change_hash=self._open.change_hash, raft=raft)
 
     def now(self) -> Instant:
         """Read the clock. No segment has times from both sides of a jump."""
@@ -178,12 +178,12 @@ class Writer:
             except StoreError:  # retention deletes them, or reports why it cannot
                 self._delete_at_us = start_us + HOUR_US
 
-    def skip_to(self, revision: int, witness: str) -> None:
+    def skip_to(self, revision: int, change_hash: str) -> None:
         """Continue after a revision, because those up to it are not available. A snapshot must follow."""
         self._current_us = self.now().steady_us
         self._seal()
-        self._sealed.append(_Batch(revision + 1, revision, witness, after_gap=True))
-        self._open = _Batch(revision + 1, revision, witness)
+        self._sealed.append(_Batch(revision + 1, revision, change_hash, after_gap=True))
+        self._open = _Batch(revision + 1, revision, change_hash)
         self.due.set()
 
     @property
@@ -223,15 +223,16 @@ class Writer:
         """Record that the cluster was at the revision `raft.revision` at some moment after a time."""
         self._marks.append((instant, raft))
 
-    def _note_witness(self) -> None:
+    def _note_change_hash(self) -> None:
         if self._last is not None:
-            self._open.witness, self._last = witness_of(self.history, self._last.data[self._last.last_at :]), None
+            self._open.change_hash = change_hash_of(self.history, self._last.data[self._last.last_at :])
+            self._last = None
 
     def _seal(self) -> None:
-        self._note_witness()
+        self._note_change_hash()
         if self._open.frames:
             self._sealed.append(self._open)
-            self._open = _Batch(self._open.last + 1, self._open.last, self._open.witness)
+            self._open = _Batch(self._open.last + 1, self._open.last, self._open.change_hash)
             self._has_space.set()
 
     async def upload(self) -> None:
@@ -264,7 +265,7 @@ class Writer:
                 if period := batch.unobserved:
                     earlier = [each for each in head.unobserved_us if abs(each.start_us - period.start_us) > SECOND_US]
                     head.unobserved_us = [*earlier, period][-PERIODS_MAX:]
-            head.revision, head.witness = batch.last, batch.witness
+            head.revision, head.change_hash = batch.last, batch.change_hash
             self._sealed.popleft()
 
     async def record_jumps(self, revision: int) -> None:

@@ -9,9 +9,9 @@ from typing import Final
 from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, PermissionDeniedError
 from quorate.mvcc.record import key_of, key_value_fields
-from quorate.ops.backup.agent.lineage import divergence, position_of
+from quorate.ops.backup.agent.continuity import divergence, position_of
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import History, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, load_histories
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
 from quorate.ops.backup.replay import state_at
@@ -52,8 +52,8 @@ class Source:
         self._scope = scope
         self._target = target
         self._archive = archive
-        self._usable: list[History] = []
-        self._others: list[History] = []
+        self._usable: list[ArchiveHistory] = []
+        self._others: list[ArchiveHistory] = []
 
     async def read(self, scratch: Scratch, progress: Progress) -> Sorter[OldKey]:
         """Return the keys, and complete `origin`."""
@@ -80,7 +80,7 @@ class Source:
         point = point or self._locate(archive)
         return self._from_archive(Sorter(scratch), archive, point)
 
-    async def _choose(self, histories: list[History]) -> None:
+    async def _choose(self, histories: list[ArchiveHistory]) -> None:
         """Keep the history that the target names, or else the histories of this cluster."""
         if self._target.history:
             self._usable = [choose_history(histories, self._target)]
@@ -98,7 +98,7 @@ class Source:
                 f"To copy its keys into this cluster anyway, add --history={name}"
             )
 
-    async def _divergence(self, history: History) -> str:
+    async def _divergence(self, history: ArchiveHistory) -> str:
         try:
             return await divergence(self._client, await position_of(self._client), history.name, history.head)
         except PermissionDeniedError:

@@ -6,7 +6,7 @@ again with an empty disk, often has the old one. Three more things must hold:
 - A Raft entry raises the revision by at most one. So the cluster's Raft index must have grown at least as much as its
   revision since the head was written. A restore resets the index.
 - Unless it is compacted, the last archived revision must have the same changes on the cluster. The head has only 32
-  bits of their hash, the witness, because it is not encrypted.
+  bits of their hash (`change_hash`), because it is not encrypted.
 - If both the head and the member have a history ID (`server.history`), it must be the same.
 
 A copy of the cluster passes all of these. `admission` keeps it out by its address.
@@ -31,7 +31,7 @@ from quorate.ops.probe.history import ask_history
 from quorate.proto.rpc_pb2 import MemberListRequest
 from quorate.server.history.evidence import UNRECORDED
 
-WITNESS_TIMEOUT_S: Final = 300.0
+READ_TIMEOUT_S: Final = 300.0
 _NO_KEY: Final = b"\0"
 
 
@@ -90,27 +90,27 @@ async def is_compacted(client: Client, revision: int) -> bool:
     return False
 
 
-def witness_of(history: str, events: bytes) -> str:
-    """Return the witness of one revision's events."""
+def change_hash_of(history: str, events: bytes) -> str:
+    """Return the change hash of one revision's events."""
     digest = hashlib.sha256(history.encode())
     digest.update(events)
     return digest.hexdigest()[:8]
 
 
-async def read_witness(client: Client, history: str, revision: int) -> str:
-    """Return the witness of a revision on the cluster, or "" if a compaction may have removed some of its events."""
+async def read_change_hash(client: Client, history: str, revision: int) -> str:
+    """Return the cluster's change hash of a revision, or "" if a compaction may have removed some of its events."""
     if revision <= 1 or await is_compacted(client, revision - 1):
         return ""
-    async with asyncio.timeout(WITNESS_TIMEOUT_S), aclosing(Feed(client, revision).revisions()) as feed:
+    async with asyncio.timeout(READ_TIMEOUT_S), aclosing(Feed(client, revision).revisions()) as feed:
         events = first_revision((await anext(feed)).data)
-    return "" if await is_compacted(client, revision - 1) else witness_of(history, events)
+    return "" if await is_compacted(client, revision - 1) else change_hash_of(history, events)
 
 
 async def fit_of(client: Client, position: Position, history: str, head: Head) -> Fit:
     """Compare the cluster with a history that has got as far as `head`."""
     fit = compare(position, history, replace(head, history_id=""), "")
-    witness = await read_witness(client, history, head.revision) if head.witness and not fit.objection else ""
-    return compare(position, history, head, witness)
+    found = await read_change_hash(client, history, head.revision) if head.change_hash and not fit.objection else ""
+    return compare(position, history, head, found)
 
 
 async def divergence(client: Client, position: Position, history: str, head: Head) -> str:
@@ -118,8 +118,8 @@ async def divergence(client: Client, position: Position, history: str, head: Hea
     return (await fit_of(client, position, history, head)).objection
 
 
-def compare(position: Position, history: str, head: Head, witness: str) -> Fit:
-    """Like `fit_of`. `witness` is the cluster's for the head's revision, or "" if it is unknown."""
+def compare(position: Position, history: str, head: Head, change_hash: str) -> Fit:
+    """Like `fit_of`. `change_hash` is the cluster's for the head's revision, or "" if it is unknown."""
     if position.cluster_id != history_cluster(history):
         return Fit(f"it belongs to cluster {history_cluster(history):x}, and this is cluster {position.cluster_id:x}")
     snapshot = snapshot_named(head.snapshot)
@@ -129,10 +129,10 @@ def compare(position: Position, history: str, head: Head, witness: str) -> Fit:
         sign = f"it has revision {archived}, and the cluster is at {position.revision}"
     elif position.term < term or (index and position.index - index < max(position.revision - revision, 0)):
         sign = "the cluster's Raft log does not continue the archived one"
-    elif head.witness and witness not in ("", head.witness):
+    elif head.change_hash and change_hash not in ("", head.change_hash):
         sign = f"it has other changes at revision {head.revision} than the cluster (unless that revision is corrupt)"
     elif position.has_other_id(head.history_id):
         sign = f"it has the history ID {head.history_id}, and the cluster has {position.history_id}"
     else:
-        return Fit(is_proven=archived <= 1 or witness == head.witness != "")
+        return Fit(is_proven=archived <= 1 or change_hash == head.change_hash != "")
     return Fit(f"{sign}, so the cluster was restored, or is another one with the same ID")
