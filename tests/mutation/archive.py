@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.mutation.fault import ArchiveSeeds, Edit, Fault
+from tests.mutation.fault import ArchiveSeeds, Edit, Fault, Suite
 
 ADMISSION: Final = "ops/backup/agent/admission.py"
 MAINTENANCE: Final = "ops/backup/agent/maintenance.py"
@@ -26,13 +26,13 @@ ARCHIVE: Final = (
     Fault(
         "lost-snapshot-forgotten",
         "Retention drops a lost snapshot from its record, so doctor stops reporting it.",
-        ArchiveSeeds(72),
+        ArchiveSeeds(13, "--only lost_object downtime"),
         (Edit("ops/backup/retention.py", "[*present, *lost]", "present"),),
     ),
     Fault(
         "wall-clock-expires",
         "A wall clock that is ahead is enough to expire snapshots.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(3),
         (
             Edit(
                 "ops/backup/policy.py",
@@ -44,85 +44,223 @@ ARCHIVE: Final = (
     Fault(
         "takeover-jump-unrecorded",
         "An agent does not notice that its clock is behind the previous agent's.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(4),
         (Edit("ops/backup/clock.py", "not -TOLERANCE_US <= passed_us <= DOWNTIME_US", "passed_us > DOWNTIME_US"),),
     ),
     Fault(
         "highest-history-wins",
         "A restore takes the history with the highest number, even an abandoned one.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(8),
         (Edit("ops/backup/succession.py", "(each.seen_us, history_number(each.name))", "history_number(each.name)"),),
     ),
-    Fault(
-        "refusal-forgotten",
-        "A refused cluster enters the archive after it has compacted and restarted.",
-        ArchiveSeeds(2),
-        (Edit(ADMISSION, " or _against(each, position) for each", " for each"),),
-    ),
-    Fault(
-        "copy-continues-history",
-        "A copy at another address continues the history while the original is down.",
-        ArchiveSeeds(1),
-        (Edit(ADMISSION, "choice.has_data and seen.is_at(position.address)", "choice.has_data"),),
-    ),
-    Fault(
-        "copy-at-same-address-admitted",
-        "A copy at the original's address writes beside it.",
-        ArchiveSeeds(1),
-        (Edit(ADMISSION, " and tip.raft.term >= position.term", ""),),
-    ),
-    Fault(
-        "refused-copy-waits-for-downtime",
-        "A copy that was refused enters the archive when the original stops.",
-        ArchiveSeeds(1),
-        (Edit(ADMISSION, " and original is None", ""),),
-    ),
-    Fault(
-        "refused-copy-restarts",
-        "A restart lets a refused copy start a history while the original is down.",
-        ArchiveSeeds(1),
-        (Edit(ADMISSION, "[*recorded, applicant.refused.get(", "[applicant.refused.get("),),
-    ),
+    # admission, row 1
     Fault(
         "move-stops-backups",
         "A cluster at a new address is refused.",
-        ArchiveSeeds(7),
+        ArchiveSeeds(1, "--only move"),
         (Edit(ADMISSION, "[*here, *takewhile(lambda each: each not in here, same_id)]", "here"),),
+    ),
+    Fault(
+        "rollback-passes-for-move",
+        "A cluster that was rolled back is taken for that of an earlier history at another address.",
+        ArchiveSeeds(1, "--only move rollback"),
+        (Edit(ADMISSION, "takewhile(lambda each: each not in here, same_id)", "same_id"),),
+    ),
+    # admission, row 2
+    Fault(
+        "second-release-stops-restored",
+        "A restored cluster is refused because another cluster writes to another history.",
+        ArchiveSeeds(1, "--only drill_during_downtime"),
+        (Edit(ADMISSION, "if each.name == origin)", "if False)"),),
+    ),
+    # admission, row 3
+    Fault(
+        "refusal-in-oldest-history",
+        "A cluster without the data of any history is compared with the oldest one.",
+        ArchiveSeeds(1, "--only restore rollback"),
+        (Edit(ADMISSION, "latest(own))", "own[0])"),),
+    ),
+    # admission, row 4
+    Fault(
+        "refusal-forgotten",
+        "A refused cluster enters the archive after it has compacted and restarted.",
+        ArchiveSeeds(1, "--only rollback"),
+        (Edit(ADMISSION, " or any(_against(each, applicant) for each in _since(history, last))", ""),),
+    ),
+    Fault(
+        "replaced-history-continued",
+        "A cluster continues an earlier history at its address without the last archived change.",
+        ArchiveSeeds(9, "--only move_back rollback"),
+        (Edit(ADMISSION, "history in here[1:] or ", ""),),
+    ),
+    Fault(
+        "overruled-refusal-counts",
+        "A cluster that was admitted with --new-history is refused again when it moves back.",
+        ArchiveSeeds(2, "--only move_back empty_cluster"),
+        (Edit(ADMISSION, "last.seen_us > history.seen_us", "True"),),
     ),
     Fault(
         "drill-stops-owner",
         "The refusal of a drill at another address counts against the owner.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(1, "--only drill_after_disaster"),
         (Edit(ADMISSION, "(not each.address or each.address in position.addresses)", "True"),),
+    ),
+    Fault(
+        "clone-stops-owner",
+        "The refusal of a clone at the owner's address counts against the owner.",
+        ArchiveSeeds(1, "--only clone downtime"),
+        (Edit(ADMISSION, "each.revision < head.revision + BUMP_MIN", "False"),),
+    ),
+    # admission, row 5
+    Fault(
+        "encryption-dropped",
+        "An agent without a recipient writes plaintext to an encrypted archive.",
+        Suite("tests/e2e/backup/test_continuity.py -k disable_encryption"),
+        (Edit(ADMISSION, "if not self._settings.recipients and ", "if False and "),),
+    ),
+    # admission, row 6
+    Fault(
+        "refused-copy-waits-for-downtime",
+        "A copy that was refused enters the archive when the original stops.",
+        ArchiveSeeds(1, "--only clone"),
+        (Edit(ADMISSION, "[*recorded, remembered] if", "recorded if"),),
+    ),
+    Fault(
+        "refused-copy-restarts",
+        "A restart lets a refused copy start a history while the original is down.",
+        ArchiveSeeds(1, "--only clone"),
+        (Edit(ADMISSION, "if remembered else recorded", "if remembered else []"),),
+    ),
+    Fault(
+        "recovered-copy-restarts",
+        "A restart lets a recovered copy at the original's address continue its history.",
+        ArchiveSeeds(1, "--only clone"),
+        (Edit(ADMISSION, " and each.revision < head.revision + BUMP_MIN", ""),),
+    ),
+    Fault(
+        "recovered-copy-unrecorded",
+        "The record of an earlier copy at the same address is taken for that of a recovered one.",
+        ArchiveSeeds(1, "--only clone"),
+        (Edit(ADMISSION, " and position.revision < r.revision + BUMP_MIN", ""),),
+    ),
+    Fault(
+        "refused-copy-takes-old-history",
+        "A refused copy passes for the cluster of an earlier history.",
+        ArchiveSeeds(3, "--only move clone"),
+        (Edit(ADMISSION, "_since(found or last, last)", "(found or last,)"),),
+    ),
+    Fault(
+        "drill-waits-for-downtime",
+        "A drill enters the archive although the original went on after the restore.",
+        ArchiveSeeds(1, "--only drill"),
+        (Edit(ADMISSION, "elif went_on_after(last, applicant.origin)", "elif False"),),
+    ),
+    # admission, row 7
+    Fault(
+        "empty-cluster-admitted",
+        "An empty cluster starts a history, which the next restore would choose.",
+        ArchiveSeeds(1, "--only empty_cluster"),
+        (Edit(ADMISSION, "elif origin not in [each.name for each in histories]", "elif False"),),
+    ),
+    Fault(
+        "new-history-ignored",
+        "A cluster stays refused in spite of --new-history.",
+        ArchiveSeeds(1, "--only empty_cluster"),
+        (Edit(ADMISSION, "if applicant.new_history else", "if False else"),),
+    ),
+    # admission, row 8
+    Fault(
+        "copy-at-same-address-admitted",
+        "A copy at the original's address writes at the same time as the original.",
+        ArchiveSeeds(1, "--only clone"),
+        (Edit(ADMISSION, " and tip.raft.term >= position.term", ""),),
+    ),
+    Fault(
+        "drill-admitted",
+        "A restored cluster starts a history while the original is writing.",
+        ArchiveSeeds(1, "--only drill"),
+        (Edit(ADMISSION, " and not is_written(history)", ""),),
+    ),
+    # admission, row 9
+    Fault(
+        "restart-starts-history",
+        "Each start of an agent begins a new history.",
+        ArchiveSeeds(1, "--only move"),
+        (Edit(ADMISSION, "choice.has_data and seen.is_at(position.address)", "False"),),
+    ),
+    # admission, row 10
+    Fault(
+        "copy-continues-history",
+        "A copy at another address continues the history while the original is down.",
+        ArchiveSeeds(1, "--only drill_during_downtime"),
+        (Edit(ADMISSION, "choice.has_data and seen.is_at(position.address)", "choice.has_data"),),
+    ),
+    # succession, row 1
+    Fault(
+        "replaced-history-restored",
+        "An empty member restores the history of its address, although the archive has a later one.",
+        ArchiveSeeds(1, "--only move_back"),
+        (
+            Edit(
+                SUCCESSION, "last, usable = latest(histories)", "last, usable = latest(at_address(histories, address))"
+            ),
+        ),
+    ),
+    Fault(
+        "second-release-restored",
+        "An empty member restores the later history of a copy at another address.",
+        ArchiveSeeds(1, "--only drill_during_downtime"),
+        (Edit(SUCCESSION, "each.head.is_at(address) or not is_known", "True"),),
+    ),
+    Fault(
+        "history-without-snapshot-skipped",
+        "An empty member restores an earlier history, because the latest has no snapshot.",
+        ArchiveSeeds(1, "--only move_without_snapshot"),
+        (
+            Edit(
+                SUCCESSION,
+                "last, usable = latest(histories)",
+                "last, usable = latest([each for each in histories if each.snapshots])",
+            ),
+        ),
+    ),
+    Fault(
+        "wall-clock-orders-histories",
+        "A wrong clock makes an earlier history the latest.",
+        ArchiveSeeds(1, "--only move_back"),
+        (Edit(SUCCESSION, "(each.seen_us, history_number(each.name))", "each.head.time_us"),),
+    ),
+    # succession, row 2
+    Fault(
+        "concurrent-history-restored",
+        "An empty member chooses between two clusters that ran at its address.",
+        ArchiveSeeds(1, "--only drill_during_downtime"),
+        (Edit(SUCCESSION, "elif usable and len(", "elif False and len("),),
+    ),
+    # succession, row 3
+    Fault(
+        "abandoned-state-restored",
+        "An empty member restores the state that a rollback has abandoned.",
+        ArchiveSeeds(1, "--only rollback"),
+        (Edit(SUCCESSION, ":= _rollback(last, address)", ":= None"),),
     ),
     Fault(
         "drill-blocks-restore",
         "A refused drill looks like a rollback, so the owner does not restore itself.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(1, "--only drill_after_disaster"),
         (Edit(SUCCESSION, " and not is_drill", ""),),
     ),
-    Fault(
-        "second-release-blocks-restore",
-        "The history of another address keeps the owner from restoring itself.",
-        ArchiveSeeds(6),
-        (Edit(SUCCESSION, "each.head.is_at(address) or not is_known", "True"),),
-    ),
-    Fault(
-        "replaced-history-restored",
-        "An empty member restores the history of its address, although a successor has replaced it.",
-        ArchiveSeeds(9),
-        (Edit(SUCCESSION, "other.head.replaces == last.name", "False"),),
-    ),
+    # Findings and snapshots
     Fault(
         "shared-archive-unreported",
         "The metrics do not show another cluster's history.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(8),
         (Edit("ops/backup/agent/survey.py", "for name in others if any(", "for name in [] if any("),),
     ),
     Fault(
         "test-restore-adopts-damage",
         "A test restore that differs from the cluster passes.",
-        ArchiveSeeds(15),
+        ArchiveSeeds(2),
         (Edit(MAINTENANCE, "if is_comparable and ", "if False and "),),
     ),
     Fault(
@@ -134,7 +272,7 @@ ARCHIVE: Final = (
     Fault(
         "unreadable-predecessor-adopts-damage",
         "A snapshot whose predecessor cannot be read is not compared with the last test restore.",
-        ArchiveSeeds(2),
+        ArchiveSeeds(13),
         (Edit(MAINTENANCE, "state_hash(new, job.state.revision, scratch) == job.state.hash", "True"),),
     ),
     Fault(
@@ -164,7 +302,7 @@ ARCHIVE: Final = (
     Fault(
         "snapshot-for-each-user",
         "Each change of users uploads the whole database.",
-        ArchiveSeeds(17),
+        ArchiveSeeds(1),
         (Edit("ops/backup/agent/upkeep.py", "AUTH_INTERVAL_S: Final = 300", "AUTH_INTERVAL_S: Final = 0"),),
     ),
 )

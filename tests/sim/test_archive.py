@@ -15,11 +15,15 @@ def test_archive_keeps_its_guarantees_for_a_year():
 
 
 def test_refused_copy_does_not_pass_for_the_cluster_of_an_earlier_history():
-    assert play(1197).keys() >= {"move", "clone"}
+    assert play(3, ["move", "clone"]).keys() >= {"move", "clone"}
 
 
 def test_refusal_of_a_clone_at_the_same_address_does_not_keep_the_original_out_after_a_gap():
-    assert play(1571).keys() >= {"clone", "downtime"}
+    assert play(1, ["clone", "downtime"]).keys() >= {"clone", "downtime"}
+
+
+def test_cluster_that_moves_back_is_admitted_and_restores_no_earlier_history():
+    assert play(2, ["move_back", "empty_cluster"]).keys() >= {"move_back", "empty_cluster"}
 
 
 def test_seed_is_reproducible():

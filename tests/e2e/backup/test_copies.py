@@ -14,11 +14,13 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.succession import latest
 from tests.e2e.backup.harness import (
     backing_up,
     content_of_file,
     fails,
     keygen,
+    member_flags,
     open_archive,
     quorate,
     short_intervals,
@@ -52,18 +54,30 @@ def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
 
         # As long as the original has not come back, the clone may be the same cluster after a move.
         shutil.move(original.data_dir, tmp_path / "volume")
-        assert "by its successor or by a copy. Choose one, and restore it with `quorate restore" in refusal(original)
+        assert "was written last, but from another address" in refusal(original)
         shutil.rmtree(original.data_dir)
         shutil.move(tmp_path / "volume", original.data_dir)
 
         wait_archived(original.start(), put(original, "original"))
         until(lambda: original.metric("quorate_backup_shared"), 60, original.log_tail)
         assert "another cluster uses the archive" in original.log()
+        clone.stop()
+        store = open_archive(tmp_path).store
+        until(lambda: latest(load_histories(store)).name.startswith("0001"), 60, original.log_tail)
         original.stop()
         shutil.rmtree(original.data_dir)
         assert keys_of(original.start()) == ["common", "original"]
         wait_archived(original, put(original, "later"))
         assert histories(tmp_path) == ["0001", "0002", "0003"]
+
+        # The clone's address has only an earlier history, as after a move there and back. Follow the advice.
+        original.stop()
+        shutil.rmtree(clone.data_dir)
+        clone.peer_port = original.peer_port  # as in the data that it had
+        assert "restore it with `quorate restore --history --data-dir`" in refusal(clone)
+        succeeds("restore", tmp_path, "--history=3", *member_flags(clone))
+        assert keys_of(clone.start()) == ["common", "later", "original"]
+        wait_archived(clone, put(clone, "moved"))
 
 
 @pytest.mark.parametrize("encrypted", [False, True])

@@ -2,14 +2,14 @@
 
 It runs the real agent, retention, restore and doctor code on virtual clocks and an in-memory store. A seed mixes quiet
 and busy periods with clock jumps, takeovers, crashes, downtime, failing snapshots, restores, drills, clones, moves,
-rollbacks, flipped values, new users, lost objects, policy changes, and a store that is immutable, full or failing. One
-seed in five begins in format 1. After each step, the model compares the archive with the true times and states:
+moves back, rollbacks, flipped values, new users, lost objects, policy changes, and a store that is immutable, full or
+failing. One seed in five begins in format 1. After each step, the model compares the archive with the true states:
 
 - Every point that the policy guarantees is restorable, unless the model has removed an object that it needs. Doctor
   must then report the loss. Content and `--to` are checked for a sample.
 - No restore returns a later state or another history without a warning.
 - A refused cluster stays out, the right one is admitted, and a healthy archive has no finding.
-- No two clusters write one history. An empty member restores its own cluster's history, or waits.
+- No two clusters write one history. At any address, an empty member restores the current history, or waits.
 - A flipped value stays reported, and the archive's version stays restorable, until it is acknowledged.
 
 The model has no leases, stored users, deletions, encryption, or concurrent agents of one cluster.
@@ -20,6 +20,8 @@ It accepts these limits:
 - No clock measures a downtime in which the wall clock went back, so periods that begin in it are not guaranteed. If an
   agent starts with a clock that is behind, but not behind its history's last recorded time, `--to` can return a later
   state without a warning.
+- For 15 minutes after a copy was refused, the original can be taken for it if it moves to the copy's address.
+- If a cluster moves from A to B, back, and to B again, its two histories look concurrent for a day.
 - A first snapshot, or one after a gap, covers no earlier time. `--to` needs an agent to have been running at that time.
 - After the retention records are lost, older snapshots may need `--revision` instead of `--to`.
 - A format 1 snapshot that is lost before the first prune can go unnoticed.

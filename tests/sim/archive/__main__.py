@@ -16,12 +16,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", required=True)
     parser.add_argument("--fail-fast", action="store_true")
+    parser.add_argument("--only", nargs="+", default=(), metavar="STEP", help="play only these steps of steps.FAULTS")
     options = parser.parse_args()
     first, _, last = options.seeds.partition("..")
     seeds, reached, failed = range(int(first), int(last or first) + 1), Counter(), 0
     for seed in seeds:
         try:
-            reached += play(seed)
+            reached += play(seed, options.only)
         except AssertionError as error:
             if not failed and not isinstance(error.__cause__, AssertionError):
                 traceback.print_exception(error.__cause__)

@@ -65,7 +65,7 @@ class Check:
         world = self.world
         assert world.process.writer, f"the cluster is not backed up: {world.process.refusal}"
         assert world.cluster.revision in world.ledger.restorable(world.store), "the newest revision is not archived"
-        assert self.restored_at(world.cluster.address) in (world.ledger.name, None), "a member restores another history"
+        self.expect_no_other_restore()
         since_us = world.now_us - DAY - HOUR
         is_troubled = world.troubled_us > 0 or world.had_wrong_clock(since_us, world.now_us)
         if not is_troubled and not any(each.lost_us for each in world.ledgers.values()):
@@ -79,6 +79,13 @@ class Check:
         """Return the history that an empty member would restore, or None if it would wait for a person."""
         with suppress(ArchiveError):
             return certain_history(self.histories, address).name
+
+    def expect_no_other_restore(self):
+        """Wherever an empty member starts, it restores the history of the cluster that clients use, or waits."""
+        world = self.world
+        for address in [*world.addresses, "a new address"]:
+            found = self.restored_at(address)
+            assert found in (world.ledger.name, None), f"a member at {address} restores the outdated history {found}"
 
     def expect_self_restore(self):
         found = certain_history(self.histories, self.world.cluster.address).name

@@ -59,6 +59,7 @@ class Cluster:
     def recover(self, now_us):
         """Do what `quorate recover` does if writes may be lost."""
         state = self.states[self.revision]
+        self.times_us[self.revision + 1] = now_us  # the revision stops being the current one
         self.revision = self.compacted = self.revision + 10**9
         self.term, self.index = self.term + 100_000, self.index + 2 * 10**9
         self.states[self.revision], self.times_us[self.revision] = state, now_us

@@ -20,17 +20,20 @@ from tests.sim.archive.world import World
 STEPS_PER_YEAR = 20
 
 
-def play(seed):
-    """Play one year, and return how often each situation was reached. Raises AssertionError with the steps."""
+def play(seed, only=()):
+    """Play one year, and return how often each situation was reached. Raises AssertionError with the steps.
+
+    `only` names the kinds of faults. By default, the seed chooses them.
+    """
     with tempfile.TemporaryDirectory(prefix="quorate-archive-") as folder, virtualized(world := World(seed, folder)):
         try:
-            _year(world)
+            _year(world, [{each.__name__: each for each in FAULTS}[name] for name in only])
         except Exception as error:
             raise AssertionError(f"seed {seed} FAILED: {error}\n{world.story()}") from error
     return world.reached
 
 
-def _year(world):
+def _year(world, faults):
     rng, end_us = world.rng, world.end_us
     world.note(f"a snapshot is due every {world.terms.interval_us // SECOND} s; locks last {world.store.locked_s} s")
     if rng.random() < 0.2:
@@ -40,7 +43,7 @@ def _year(world):
     world.start(keep=str(world.terms))
     _check(world)  # format 1 has no list of its snapshots, so a loss shows only after the first retention run
     # A seed that has only some kinds of faults combines them more often.
-    steps = [quiet, quiet, busy, busy, *rng.sample(FAULTS, rng.randint(3, 8))]
+    steps = faults or [quiet, quiet, busy, busy, *rng.sample(FAULTS, rng.randint(3, 8))]
     for step in rng.choices(steps, k=STEPS_PER_YEAR):
         world.note(f"STEP {step.__name__}")
         world.reached[step.__name__] += 1
@@ -236,11 +239,9 @@ def store_outage(world):
 def restore(world):
     _stop(world)
     world.wait(_between(world, MINUTE, DAY))
-    old_address = world.cluster.address
     world.cluster = _restored(world, _any_address(world))
     _start(world)
     _work(world, HOUR)
-    assert Check(world).restored_at(old_address) in (world.ledger.name, None), "a member restores a replaced history"
 
 
 def abandoned_restore(world):
@@ -275,28 +276,34 @@ def drill_during_downtime(world):
     make = world.rng.choice([_restored, _copied]) if is_elsewhere else _restored
     process = world.start(make(world, address))
     _work(world, HOUR, process.cluster, writes=1)
+    if is_elsewhere:
+        assert Check(world).restored_at(world.cluster.address) is None, "a member restores the history of a copy"
     _start(world)
     _work(world, DAY, writes=2)
     check = _check(world)
     check.expect_shared()
-    if is_elsewhere and world.is_certain():
-        check.expect_self_restore()
-        if world.rng.random() < 0.5:  # the owner loses its disks while the other cluster runs
-            _stop(world)
-            world.cluster = _restored(world)
-            _start(world)
-            world.wait(5 * SECOND)
+    if is_elsewhere and world.rng.random() < 0.5:  # the owner loses its disks while the other cluster runs
+        _stop(world)
+        world.wait(MINUTE)
+        assert Check(world).restored_at(world.cluster.address) is None, "a member ignores a later history"
+        world.cluster = _restored(world, _any_address(world))
+        _start(world)
+    elif not is_elsewhere:
+        assert check.restored_at(address) is None, "a member chooses between two clusters at its address"
     world.stop(process)
     world.has_rival |= not is_elsewhere
     world.trouble()
+    world.wait(MINUTE)
+    if world.is_certain():
+        Check(world).expect_self_restore()
 
 
 def clone(world):
-    """A copy of the disks starts beside the real cluster. It must stay out, and must not get in the owner's way."""
+    """A copy of the disks starts while the real cluster runs. It must stay out, and must not hinder the owner."""
     owner = world.cluster
     world.write()
     copy = _copied(world, _any_address(world))
-    is_elsewhere = copy.address != owner.address
+    is_distinct = copy.address != owner.address or copy.revision > owner.revision  # its refusal cannot be the owner's
     if is_outdated := world.rng.random() < 0.5:
         world.write(count=2)
     process = world.start(copy)
@@ -309,14 +316,14 @@ def clone(world):
     if process.writer is None:
         _check(world).expect_shared()
         _stop(world)
-        if is_elsewhere:
+        if is_distinct:
             world.stop(process)
             process = world.start(copy)
         world.wait(20 * SECOND)
         assert process.writer is None, "a refused copy has entered the archive while the owner was down"
         if world.is_certain():
             Check(world).expect_self_restore()
-        if is_elsewhere or copy.revision > owner.revision + 100:
+        if is_distinct:
             _compact(world, owner)  # the refusal of the copy must not count against the owner
         _start(world)
     world.stop(process)
@@ -339,14 +346,14 @@ def drill_after_disaster(world):
     world.wait(5 * SECOND)
 
 
-def move(world):
+def move(world, address=""):
     """The members get new addresses, with or without a running agent, maybe by `quorate recover`."""
     cluster, name = world.cluster, world.ledger.name
     is_watched = world.rng.random() < 0.4
     if not is_watched:
         _stop(world)
     world.note("the cluster moves")
-    cluster.address, cluster.term = world.new_address(), cluster.term + 1
+    cluster.address, cluster.term = address or world.new_address(), cluster.term + 1
     if is_watched:
         world.wait(5 * SECOND)
         _stop(world)
@@ -355,6 +362,29 @@ def move(world):
     _start(world)
     assert not is_watched or world.ledger.name == name, "a move that an agent has seen starts a new history"
     _work(world, HOUR)
+
+
+def move_back(world):
+    """The cluster fails over between two or three hosts, and so returns to addresses that it has left."""
+    world.wait(16 * MINUTE)  # the refusal of a copy at this address expires
+    hosts = [world.cluster.address, *[world.new_address() for _ in range(world.rng.randint(1, 2))]]
+    for number in range(world.rng.randint(2, 4)):
+        world.has_rival |= number > 1  # histories that alternate look like those of two clusters
+        if world.rng.random() < 0.3:
+            _compact(world, world.cluster)
+        move(world, world.rng.choice([each for each in hosts if each != world.cluster.address]))
+        check = _check(world)
+        check.expect_health()
+        if world.is_certain():
+            check.expect_self_restore()
+
+
+def move_without_snapshot(world):
+    """The history at the new address has writes, but no snapshot yet. No member may go back to the one before."""
+    world.snapshots_fail = True
+    move(world)
+    Check(world).expect_no_other_restore()
+    world.snapshots_fail = False
 
 
 def flipped_value(world):
@@ -409,7 +439,7 @@ def rollback(world):
     cluster = world.new_cluster(original.cluster_id, revision, original.states[revision])
     if world.rng.random() < 0.5:
         cluster.history_id, cluster.index = original.history_id, original.index - original.revision + revision
-    _intrude(world, cluster)
+    _intrude(world, cluster, is_rollback=revision > 1 and cluster.history_id == original.history_id)
 
 
 def empty_cluster(world):
@@ -417,7 +447,7 @@ def empty_cluster(world):
     _intrude(world, world.new_cluster(world.rng.choice([0, world.cluster.cluster_id])))
 
 
-def _intrude(world, cluster):
+def _intrude(world, cluster, is_rollback=False):
     """Put another cluster in the place of the archived one, until the operator decides for one of them."""
     _stop(world)
     original, world.cluster = world.cluster, cluster
@@ -429,7 +459,9 @@ def _intrude(world, cluster):
     _start(world, skewed=0)
     world.wait(_between(world, MINUTE, 3 * DAY))
     assert world.process.writer is None, "a refused cluster has entered the archive"
-    _check(world).expect_finding("refused|no backup of this cluster", "the cluster is refused")
+    check = _check(world)
+    check.expect_finding("refused|no backup of this cluster", "the cluster is refused")
+    assert not is_rollback or check.restored_at(cluster.address) is None, "a member restores an abandoned state"
     _stop(world)
     world.cluster = world.rng.choice([original, cluster])
     _start(world, new_history=world.cluster is cluster)
@@ -469,5 +501,5 @@ def manual_prune(world):
 FAULTS = [
     clock_jump, clock_jump, takeover, crash_halfway, downtime, failing_snapshots, store_outage, restore,
     abandoned_restore, drill, drill_during_downtime, rollback, empty_cluster, lost_object, policy_change, manual_prune,
-    clone, drill_after_disaster, move, flipped_value, new_users,
+    clone, drill_after_disaster, move, move_back, move_without_snapshot, flipped_value, new_users,
 ]  # fmt: skip

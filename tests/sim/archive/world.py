@@ -42,12 +42,13 @@ class World:
         self.archive = Archive(self.store, scratch=Scratch(folder))
         self.terms = Terms(rng.choice(POLICIES), rng.choice([10 * MINUTE, HOUR, HOUR, 6 * HOUR]))
         self.has_history_ids = rng.random() < 0.5  # upstream etcd has none
+        self.addresses = []  # all that any cluster has had
         self.cluster = self.new_cluster(address=self.new_address())  # the one that clients use
         self.machine = self.new_machine()  # the one that is running code
         self.processes = []
         self.ledgers = {}
         self.snapshots_fail = False
-        self.has_rival = False  # another cluster has written from the owner's address
+        self.has_rival = False  # another cluster has written from the owner's address, or seems to have
         self.accepted = {}  # for each flipped record that a person has acknowledged, the right one
         self.jump_chance = rng.choice([0, 0, 0.15])  # of a clock jump in the middle of another fault
         self.wrong_clocks = []  # when an agent's clock was wrong: a start, an end, and the error
@@ -101,7 +102,8 @@ class World:
         return Machine(self.now_us - self.rng.randrange(YEAR))
 
     def new_address(self):
-        return f"http://{self.token_hex(3)}:2380 http://etcd:2379"
+        self.addresses.append(f"http://{self.token_hex(3)}:2380 http://etcd:2379")
+        return self.addresses[-1]
 
     def new_cluster(self, cluster_id=0, revision=1, state=None, address=""):
         """Return a cluster at an address, by default in the place of the one that clients use."""

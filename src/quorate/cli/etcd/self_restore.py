@@ -35,7 +35,7 @@ from quorate.ops.backup.records import address_of
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store
-from quorate.ops.backup.succession import certain_history, latest
+from quorate.ops.backup.succession import certain_history, doubts, latest
 from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -102,7 +102,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     make_path_durable(OsDisk(), staging)
     try:
         staged = replace(options, data_dir=f"{staging}/data")
-        restored = restore_member(archive, Target(), OsDisk(), staged, address=address)
+        restored = restore_member(archive, Target(history=last.name), OsDisk(), staged)
         if restored.damaged:
             raise ArchiveError(f"{restored.damaged[0]}; `quorate restore` can restore without it")
         if is_written(last):
@@ -115,6 +115,7 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
         sync_dir(options.data_dir)
     finally:
         _clean_up(options)
+    restored.warnings.extend(doubts(histories, last))
     _log_result(restored)
 
 

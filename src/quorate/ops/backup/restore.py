@@ -68,20 +68,15 @@ def restore_file(archive: Archive, point: Point, file: IO[bytes], keep_history: 
 
 
 def restore_member(
-    archive: Archive,
-    target: Target,
-    disk: Disk,
-    options: offline.RestoreOptions,
-    bump: int | None = None,
-    address: str = "",
+    archive: Archive, target: Target, disk: Disk, options: offline.RestoreOptions, bump: int | None = None
 ) -> Restored:
     """Create a data directory. `options.path` is ignored, and a `bump` of None chooses a safe one.
 
-    With an `address`, only the histories that concern it count. Raises ArchiveError, BackupError and OSError.
+    Raises ArchiveError, BackupError and OSError.
     """
     offline.check_options(disk, options)  # fail before the download
     histories = load_histories(archive.store, archive.progress)
-    point = locate(archive, histories, target, address)
+    point = locate(archive, histories, target)
     origin = origin_text(histories, point.history.name)
     with archive.scratch.file() as file:
         restored = restore_file(archive, point, file, keep_history=bump == 0)

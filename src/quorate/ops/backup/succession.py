@@ -2,6 +2,12 @@
 
 The highest number can be an abandoned restore or a drill, and wall-clock times can be wrong. The evidence is the steady
 time, which each agent continues from the latest of all histories.
+
+An empty member restores only the history that was written last. It waits for a person instead if that history
+
+    1. has no snapshot, or is not from the member's address although another one is     see `at_address`
+    2. overlapped with another one from that address, until less than a day before      see `contenders`
+    3. ends with the refusal of its own cluster, which may have been rolled back        see `_rollback`
 """
 
 from __future__ import annotations
@@ -16,7 +22,6 @@ from quorate.ops.backup.objects import DAY_US, history_cluster, history_number, 
 from quorate.ops.backup.records import RefusedCluster
 
 SETTLED_US: Final = DAY_US  # of two histories that overlapped, one that went on this much longer is the current one
-_STOP_FIRST: Final = ". If the member is waiting, first stop it and move its directory `member` elsewhere"
 
 
 def latest(histories: Sequence[ArchiveHistory]) -> ArchiveHistory:
@@ -31,7 +36,7 @@ def at_address(histories: Sequence[ArchiveHistory], address: str) -> list[Archiv
 
 
 def contenders(histories: Sequence[ArchiveHistory]) -> list[ArchiveHistory]:
-    """Return the latest history, and those whose clusters were running beside its cluster until recently."""
+    """Return the latest history, and those whose clusters ran at the same time as its cluster until recently."""
     last = latest(histories)
     return [h for h in histories if h is last or (_overlaps(h, last) and last.seen_us - h.seen_us < SETTLED_US)]
 
@@ -71,24 +76,20 @@ def conflicts(histories: Sequence[ArchiveHistory]) -> list[str]:
 
 def certain_history(histories: Sequence[ArchiveHistory], address: str) -> ArchiveHistory:
     """Return what an empty member may restore without asking. Raises ArchiveError if a person must choose."""
-    own = at_address(histories, address)
-    last, usable = latest(own), [each for each in own if each.snapshots]
-    advice = f"Choose one, and restore it with `quorate restore --history --data-dir`{_STOP_FIRST}"
-    if refusal := _rollback(last, address):
-        raise ArchiveError(
-            f"the archive's newest state may have been abandoned by a rollback: {refusal}. "
-            f"Choose a point, and restore it with `quorate restore --data-dir`{_STOP_FIRST}"
-        )
-    if usable and len(names := [each.name for each in contenders(usable)]) > 1:
-        raise ArchiveError(f"the histories {', '.join(names)} were written at the same time. {advice}")
-    for other in histories:
-        # Only a cluster that went on after the other had begun has shown that it was not replaced.
-        if other not in own and other.snapshots and other.head.replaces == last.name and last.seen_us < other.begun_us:
-            raise ArchiveError(
-                f"the history {last.name} was written from this member's address, and after it {other.name} from "
-                f"another address, by its successor or by a copy. {advice}"
-            )
-    return last
+    last, usable = latest(histories), [each for each in at_address(histories, address) if each.snapshots]
+    if len(histories) > 1 and last not in usable:
+        why = "from another address, by this cluster or by a copy" if last.snapshots else "has no snapshot"
+        doubt = f"the history {last.name} was written last, but {why}"
+    elif usable and len(names := [each.name for each in contenders(usable)]) > 1:
+        doubt = f"the histories {', '.join(names)} were written at the same time"
+    elif refusal := _rollback(last, address):
+        doubt = f"the archive's newest state may have been abandoned by a rollback: {refusal}"
+    else:
+        return last
+    raise ArchiveError(
+        f"{doubt}. Choose a history and a point from `quorate backup list`, and restore it with `quorate restore "
+        "--history --data-dir`. If the member is waiting, first stop it and move its directory `member` elsewhere"
+    )
 
 
 def _rollback(history: ArchiveHistory, address: str) -> RefusedCluster | None:

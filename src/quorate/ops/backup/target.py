@@ -44,11 +44,10 @@ class Point:
         return (snapshot.revision, snapshot.time_us) <= (self.revision, self.limit_us)
 
 
-def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target, address: str = "") -> Point:
+def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target) -> Point:
     """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
-    own = succession.at_address(histories, address)
-    history = choose_history(own, target)
-    doubts = [] if target.history else succession.doubts(own, history)
+    history = choose_history(histories, target)
+    doubts = [] if target.history else succession.doubts(histories, history)
     if target.time_us is not None:
         point = _point_at(archive, history, target.time_us)
         if len(histories) > 1 and not target.history:

@@ -1,20 +1,26 @@
 """Decides which history a cluster may write to, and remembers a refusal.
 
-A history belongs to one cluster: the one that has its data (see `continuity`) and one of its addresses. A copy has the
-data too, and nothing tells it from a cluster that has moved. So neither continues the history:
+A history belongs to one cluster: the one that has its data (see `continuity`) and one of its addresses, which a writer
+keeps up to date. A copy has the data too, and nothing tells it from a cluster that has moved. So neither continues it.
 
-    the cluster                                     no other cluster is writing     another one is, or was meanwhile
-    has the history's data, at one of its addresses CONTINUE                        REFUSE
-    has the history's data, at another address      NEW HISTORY                     REFUSE
-    was restored from the archive, or --new-history NEW HISTORY                     REFUSE
-    is any other                                    REFUSE                          REFUSE
+The cluster is compared with the first of these histories:
 
-A writer keeps the addresses in its head up to date, so they follow all changes of members while an agent runs. It is
-another cluster's writer if its heads go on without this cluster's address, or without its Raft term: a copy at the same
-address has held an election that the original knows nothing of.
+    1. one whose data it has: from its address, or else a later one from another address
+    2. the one that it was restored from, if that is among the `contenders` at its address
+    3. the latest one at its address (see `at_address`)
 
-A refused cluster cannot be recognized for ever: once it has passed the archive's revision and compacted, it looks like
-the right cluster after a gap. So after a refusal, a cluster must have the last archived change.
+After a compaction, a wrong cluster looks like the right one after a gap. So 1 needs the last archived change if
+
+    4. the cluster was refused before (see `_since`, `_against`), or its address has a later history with its ID
+
+Then the first row that applies decides. With --new-history, a cluster that 6 or 7 would refuse skips to 8 and 10.
+
+    5. the history, or that of 3, is encrypted, and the agent has no recipient              REFUSE
+    6. the history went on after the cluster was refused, or after it was restored          REFUSE
+    7. the cluster lacks the history's data, and was not restored from this archive         REFUSE
+    8. another cluster is writing to the history (see `is_own`)                             REFUSE
+    9. the cluster has the history's data and one of its addresses                          CONTINUE
+    10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
 """
 
 from __future__ import annotations
@@ -66,19 +72,18 @@ def choose(histories: Sequence[ArchiveHistory], applicant: Applicant) -> Choice:
     own, origin = at_address(histories, position.address), applicant.origin.partition("\n")[0].strip()
     last = next((each for each in contenders(own) if each.name == origin), latest(own))
     found = _history_with_same_data(histories, last, applicant)
-    original = next((each for each in (last, found or last) if _ran_concurrently(each, applicant)), None)
-    if found is not None and original is None:
+    if original := next((each for each in _since(found or last, last) if _ran_concurrently(each, applicant)), None):
+        objection = f"its history {original.name} went on while this cluster was running"
+    elif found is not None:
         return Choice(found, has_data=True)
-    if applicant.new_history:
-        return Choice(found or last)
-    if found is not None:
-        return Choice(original or found, objection="the archived cluster went on running beside this one")
-    if origin not in [each.name for each in histories]:
+    elif origin not in [each.name for each in histories]:
         lacks_proof = "a cluster with this ID was refused before, and this one lacks the last archived change"
-        return Choice(last, objection=applicant.fits[last.name].objection or lacks_proof)
-    if went_on_after(last, applicant.origin) or applicant.refused.get(last.name, RefusedCluster()).is_concurrent:
-        return Choice(last, objection=f"its history {last.name} went on after this member was restored")
-    return Choice(last)
+        objection = applicant.fits[last.name].objection or lacks_proof
+    elif went_on_after(last, applicant.origin):
+        objection = f"its history {last.name} went on after this member was restored"
+    else:
+        return Choice(last)
+    return Choice(found or last) if applicant.new_history else Choice(original or last, objection=objection)
 
 
 def _history_with_same_data(
@@ -91,28 +96,30 @@ def _history_with_same_data(
     here = [each for each in same_id if each.head.is_at(position.address)]
     for history in [*here, *takewhile(lambda each: each not in here, same_id)]:
         fit = applicant.fits[history.name]
-        was_refused = any(each.name in applicant.refused or _against(each, position) for each in (history, last))
-        needs_proof = history in here[1:] or was_refused
+        needs_proof = history in here[1:] or any(_against(each, applicant) for each in _since(history, last))
         if not fit.objection and (fit.is_proven or not needs_proof):
             return history
     return None
 
 
+def _since(history: ArchiveHistory, last: ArchiveHistory) -> list[ArchiveHistory]:
+    """Return the histories whose refusals count. Those of an earlier one never expire, and may have been overruled."""
+    return [last, history] if last.seen_us > history.seen_us else [history]
+
+
 def _ran_concurrently(history: ArchiveHistory, applicant: Applicant) -> bool:
-    """Return whether the cluster is known to be a copy. At the same address, a record could mean the original too."""
-    position = applicant.position
-    recorded = [] if history.head.is_at(position.address) else _against(history, position)
-    return any(each.is_concurrent for each in [*recorded, applicant.refused.get(history.name, RefusedCluster())])
+    return any(each.is_concurrent for each in _against(history, applicant))
 
 
-def _against(history: ArchiveHistory, position: Position) -> list[RefusedCluster]:
-    """Like `_refusals`, without those that could mean the original: of a copy at its address, and not bumped."""
-    head = history.head
-    return [
+def _against(history: ArchiveHistory, applicant: Applicant) -> list[RefusedCluster]:
+    """Return the cluster's refusals, except records that fit the original too: at its address, and without a bump."""
+    head, remembered = history.head, applicant.refused.get(history.name)
+    recorded = [
         each
-        for each in _refusals(history, position)
+        for each in _refusals(history, applicant.position)
         if not (each.is_concurrent and head.is_at(each.address) and each.revision < head.revision + BUMP_MIN)
     ]
+    return [*recorded, remembered] if remembered else recorded
 
 
 def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluster]:
@@ -128,7 +135,10 @@ def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluste
 
 
 def is_own(tip: Head, position: Position) -> bool:
-    """Return whether the writer of a head has seen the cluster where it is now, and since its last election."""
+    """Return whether the writer of a head has seen the cluster where it is now, and since its last election.
+
+    A copy at the same address has held an election that the original knows nothing of.
+    """
     return tip.is_at(position.address) and tip.raft.term >= position.term
 
 
@@ -158,7 +168,7 @@ class Admission:
         choice = choose(histories, applicant)
         history = choice.history
         self._refuse_plaintext(history)
-        seen = self._confirm(choice, position)
+        seen = self._confirm(choice, applicant)
         self._refused.clear()
         steady_us = max(seen.steady_us, *[each.steady_us for each in histories])
         if choice.has_data and seen.is_at(position.address):
@@ -177,32 +187,31 @@ class Admission:
                 return file.read(ORIGIN_LENGTH_MAX)
         return ""
 
-    def _confirm(self, choice: Choice, position: Position) -> Head:
+    def _confirm(self, choice: Choice, applicant: Applicant) -> Head:
         """Return the newest tip of the chosen history, unless the cluster is refused."""
         history = choice.history
         if choice.objection:
-            self._remember(history, position, is_concurrent=False)
+            self._remember(history, applicant, is_concurrent=False)
             raise RefusedError(
                 f"the archive {history.store.url} is not this cluster's: {choice.objection}. If this cluster has lost "
                 "its data, restore it with `quorate restore`. If it replaces the archived one, start `quorate backup "
                 "run` with --new-history once; the old backups are kept. Otherwise use another URL"
             )
-        if choice.has_data and (tip := _watch(history, position)):
+        if choice.has_data and (tip := _watch(history, applicant.position)):
             return tip
         if not choice.has_data and not is_written(history):
             return history.head
-        self._remember(history, position, is_concurrent=True)
+        self._remember(history, applicant, is_concurrent=True)
         raise RefusedError(
             f"the archive {history.store.url} is in use: another cluster is writing to its history {history.name}. "
             "Give this cluster its own URL. If it replaces the other one, stop that cluster, and start `quorate backup "
             "run` with --new-history once"
         )
 
-    def _remember(self, history: ArchiveHistory, position: Position, is_concurrent: bool) -> None:
-        recorded, seen_us = _refusals(history, position), history.head.seen_us
+    def _remember(self, history: ArchiveHistory, applicant: Applicant, is_concurrent: bool) -> None:
+        position, seen_us = applicant.position, history.head.seen_us
         before = self._refused.get(history.name, RefusedCluster(seen_us=seen_us))
-        is_concurrent |= seen_us > before.seen_us + TOLERANCE_US
-        is_concurrent |= any(each.is_concurrent for each in [before, *_against(history, position)])
+        is_concurrent |= seen_us > before.seen_us + TOLERANCE_US or _ran_concurrently(history, applicant)
         refusal = self._refused[history.name] = RefusedCluster(
             cluster_id=f"{position.cluster_id:x}",
             history_id=position.history_id,
@@ -213,8 +222,9 @@ class Admission:
             seen_us=seen_us,
             is_concurrent=is_concurrent,
         )
+        recent = [each for each in _refusals(history, position) if seen_us < each.seen_us + RENEW_US]
         is_recorded = any(
-            each.is_concurrent == is_concurrent and seen_us < each.seen_us + RENEW_US for each in recorded
+            r.is_concurrent == is_concurrent and position.revision < r.revision + BUMP_MIN for r in recent
         )
         # A separate agent with a mistyped URL exits, and should leave nothing behind.
         if not is_recorded and (self._settings.supervised or history_cluster(history.name) == position.cluster_id):
