@@ -78,11 +78,12 @@ def evidence(members: Sequence[AdverseMember]) -> Sample:
 
 
 @contextlib.contextmanager
-def load(cluster: AdverseCluster, pods: int, rate: int = 0) -> Iterator[Sample]:
-    """Send requests to all running members during the block. Afterwards, the yielded sample has the figures."""
+def load(cluster: AdverseCluster, pods: int, rate: int = 0, via: Sequence[AdverseMember] = ()) -> Iterator[Sample]:
+    """Send requests to `via`, or all running members, during the block. Afterwards, the sample has the figures."""
     sample: Sample = {}
     with cluster.testbed.generator(pods) as generator:
-        generator.prepare("endure", ",".join(member.endpoint for member in cluster.running()), IN_FLIGHT, rate=rate)
+        endpoints = ",".join(member.endpoint for member in via or cluster.running())
+        generator.prepare("endure", endpoints, IN_FLIGHT, rate=rate)
         generator.send("start")
         yield sample
         sample |= generator.send("stop")
@@ -153,7 +154,7 @@ def start_and_load(cluster: AdverseCluster, condition: Condition, seconds: float
 
 def measure(testbed: Testbed, condition: Condition, executable: str, seconds: float) -> Sample:
     """Run Quorate's `executable`, or upstream etcd if that is empty. A member that exits is not restarted."""
-    with prepared_cluster(testbed, condition, executable) as cluster, Usage(cluster.members) as usage:
+    with prepared_cluster(testbed, condition, [executable] * 3) as cluster, Usage(cluster.members) as usage:
         try:
             sample = start_and_load(cluster, condition, seconds, usage)
         except (BenchmarkError, RuntimeError, AssertionError, OSError):

@@ -103,14 +103,14 @@ class AdverseCluster(TlsCluster):
 
     members: list[AdverseMember]
 
-    def __init__(self, testbed: Testbed, executable: str, faults: Generator) -> None:
-        self.testbed, self.executable, self.faults = testbed, executable, faults
+    def __init__(self, testbed: Testbed, executables: list[str], faults: Generator) -> None:
+        self.testbed, self.faults = testbed, faults
         self.copies: Cgroup | None = None  # under a memory limit, it is charged for the page cache of the new copies
         self.late: AdverseMember | None = None  # the follower that needs a snapshot
-        super().__init__([""] * 3, testbed.authority, testbed.pair, testbed.pair, [*FLAGS])
+        super().__init__(executables, testbed.authority, testbed.pair, testbed.pair, [*FLAGS])
 
-    def _make(self, kind: str) -> Member:  # noqa: ARG002
-        return AdverseMember(self, f"m{len(self.members) + 1}", self.executable)
+    def _make(self, kind: str) -> Member:
+        return AdverseMember(self, f"m{len(self.members) + 1}", executable=kind)
 
     def slow_down_disk(self, member: AdverseMember, fsync_ms: int) -> None:
         self.faults.send({"workload": "disk", "path": member.disk, "delay_ms": fsync_ms})
@@ -158,10 +158,10 @@ class AdverseCluster(TlsCluster):
 
 
 @contextlib.contextmanager
-def prepared_cluster(testbed: Testbed, condition: Condition, executable: str) -> Iterator[AdverseCluster]:
+def prepared_cluster(testbed: Testbed, condition: Condition, executables: list[str]) -> Iterator[AdverseCluster]:
     """Yield members that have data and are not started yet."""
     with contextlib.ExitStack() as limits, testbed.generator() as faults:
-        cluster = AdverseCluster(testbed, executable, faults)
+        cluster = AdverseCluster(testbed, executables, faults)
         with contextlib.closing(cluster):
             for member in cluster.members:
                 for controller, settings in settings_of(condition).items():
