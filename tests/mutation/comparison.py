@@ -82,7 +82,7 @@ COMPARISON: Final = (
     _fault(
         "diverged-member-overwritten", "A snapshot replaces the data of a diverged member.",
         _volumes("keeps_its_data"),
-        _DRIVER, "self.agent.standing.kind == DIVERGED or self.comparer.has_diverged(member_id)", "False",
+        _DRIVER, "self.agent.status.kind == DIVERGED or self.comparer.has_diverged(member_id)", "False",
     ),
     _fault(
         "new-member-serves-in-dispute", "A new member serves while its possible sources differ.",

@@ -47,7 +47,7 @@ def flip(run, machine):
 
 
 def status_of(machine):
-    return None if machine.server is None else machine.server.autopilot.agent.standing.kind
+    return None if machine.server is None else machine.server.autopilot.agent.status.kind
 
 
 def waits_because(run, machine, text):

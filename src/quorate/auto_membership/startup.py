@@ -32,7 +32,7 @@ CALLER: Final = "auto_membership/startup.py"
 
 
 class Startup:
-    """One start of a member with --auto-membership. The constructor raises StartError, CorruptError or OSError."""
+    """One start of a member with --auto-membership."""
 
     def __init__(
         self, loop: Loop, disk: Disk, log: Log, config: ServerConfig, options: BootstrapOptions, backups: Backups | None
@@ -44,9 +44,9 @@ class Startup:
         self._token = loop.random_bits(63) + 1
         self._quarantine = Quarantine(disk, config.snap_dir)
         self.rounds = Rounds(self._setup, self._report, self._decide)
-        self._begin()
 
-    def _begin(self) -> None:
+    def begin(self) -> None:
+        """Examine the member's files. Call this first. Raises StartError, CorruptError or OSError."""
         config, options = self._config, self._options
         self._empty = Empty(self._setup, self.rounds, self._backups, self._force_flag)
         self.repair = Repair(self._setup, self.rounds, self._empty)
@@ -127,7 +127,7 @@ class Startup:
 
     def _begin_again(self) -> None:
         try:
-            self._begin()
+            self.begin()
         except (StartError, CorruptError, OSError) as error:
             self._loop.fatal(error)
         else:

@@ -193,7 +193,7 @@ class PeerWeb(HttpHandler):
                 fields["compact_revision"] = compact_rev
             fields["hash_revision"] = asked or rev
             headers = [_JSON, self._cluster]
-            if self._server.autopilot.agent.standing.kind == DIVERGED:
+            if self._server.autopilot.agent.status.kind == DIVERGED:
                 headers.append((DIVERGED_HEADER.encode(), b"true"))
             reply.respond(200, headers, to_json(fields).encode())
 

@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 
 PROGRESS_NS: Final = 10 * MINUTE
 UNARY_WARNING_NS: Final = 300 * MILLISECOND
-# etcd serves these without counting them.
+# Their calls wait for other clients, so their duration is not a latency.
 UNTIMED_SERVICES: Final = (b"/v3lockpb.", b"/v3electionpb.")
 
 _LEAVE_NS: Final = 1 * SECOND
@@ -139,7 +139,9 @@ class Member:
 
             archive = ArchiveProcess(self.settings, self.loop, self.log, options.initial_cluster.get(config.name, []))
             self._open.callback(archive.close)
-        startup = self._startup = Startup(self.loop, self._disk, self.log, config, options, archive)
+        startup = Startup(self.loop, self._disk, self.log, config, options, archive)
+        startup.begin()
+        self._startup = startup
         self.loop.on_fatal = startup.repair.failed
         self._start_when_allowed(startup, options, startup.must_wait())
 

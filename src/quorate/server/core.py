@@ -168,6 +168,7 @@ class Server(RaftEvents):
         applier.machine.on_full = self.proposer.raise_no_space
         applier.membership.on_conf_change = self.members.changed
         applier.membership.on_version = self.versions.changed
+        self.members.is_disputed = lambda member_id: bool(self.autopilot.comparer.dispute(member_id))
         self.snapshots.events = self.raft
         self.backend.before_commit = self._before_commit
         self.budgets.pool.reclaim = partial(self.loop.soon, self.snapshots.return_memory)
@@ -180,10 +181,11 @@ class Server(RaftEvents):
     # -- Start, tick and shutdown
 
     def load(self) -> None:
-        """Read the history ID, the applied position and the users. Call this first. Raises CorruptError."""
+        """Read the history ID, applied position, users and data status. Call this first. Raises CorruptError."""
         if self.history.searching:
             self.history.search()  # also replaces a file that has outlived its WAL
         self.applier.load(self._raft_storage.snapshot())
+        self.autopilot.agent.status.load()
 
     def start(self) -> None:
         """Start ticking, replay the entries that are not applied yet, and publish this member's attributes."""
@@ -409,7 +411,7 @@ class Server(RaftEvents):
     def restored(self) -> None:
         self._notes.pause()
         self.members.restored()
-        self.autopilot.agent.standing.restored()
+        self.autopilot.agent.status.restored()
 
 
 def _make_tokens(components: ServerComponents) -> Tokens:

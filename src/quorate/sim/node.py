@@ -91,7 +91,6 @@ class Node:
         self.alive = False
         self.gone = False  # removed or abandoned; never started again
         self.joining = False  # not one of the initial members
-        self.booted_ns = 0
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
         self.loop.dead = True
         self.components: ServerComponents | None = None
@@ -114,7 +113,6 @@ class Node:
         self.starts += 1
         self.alive = True
         environment.listening[self.url] = self.name
-        self.booted_ns = environment.clock.now_ns
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
         self.loop.event_ns = environment.plan.event_ns
         if environment.plan.small_share:

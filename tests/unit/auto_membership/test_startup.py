@@ -29,6 +29,7 @@ class FullDiskStart:
         loop.work = lambda job, done: self.jobs.append((job, done))
         options = BootstrapOptions(force_new_cluster=force)
         self.startup = Startup(loop, self.disk, NullLog(), config, options, None)  # type: ignore[arg-type]
+        self.startup.begin()
         cluster = SimpleNamespace(cluster_id=7, members={1: None}, member=lambda _: None)
         self.startup.started(SimpleNamespace(cluster=cluster, member_id=1, first_peers={}))  # type: ignore[arg-type]
 

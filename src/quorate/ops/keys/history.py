@@ -2,7 +2,7 @@
 
 A read at the revision before a key's last change returns its previous value, so one read per revision leads back to the
 key's creation. No single read finds an earlier deletion. Instead, each earlier revision is tested for the key with
-count-only reads, batched in transactions, which load no values. `KeyHistory.searched` says how far back that search went.
+count-only reads, batched in transactions, which load no values. `KeyHistory.searched` says how far back it went.
 
 A watch from an old revision would work too, but upstream etcd would read everything written since then, including
 values, before it serves the next write.

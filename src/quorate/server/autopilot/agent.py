@@ -33,7 +33,7 @@ class Agent:
         self.defragmenting = False  # on a leader's command
         self.meter = Meter(components)
         self.moves = MoveLimit()
-        self.standing = DataStatus(components)
+        self.status = DataStatus(components)
         self._components = components
         self._applier = applier
         self._quota = quota
@@ -62,7 +62,7 @@ class Agent:
             return None
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         if poll.HasField("verdict"):
-            self.standing.accept(poll.verdict)
+            self.status.accept(poll.verdict)
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
@@ -116,14 +116,14 @@ class Agent:
             defragmenting=components.backend.defragmenting,
             finished_ticket=self._finished_nonce,
             error=self._error,
-            effort=self.meter.effort() if components.config.autopilot and not self.standing.kind else None,
+            effort=self.meter.effort() if components.config.autopilot and not self.status.kind else None,
             last_move=self.moves.latest(components.loop.monotonic_ns()),
             revision=components.store.current_rev,
             settled=not self._applier.behind() and not self._applier.unfinished(),
-            wants_comparison=self.standing.wants_comparison(),
-            comparison_ticket=self.standing.request_id,
-            only_restarted=self.standing.only_restarted,
-            standing=self.standing.kind,
+            wants_comparison=self.status.wants_comparison(),
+            comparison_ticket=self.status.request_id,
+            only_restarted=self.status.only_restarted,
+            standing=self.status.kind,
         )
 
     def compacting(self) -> bool:

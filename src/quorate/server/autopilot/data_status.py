@@ -51,11 +51,14 @@ class DataStatus:
         self._due_ns = 0
         self._unheard_ticks = 0  # while it could accept polls, since the last one that had a verdict
         self._recheck = Recheck(components)
-        if components.config.autopilot:
+
+    def load(self) -> None:
+        """Resume the stored status, or begin as a new member."""
+        if self._components.config.autopilot:
             kind, reason = self._file.read()
             if kind in (NEW, DIVERGED):
                 self._become(kind, reason, store=False)
-            elif components.raft_storage.last_index() == 0:
+            elif self._components.raft_storage.last_index() == 0:
                 self._become(NEW, _NOT_COMPARED)
 
     def wants_comparison(self) -> bool:

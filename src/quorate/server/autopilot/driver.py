@@ -87,7 +87,6 @@ class Autopilot:
         self._sized_ns = components.loop.monotonic_ns()
         self._term = 0  # in which this member polls; 0 if it does not lead
         self._poll_ns = 0  # when the next round is due
-        members.is_disputed = lambda member_id: bool(self.comparer.dispute(member_id))
 
     # -- Alarms that must be gone before a client's next write
 
@@ -141,8 +140,8 @@ class Autopilot:
         self._measure_growth(now_ns)
         self.agent.pace_compaction()
         self.agent.meter.tick()
-        self.agent.standing.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
-        if self.agent.standing.kind == DIVERGED:
+        self.agent.status.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
+        if self.agent.status.kind == DIVERGED:
             self._transfers.hand_over()
 
     def _needs_rounds(self) -> bool:
@@ -150,7 +149,7 @@ class Autopilot:
 
     def bars_snapshot(self, member_id: int) -> bool:
         """Return whether no snapshot may go to or come from a member, because one of the two has diverged."""
-        return self.agent.standing.kind == DIVERGED or self.comparer.has_diverged(member_id)
+        return self.agent.status.kind == DIVERGED or self.comparer.has_diverged(member_id)
 
     def _wanted_index(self) -> int:
         """Return the index that a member has reached if it keeps up with the Raft log."""

@@ -88,7 +88,7 @@ class Members:
         self.published = False
         """Whether this member's attributes have been applied, so that it is ready for clients."""
 
-        self.is_disputed: Callable[[int], bool] | None = None  # whether a learner's data is in doubt; set by autopilot
+        self.is_disputed: Callable[[int], bool] | None = None  # whether a learner's data is in doubt
         self._out_since_ns = 0  # when this member first learned of its removal
         self._on_published: Callable[[], None] | None = None
 

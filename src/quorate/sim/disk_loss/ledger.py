@@ -109,7 +109,7 @@ class Ledger:
             self._check_keys(volume, server)
         if server.history.foreign and not self.diverged:
             raise Violation(f"{volume.name} refuses a healthy member: {server.history.foreign}")
-        if volume.diverged != (server.autopilot.agent.standing.kind == DIVERGED):
+        if volume.diverged != (server.autopilot.agent.status.kind == DIVERGED):
             self._check_standing(volume, server)
 
     def _check_standing(self, volume: Volume, server: Server) -> None:

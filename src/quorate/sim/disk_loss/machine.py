@@ -166,7 +166,9 @@ class Machine(Node):
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns
         if site.plan.auto:
             self._archive = Archive(site, self) if site.plan.archive else None
-            self.startup = Startup(self.loop, self.disk, self.lines, self._config, self.options, self._archive)
+            startup = Startup(self.loop, self.disk, self.lines, self._config, self.options, self._archive)
+            startup.begin()
+            self.startup = startup
             if self.startup.must_wait():
                 self._wait(self.startup)
                 return

@@ -261,7 +261,7 @@ class VolumeRun(LossRun):
     def _check_differences(self) -> bool:
         """Return whether followers of one leader have different data. Raises Violation if nobody reports that."""
         running = [each.server for each in self.machines if each.server is not None]
-        diverged = [each for each in running if each.autopilot.agent.standing.kind == DIVERGED]
+        diverged = [each for each in running if each.autopilot.agent.status.kind == DIVERGED]
         if any(each.raft.leading for each in diverged) and len(running) - len(diverged) > len(self.machines) // 2:
             raise Violation("a diverged member keeps leading")
         warned = any(kind == "data-differs" for each in running for kind, _ in each.autopilot.journal.warnings)
