@@ -26,12 +26,12 @@ from quorate.api.procedures import (
     counted,
     first_created,
     grant_lease,
-    prefix_end,
     read_range,
     run_txn,
 )
 from quorate.errors import UNKNOWN, RpcError
 from quorate.mvcc.record import is_deletion
+from quorate.mvcc.watch.group import prefix_end
 from quorate.mvcc.watch.watcher import FILTER_NO_DELETE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto import v3election_pb2

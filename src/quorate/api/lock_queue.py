@@ -39,12 +39,12 @@ from quorate.api.procedures import (
     Step,
     first_created,
     grant_lease,
-    prefix_end,
     read_range,
     run_txn,
 )
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
+from quorate.mvcc.watch.group import prefix_end
 from quorate.mvcc.watch.watcher import FILTER_NO_PUT
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.scheduler import CLIENT

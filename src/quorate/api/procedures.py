@@ -29,6 +29,7 @@ from quorate.api.kv import KVService
 from quorate.base.protowire import FieldScanner
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
+from quorate.mvcc.watch.group import prefix_end
 from quorate.mvcc.watch.watcher import WatchSink
 from quorate.proto import rpc_pb2 as pb
 from quorate.sched.limits import BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
@@ -342,12 +343,6 @@ class NextSentEvent(NextEvent):
 
     def _soon(self) -> None:
         self._server.loop.scheduler.add(_Continuation(self._call, self._next))
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of all keys with this prefix, b"\\0" (no end) when there is none."""
-    rest = prefix.rstrip(b"\xff")
-    return rest[:-1] + bytes([rest[-1] + 1]) if rest else b"\0"
 
 
 def first_created(prefix: bytes) -> pb.RangeRequest:

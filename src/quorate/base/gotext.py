@@ -48,9 +48,14 @@ def quote(text: bytes | str) -> str:
     return '"' + "".join([_quoted(char) for char in chars]) + '"'
 
 
+def format_list(items: Iterable[object]) -> str:
+    """Return what %v prints for a list."""
+    return "[" + " ".join(map(str, items)) + "]"
+
+
 def quote_all(texts: Iterable[str]) -> str:
     """Return what %q prints for a list."""
-    return "[" + " ".join([quote(text) for text in texts]) + "]"
+    return format_list(map(quote, texts))
 
 
 def _quoted(char: str) -> str:

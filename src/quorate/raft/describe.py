@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quorate.base.gotext import quote
+from quorate.base.gotext import format_list, quote
 from quorate.raft import codec
 from quorate.raft.types import (
     ADD_LEARNER_NODE,
@@ -36,10 +36,6 @@ def _name(names: tuple[str, ...], value: int) -> str:
     return names[value] if value < len(names) else str(value)
 
 
-def _ids(ids: list[int]) -> str:
-    return "[" + " ".join([str(member) for member in ids]) + "]"
-
-
 def describe_hard_state(state: HardState) -> str:
     """Return text such as "Term:1 Vote:2 Commit:3"."""
     vote = f" Vote:{state.vote}" if state.vote != 0 else ""
@@ -49,8 +45,9 @@ def describe_hard_state(state: HardState) -> str:
 def describe_conf_state(state: ConfState) -> str:
     """Return text such as "Voters:[1 2] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false"."""
     return (
-        f"Voters:{_ids(state.voters)} VotersOutgoing:{_ids(state.voters_outgoing)} Learners:{_ids(state.learners)} "
-        f"LearnersNext:{_ids(state.learners_next)} AutoLeave:{'true' if state.auto_leave else 'false'}"
+        f"Voters:{format_list(state.voters)} VotersOutgoing:{format_list(state.voters_outgoing)} "
+        f"Learners:{format_list(state.learners)} LearnersNext:{format_list(state.learners_next)} "
+        f"AutoLeave:{'true' if state.auto_leave else 'false'}"
     )
 
 

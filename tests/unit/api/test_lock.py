@@ -8,9 +8,9 @@ import pytest
 
 from quorate import errors
 from quorate.api.lock_queue import CLEANING_MAX
-from quorate.api.procedures import prefix_end
 from quorate.api.services import Services
 from quorate.errors import RpcError
+from quorate.mvcc.watch.group import prefix_end
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import (
     CampaignRequest,

@@ -6,7 +6,7 @@ import os
 import sys
 import time
 
-from quorate.base.gotext import encode, quote
+from quorate.base.gotext import encode, quote, quote_all
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.flags import WATCH_FLAGS
 from quorate.cli.etcdctl.process_tree import start_command
@@ -91,7 +91,7 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
         }
         failed = _run_command(command, extra)
         if failed:
-            shown = "[" + " ".join([quote(word) for word in command]) + "]"
+            shown = quote_all(command)
             sys.stderr.write(f"command {shown} error ({failed})\n")
             raise ExitError(ERROR)
 

@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.gotext import format_list
 from quorate.base.snapshot_file import DIGEST_BYTES, has_digest
 from quorate.base.start_error import StartError
 from quorate.interfaces import Disk, Log, NullLog
@@ -159,7 +160,7 @@ def _build(disk: Disk, options: RestoreOptions, cluster: Cluster, paths: Paths, 
     disk.make_dirs(paths.snap)
     found = _copy(disk, options.path, paths.db, size, options.progress)
     if not options.skip_hash_check and found != digest:
-        raise BackupError(f"expected sha256 {_go_bytes(digest)}, got {_go_bytes(found)}")
+        raise BackupError(f"expected sha256 {format_list(digest)}, got {format_list(found)}")
     last, states = _check(disk, paths.db, options.skip_hash_check, log)
     if options.bump_revision > _REVISION_MAX - last:
         raise BackupError(
@@ -205,10 +206,6 @@ def _size_and_digest(disk: Disk, options: RestoreOptions) -> tuple[int, bytes]:
         return size - DIGEST_BYTES, digest
     finally:
         file.close()
-
-
-def _go_bytes(data: bytes) -> str:
-    return "[" + " ".join(map(str, data)) + "]"
 
 
 def _copy(disk: Disk, source: str, target: str, size: int, progress: Callable[[int, int], None] | None) -> bytes:

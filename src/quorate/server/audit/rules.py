@@ -12,6 +12,7 @@ import shlex
 from typing import Final
 
 from quorate.base.gotext import encode, quote
+from quorate.mvcc.watch.group import prefix_end
 from quorate.server.audit.describe import KEY_METHODS, METHODS
 
 _EXAMPLE: Final = 'for example "skip prefix=/events/; skip user=monitor method=Put,Txn"'
@@ -47,12 +48,7 @@ class Rule:
         endless = end == b"\0"
         if self.record:
             return key.startswith(prefix) or (key < prefix and (endless or end > prefix))
-        return key.startswith(prefix) and not endless and (end.startswith(prefix) or end == _prefix_end(prefix))
-
-
-def _prefix_end(prefix: bytes) -> bytes:
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+        return key.startswith(prefix) and not endless and (end.startswith(prefix) or end == prefix_end(prefix))
 
 
 def is_selected(rules: list[Rule], method: str, user: str, cert: str | None, key: bytes, end: bytes) -> bool:

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorate.base.gotext import format_list
 from quorate.errors import CorruptError
 from quorate.storage.bolt.freelist import FREE, USED, all_free
 from quorate.storage.bolt.page import (
@@ -101,12 +102,12 @@ class _Checker:
         pgid = visit.pgid
         stack = (*visit.stack, pgid)
         if not 2 <= pgid < self.meta.high_water:
-            self.problems.append(f"page {pgid}: out of bounds: {self.meta.high_water} (stack: {_ids(stack)})")
+            self.problems.append(f"page {pgid}: out of bounds: {self.meta.high_water} (stack: {format_list(stack)})")
             return
         try:
             page = self.pages.load(pgid)
         except CorruptError as error:
-            self.problems.append(f"page {pgid}: {error.text} (stack: {_ids(stack)})")
+            self.problems.append(f"page {pgid}: {error.text} (stack: {format_list(stack)})")
             return
         seen = self._reach(page, pgid, stack, freed)
         if seen:
@@ -126,7 +127,7 @@ class _Checker:
         overflow: int = HEADER.unpack_from(page)[3]
         for used in range(pgid, pgid + overflow + 1):
             if self.states[used] == USED:
-                self.problems.append(f"page {used}: multiple references (stack: {_ids(stack)})")
+                self.problems.append(f"page {used}: multiple references (stack: {format_list(stack)})")
                 seen = True
             self.states[used] = USED
             if freed is not None and freed[used]:
@@ -194,7 +195,7 @@ class _Checker:
         try:
             children = self.pages.children(page, visit.pgid * self.meta.page_size)
         except CorruptError as error:
-            self.problems.append(f"page {visit.pgid}: {error.text} (stack: {_ids(stack)})")
+            self.problems.append(f"page {visit.pgid}: {error.text} (stack: {format_list(stack)})")
             return
         for index in range(len(children) - 1, -1, -1):
             high = keys[index + 1] if index + 1 < len(keys) else visit.high
@@ -235,7 +236,3 @@ class _Checker:
             flags, _, middle, end = self.pages.pair(page, 0, index)
             if flags & BUCKET_FLAG:
                 self._bucket(page[middle:end], pgid, keys[index], stack)
-
-
-def _ids(stack: tuple[int, ...]) -> str:
-    return "[" + " ".join(map(str, stack)) + "]"
