@@ -46,7 +46,6 @@ RTT_SECONDS: Final = tuple([0.0001 * 2**step for step in range(16)])
 STREAM_WAIT_NS: Final = 2 * SECOND
 
 _REFUSED: Final = "connection refused"
-_CALLER: Final = "rafthttp/peer.go"
 _STREAM: Final = "rafthttp/stream.go"
 _STATUS: Final = "rafthttp/peer_status.go"
 

@@ -37,7 +37,6 @@ class Rpc:
         self.world = world
         self.client = client
         self.path = path
-        self.node: Node | None = None
         self.done = False
         self.broken = False  # the connection is gone; the client does not know yet
         self.headers: dict[bytes, bytes] = {}
@@ -52,7 +51,6 @@ class Rpc:
 
     def start(self, node: Node, request: bytes | None, timeout_ns: int = 0) -> None:
         """Call a node; without `request` it is a stream, whose messages come by `send`."""
-        self.node = node
         if timeout_ns:
             self._deadline = self.world.clock.later(timeout_ns, self.cancel)
         if not node.alive or not self.world.network.linked(self.client, node.name):

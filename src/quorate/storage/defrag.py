@@ -84,7 +84,7 @@ class Defragmentation:
         self._busy: bool = False  # a job is running in the storage thread
         self._commit: Commit | None = None
         self._cancelled: str = ""  # the reason
-        self._done: Callable[[object], None] = self._opened
+        self._done: Callable[[], None] = self._opened
         # The current pass.
         self._pass: int = 0
         self._last: bool = False
@@ -126,13 +126,13 @@ class Defragmentation:
         if not self._busy:
             self._drop(OSError(why))
 
-    def _work(self, job: Callable[[], object], done: Callable[[object], None]) -> None:
+    def _work(self, job: Callable[[], object], done: Callable[[], None]) -> None:
         """Run a job in the storage thread, then call `done` unless the job failed or the run was canceled."""
         self._busy = True
         self._done = done
         self._loop.work(job, self._worked)
 
-    def _worked(self, result: object, error: BaseException | None) -> None:
+    def _worked(self, _result: object, error: BaseException | None) -> None:
         self._busy = False
         if self._cancelled:
             self._drop(OSError(self._cancelled))
@@ -141,7 +141,7 @@ class Defragmentation:
         elif error is not None:
             self._drop(error)
         else:
-            self._done(result)
+            self._done()
 
     # -- the first pass
 
@@ -167,7 +167,7 @@ class Defragmentation:
         self._reserved = min(RESERVED_BYTES, self._disk.free_space(self._backend.path) // 2)
         self._dense_copy = view.dense_copy(self._copy_disk, self._path)
 
-    def _continue_copy(self, _result: object = None) -> None:
+    def _continue_copy(self) -> None:
         copy, view = self._dense_copy, self._view
         if view is None:
             return  # canceled
@@ -203,7 +203,7 @@ class Defragmentation:
             if not opened:
                 file.close()
 
-    def _opened(self, _result: object) -> None:
+    def _opened(self) -> None:
         self._end_pass()
 
     # -- later passes
@@ -280,7 +280,7 @@ class Defragmentation:
         self._pairs += pairs
         return tx.prepare()
 
-    def _written(self, _result: object) -> None:
+    def _written(self) -> None:
         copy, commit = self._copy, self._commit
         assert copy is not None
         assert commit is not None
@@ -311,7 +311,7 @@ class Defragmentation:
         file.sync()
         file.no_sync = self._backend.options.unsafe_no_fsync
 
-    def _synced(self, _result: object) -> None:
+    def _synced(self) -> None:
         assert not self._outdated, "a commit began after the last pass, and the copy lacks it"
         self._busy = True
         self._loop.work(self._rename, self._renamed)

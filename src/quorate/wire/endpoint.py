@@ -26,7 +26,6 @@ class TransportStats:
         self.sent_bytes = 0
         self.compressed_bytes = 0  # of responses, since output was last taken
         self.connections = 0
-        self.goaways = 0  # connections closed for a violation
         self.handler_errors = 0
         self.late = False  # the iteration's deadline has passed: further input waits for the next iteration
 

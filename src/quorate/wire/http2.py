@@ -146,7 +146,6 @@ class Connection(AbuseLimits):
         """End the connection with a GOAWAY."""
         if self.closed:
             return
-        self.stats.goaways += 1
         self.put(frames.goaway(self.peer_last_id, code, text.encode()))
         self.shut(text)
 

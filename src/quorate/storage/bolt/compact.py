@@ -1,7 +1,7 @@
 """Copies a database state into a new file without free pages, for defragmentation.
 
 The copy reads only a pinned state, so it can run in steps or in the storage thread while commits continue. It has the
-same buckets, pairs and sequences, with leaf pages filled to `fill`. Its transaction IDs are 2 and 3, because 0 and 1
+same buckets, pairs and sequences, with leaf pages filled to 90%. Its transaction IDs are 2 and 3, because 0 and 1
 mark a file that was never used. It is durable when `finish` returns; the caller then renames and opens it. Pages are
 written bottom-up as they fill, so memory use is limited to a few megabytes plus one leaf page of the source.
 
@@ -32,9 +32,8 @@ _KEEP: Final = 5  # entries held back for the next page, so that it is not too s
 class _Loader:
     """Builds one bucket from ascending entries. `levels[0]` buffers leaf entries, the other levels branch entries."""
 
-    def __init__(self, editor: Editor, fill: float) -> None:
+    def __init__(self, editor: Editor) -> None:
         self.editor = editor
-        self.fill = fill
         self.levels: list[Node] = [Node(True)]
         self.gathered = 0
 
@@ -66,9 +65,9 @@ class _Loader:
         if level + 1 == len(self.levels):
             self.levels.append(Node(False))
         above = self.levels[level + 1]
-        written, end = 0, self.editor.cut_page(node, self.fill, above, 0, _KEEP)
+        written, end = 0, self.editor.cut_page(node, COMPACT_FILL, above, 0, _KEEP)
         while end > written:
-            written, end = end, self.editor.cut_page(node, self.fill, above, end, _KEEP)
+            written, end = end, self.editor.cut_page(node, COMPACT_FILL, above, end, _KEEP)
         del node.keys[:written], node.values[:written], node.flags[:written], node.children[:written]
         if len(above.keys) > thresholds().copy_branch_entries:
             self._write_full(level + 1)
@@ -84,8 +83,8 @@ class _Loader:
         """Write what is left and return the root page."""
         for level in range(len(self.levels) - 1):
             if self.levels[level].keys:
-                complete(self.editor.cut(self.levels[level], self.fill, self.levels[level + 1]))
-        return complete(self.editor.plant(self.levels[-1], self.fill))
+                complete(self.editor.cut(self.levels[level], COMPACT_FILL, self.levels[level + 1]))
+        return complete(self.editor.plant(self.levels[-1], COMPACT_FILL))
 
 
 class DenseWriter:
@@ -96,8 +95,8 @@ class DenseWriter:
 
     def __init__(self, pages: Pages) -> None:
         self._editor = Editor(pages, Freelist(bytearray(2)), 1, False)
-        self._root = _Loader(self._editor, COMPACT_FILL)
-        self._bucket = _Loader(self._editor, COMPACT_FILL)
+        self._root = _Loader(self._editor)
+        self._bucket = _Loader(self._editor)
 
     def add(self, keys: list[bytes], values: list[bytes]) -> bytes:
         """Add pairs to the current bucket."""
@@ -107,7 +106,7 @@ class DenseWriter:
     def end_bucket(self, name: bytes) -> bytes:
         """Name the current bucket, and begin the next."""
         self._root.add_bucket(name, self._bucket.finish(0))
-        self._bucket = _Loader(self._editor, COMPACT_FILL)
+        self._bucket = _Loader(self._editor)
         return self._take()
 
     def finish(self) -> tuple[bytes, bytes]:
@@ -137,11 +136,10 @@ class _Frame:
 class DenseCopy:
     """A copy in progress. After an error the caller must call `abort` and remove the file."""
 
-    def __init__(self, source: ReadTx, disk: Disk, path: str, fill: float = COMPACT_FILL) -> None:
-        self._fill = fill
+    def __init__(self, source: ReadTx, disk: Disk, path: str) -> None:
         self._editor = Editor(source.pages, Freelist(bytearray(2)), 1, False)
         self._root = 0
-        self._frames = [_Frame(b"", source.root, _Loader(self._editor, fill))]
+        self._frames = [_Frame(b"", source.root, _Loader(self._editor))]
         self._sequence = source.root.sequence
         self._file: File = disk.open(path, create=True, mode=0o600)
         self._file.lock(LOCK_FLOCK, False)
@@ -199,7 +197,7 @@ class DenseCopy:
         frame.at += 1
         if scan.flags[at] & BUCKET_FLAG:
             tree = open_bucket(frame.tree.pages, scan.values[at], scan.base)
-            self._frames.append(_Frame(scan.keys[at], tree, _Loader(self._editor, self._fill)))
+            self._frames.append(_Frame(scan.keys[at], tree, _Loader(self._editor)))
         else:
             frame.loader.add([scan.keys[at]], [scan.values[at]])
 
