@@ -230,7 +230,7 @@ class _HashRun:
 
     def start(self, view: ReadView) -> None:
         self._view = view
-        self._hash = ViewHash(view, True)
+        self._hash = ViewHash(view)
         self._run()
 
     def _run(self) -> None:

@@ -77,13 +77,6 @@ class ReadView:
         """Start a copy of the view without free pages."""
         return DenseCopy(self.tx, disk, path)
 
-    def hash(self, skip_volatile: bool = True) -> int:
-        """Return the hash of all buckets in one blocking call, for tools. See `ViewHash`."""
-        job = ViewHash(self, skip_volatile)
-        while not job.step():
-            pass
-        return job.value
-
     def close(self) -> None:
         """Release the view. Idempotent."""
         closed, self._closed = self._closed, None
@@ -97,16 +90,14 @@ class ReadView:
 class ViewHash:
     """CRC-32C over each bucket's name, keys and values, in order (etcd: server/storage/backend Hash).
 
-    `skip_volatile` leaves out the keys of `meta` in which members with equal data differ, as Maintenance.Hash does;
-    `etcdutl snapshot status` hashes everything.
+    It leaves out the keys of `meta` in which members with equal data differ, as Maintenance.Hash does.
     """
 
-    def __init__(self, view: ReadView, skip_volatile: bool) -> None:
+    def __init__(self, view: ReadView) -> None:
         self.value: int = 0
         self.size: int = 0  # bytes hashed
         self._view: ReadView = view
         self._names: list[bytes] = view.buckets()
-        self._skip: bool = skip_volatile
         self._skipping: bool = False
         self._scan: Scan | None = None
         self._next: int = 0
@@ -134,7 +125,7 @@ class ViewHash:
             return True
         name = self._names[self._next]
         self._next += 1
-        self._skipping = self._skip and name == META
+        self._skipping = name == META
         self._scan = self._view.scan(name)
         self.value = extend(self.value, name)
         return False

@@ -395,19 +395,15 @@ def test_hash_uses_etcds_algorithm_and_excludes_consistent_index() -> None:
     view = view_of(backend, loop)
     content = dump(view)
     expected = 0
-    everything = 0
     for name in sorted(content):
         expected = google_crc32c.extend(expected, name)
-        everything = google_crc32c.extend(everything, name)
         for key in sorted(content[name]):
-            everything = google_crc32c.extend(everything, key + content[name][key])
             if (name, key) != (META, CONSISTENT_INDEX):
                 expected = google_crc32c.extend(expected, key + content[name][key])
     hashes: list[int] = []
     backend.hash(hashes.append)
     loop.settle()
-    assert hashes == [expected] == [view.hash()]
-    assert view.hash(skip_volatile=False) == everything
+    assert hashes == [expected]
     backend.put(META, CONSISTENT_INDEX, b"\0" * 7 + b"\x0a")
     backend.hash(hashes.append)
     loop.settle()
