@@ -92,7 +92,7 @@ COMPARISON: Final = (
     _fault(
         "promoted-in-dispute", "A learner is promoted on request while its possible sources differ.",
         _volumes("dispute_ends"),
-        _DRIVER, "bool(self.comparer.dispute(member_id))", "False",
+        "server/core.py", "bool(self.autopilot.comparer.dispute(member_id))", "False",
     ),
     # -- Which members hash
     _fault(
