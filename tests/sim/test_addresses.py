@@ -13,7 +13,7 @@ from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
 from quorate.sim.disk_loss.repair import is_whole
 from quorate.sim.disk_loss.volume_run import VolumeRun
-from tests.sim.test_bad_volumes import eventually, sleep, whole_cluster
+from tests.sim.volumes import eventually, sleep, whole_cluster
 
 
 def registered(machine):

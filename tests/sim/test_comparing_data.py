@@ -9,8 +9,8 @@ from quorate.server.autopilot.hashing import Hashing
 from quorate.server.history.quarantine import DIVERGED
 from quorate.server.shared.entry import COMPACTION, PUT
 from quorate.sim.disk_loss import files
-from tests.sim.test_bad_volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
-from tests.unit.server.test_corruption import tamper
+from tests.sim.volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
+from tests.support.tamper import tamper
 
 
 @pytest.fixture

@@ -9,21 +9,18 @@ import pytest
 from quorate import errors
 from quorate.base.start_error import StartError
 from quorate.interfaces import Log
-from quorate.mvcc.revision import main_of
-from quorate.proto.kv_pb2 import KeyValue
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, CompactionRequest
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.join import Answer as HttpAnswer
 from quorate.server.boot.join import PeerProbe
-from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import ALARM, COMPACTION
 from quorate.server.shared.peer_hash import COMPACTED_TEXT, FUTURE_REV_TEXT, OTHER_CLUSTER, read_hash
-from quorate.storage.schema import KEY
 from tests.support.fakes.loop import SECOND
 from tests.support.node import Answer
 from tests.support.peer_cluster import PeerCluster
+from tests.support.tamper import tamper
 from tests.unit.storage.log_lines import Lines
 
 CHECK_NS = 3 * SECOND
@@ -63,17 +60,6 @@ class CheckedCluster(PeerCluster):
 
     def alarms(self) -> list[list[tuple[int, int]]]:
         return [server.alarms.list() for server in self.servers.values()]
-
-
-def tamper(server: Server, rev: int, value: bytes = b"tampered") -> None:
-    """Corrupt the value at a revision by writing directly to the backend."""
-    for revision, record in server.backend.range(KEY, b"", b"\xff" * 18):
-        if main_of(revision) == rev:
-            pair = KeyValue.FromString(record)
-            pair.value = value
-            server.backend.put(KEY, revision, pair.SerializeToString())
-            return
-    raise AssertionError(f"no revision {rev}")
 
 
 def test_periodic_check_raises_no_alarm_for_identical_members() -> None:
