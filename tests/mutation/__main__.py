@@ -36,6 +36,7 @@ def run_finder(finder: Seeds | Suite, source: Path) -> Outcome:
     environment = {**os.environ, "PYTHONPATH": f"{source}{os.pathsep}{ROOT}", "PYTHONHASHSEED": "0"}
     # Servers that the tests start must run the copy, not the installed build that QUORATE_ETCD names.
     environment.pop("QUORATE_ETCD", None)
+    environment["QUORATE_MUTATED_SOURCE"] = str(source)  # so must the commands
     command = [sys.executable, *finder.arguments()]
     try:
         run = subprocess.run(

@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import IO, Any, NoReturn
 
 ROOT = Path(__file__).resolve().parents[2]
-SOURCE = str(ROOT / "src")
+SOURCE = os.environ.get("QUORATE_MUTATED_SOURCE") or str(ROOT / "src")
 # The modules below `quorate` that each server imports. The first one has the command's `main`.
 PRELOADED = {
     "etcd": (
