@@ -6,6 +6,7 @@ from quorate import errors
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.shared.state import (
     DIVERGED,
+    DRAINING,
     ENABLING_AUTH,
     NO_QUORUM,
     NOT_COMPARED,
@@ -60,6 +61,12 @@ def test_other_calls_are_refused_as_unavailable(state, served):
 def test_go_client_gets_the_error_after_which_it_fails_over(state):
     call = member(*state).call(PUT, pb.PutRequest(key=b"k"), {b"client-api-version": b"3.7", b"hasleader": b"true"})
     assert call.error is errors.NOT_READY_GO
+
+
+def test_member_that_stops_before_authentication_is_enabled_serves_no_keys():
+    api = member(ENABLING_AUTH)
+    api.server.state.enter(DRAINING)
+    assert api.call(*CALLS["serializable"]).error is errors.NOT_READY
 
 
 def test_fault_ends_open_watches_but_a_lost_leader_does_not():

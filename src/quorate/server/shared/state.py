@@ -66,12 +66,13 @@ NAMES: Final = {
 
 
 class ServingState:
-    """The state of one member. Other classes only read `value`, `error` and `phase`."""
+    """The state of one member. Other classes only read the attributes, and add to `on_change`."""
 
     def __init__(self, waits_for: Callable[[], str] = str) -> None:
         self.value = WAITING  # the first of `_PRECEDENCE` that holds, or else the phase
         self.error: RpcError | None = None  # explains a value from `_PRECEDENCE`
         self.phase = WAITING
+        self.lacks_auth = False  # in ENABLING_AUTH, and while it stops from there
         self.waits_for = waits_for  # explains WAITING; `Probes` calls it in another thread
         self.on_change: list[Callable[[], None]] = []
         self._errors: dict[int, RpcError] = {}
@@ -98,6 +99,8 @@ class ServingState:
             return
         assert phase in TRANSITIONS[self.phase], f"phase {phase} cannot follow phase {self.phase}"
         self.phase = phase
+        if phase <= SERVING:
+            self.lacks_auth = phase == ENABLING_AUTH
         if phase == FILES_GONE:
             self._errors[phase] = errors.FILES_GONE
         self._changed()
