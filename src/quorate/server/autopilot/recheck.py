@@ -42,6 +42,8 @@ class Recheck:
             else:
                 rev = fresh_revision(store.current_rev, store.compact_rev)
                 voters = [each for each in voters if may_hash(components, each)]
+                if 2 * len(voters) <= len(components.cluster.voters()):
+                    return
             samples = {each: Sample() for each in (components.member_id, *voters)}
             self._hashing = Hashing(components, samples, rev, self._advance)
             self._hashing.ask()
