@@ -194,9 +194,9 @@ def test_wal_never_records_an_older_snapshot_after_a_newer_one() -> None:
     conf_state = ConfState(list(state.voters))
     term = components.raft_storage.term(index)
     components.raft_storage.create_snapshot(index, conf_state, b"")
-    server.raft.snapshot_written(WalSnapshot(index - 1, term, conf_state))
-    world.clock.run_until(world.clock.now_ns + SECOND)
     server.raft.snapshot_written(WalSnapshot(index, term, conf_state))
+    world.clock.run_until(world.clock.now_ns + SECOND)
+    server.raft.snapshot_written(WalSnapshot(index - 1, term, conf_state))
     world.clock.run_until(world.clock.now_ns + SECOND)
     recorded = [snapshot.index for snapshot in valid_snapshots(node.disk, "d/member/wal", NullLog())]
     assert recorded == [0, index]

@@ -86,8 +86,9 @@ def test_copy_with_a_long_wal_becomes_a_separate_cluster_with_force_new_cluster(
         members.call(original, "KV/Put", PutRequest(key=b"data"))
         with members.channel(original) as channel:
             put = channel.unary_unary("/etcdserverpb.KV/Put", PutRequest.SerializeToString)
-            for _ in range(30):
-                for pending in [put.future(PutRequest(key=b"data"), timeout=30) for _ in range(100)]:
+            request = PutRequest(key=b"data", value=bytes(6000))  # so that the replay pauses for database commits
+            for _ in range(90):
+                for pending in [put.future(request, timeout=30) for _ in range(100)]:
                     pending.exception()
         original.stop()
         shutil.rmtree(copy.data_dir)
