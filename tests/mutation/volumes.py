@@ -162,6 +162,16 @@ VOLUMES: Final = (
         _ADDRESSES, "sees_quorum = own.moving", "sees_quorum = False",
     ),
     _fault(
+        "rolling-move-never-ends", "A clone that once saw a quorum of originals later takes one of them over.",
+        _address_test("first_clone"),
+        _ADDRESSES, " or (own.moving and running == 0)", "",
+    ),
+    _fault(
+        "former-entry-stays-outdated", "Members ignore the settings with which they move back.",
+        _address_test("move_back"),
+        _ADDRESSES, "{name: urls for name, urls in listed.items() if name not in changed}", "matched",
+    ),
+    _fault(
         "clones-dial-originals", "The clones of a majority take over the remaining original.",
         _RULES,
         _ADDRESSES, "if not rolling and 2 *", "if False and 2 *",

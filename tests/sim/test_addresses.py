@@ -97,6 +97,16 @@ def test_members_correct_their_urls_while_the_old_ones_still_work():
     eventually(run, lambda: is_whole(machines) and registered(machines[0]) == run.initial)
 
 
+def test_members_move_back_right_after_the_member_list_has_changed():
+    run, *machines = whole_cluster()
+    for urls in (new_urls(run), dict(run.initial)):
+        run.initial.update(urls)
+        for machine in machines:
+            machine.kill()
+            (machine.url,) = urls[machine.name]
+        eventually(run, lambda: all(registered(each) == run.initial for each in machines))
+
+
 def clone_majority():
     """Return once the clones of two stopped members have abandoned the old URLs. The third original is paused."""
     run, *originals, third = whole_cluster()
@@ -126,6 +136,22 @@ def test_clones_do_not_take_over_the_remaining_original():
     third.resume()
     sleep(run, 15)
     assert clones[0].server.raft.leader != 0
+    assert (third.server.raft.leader, registered(third)) == (0, run.initial)
+
+
+def test_first_clone_does_not_pass_for_a_rolling_move_after_all_originals_have_stopped():
+    run, first, second, third = whole_cluster()
+    run.calm = False
+    stop(run, first)
+    clone = start_copy(run, first, new_urls(run))
+    sleep(run, 5)
+    stop(run, second)
+    stop(run, third)
+    start_copy(run, second, new_urls(run))
+    sleep(run, 15)
+    third.start()
+    sleep(run, 15)
+    assert clone.server.raft.leader != 0
     assert (third.server.raft.leader, registered(third)) == (0, run.initial)
 
 

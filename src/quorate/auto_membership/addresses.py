@@ -13,8 +13,8 @@
                these members may be clones                            replace; a member left there ignores them
     Swap       moved members hold each other's new URLs               give one of them a temporary URL first
 
-A move is rolling if a member that has moved has seen a quorum run at the registered URLs. The clones of a majority
-cannot see that, because one of those members would be the original of a clone.
+A move is rolling from when a member that has moved sees a quorum run at the registered URLs, until no voter runs there.
+The clones of a majority that start together cannot see that, because one of those members would be an original.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def current_settings(members: list[Member], listed: Listed, matched: Listed) -> 
     listed = {name: sorted(urls) for name, urls in listed.items()}
     current = {name: urls for name, urls in listed.items() if urls == registered.get(name)}
     changed = {name: urls for name, urls in listed.items() if urls != sorted(matched.get(name, []))}
-    return {**changed, **current}, {**{name: matched[name] for name in listed if name in matched}, **current}
+    return {**changed, **current}, {**{name: urls for name, urls in listed.items() if name not in changed}, **current}
 
 
 @dataclass
@@ -74,8 +74,10 @@ def decide_moves(own: PeerReport, members: list[Member], abandoned: list[Member]
     voters = [member for member in members if not member.is_learner]
     agreed = _agreed_urls(members, {report.member_id: report for report in (*peers.values(), own)})
     moved = _moved_members(members, agreed, peers, reports)
-    sees_quorum = own.moving and 2 * sum(_runs_as_registered(voter, peers) for voter in voters) > len(voters)
-    rolling = not abandoned and (sees_quorum or any(report.rolling for report in (own, *moved.values())))
+    running = sum(_runs_as_registered(voter, peers) for voter in voters)
+    sees_quorum = own.moving and 2 * running > len(voters)
+    interrupted = bool(abandoned) or (own.moving and running == 0)
+    rolling = not interrupted and (sees_quorum or any(report.rolling for report in (own, *moved.values())))
     if not rolling and agreed.get(own.member_id, own.peer_urls) != own.peer_urls:
         return Moves({}, abandoned)  # they expect another process in this one's place
     if not rolling and 2 * sum(voter.id in moved for voter in voters) > len(voters):
