@@ -150,6 +150,19 @@ def test_comparison_of_only_a_quorum_justifies_no_removal():
     eventually(run, lambda: status_of(leader) == DIVERGED)
 
 
+def test_quorum_that_includes_the_leader_justifies_no_removal(asked):
+    run, leader, victim, *_ = quiet_cluster(5)
+    victim.kill()
+    victim.down_until_ns = run.clock.now_ns + 60 * SECOND
+    sleep(run, 5)
+    asked.clear()
+    status = leader.server.autopilot.agent.status
+    status.only_restarted, status._due_ns = True, 0  # as if it was elected right after its restart
+    sleep(run, 5)
+    assert (len(asked), asked[0]) == (3, [leader.volume.member_id])
+    assert leader.server.autopilot.comparer.check_voters(victim.volume.member_id)
+
+
 def test_difference_is_found_although_compactions_are_faster_than_hashes(monkeypatch, asked):
     run, leader, victim, _ = quiet_cluster()
     responded = Hashing._responded
