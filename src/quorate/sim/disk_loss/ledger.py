@@ -103,16 +103,15 @@ class Ledger:
         self.removed |= server.cluster.removed
         if server.raft.committed_index != volume.committed:
             self._check_entries(volume, server)
-        if server.raft.leading and server.raft.term != volume.leading_term:
-            self._check_leader(volume, server)
+        self.check_leader(volume, server)
         if server.store.current_rev != volume.revision:
             self._check_keys(volume, server)
         if server.history.foreign and not self.diverged:
             raise Violation(f"{volume.name} refuses a healthy member: {server.history.foreign}")
         if volume.diverged != (server.autopilot.agent.status.kind == DIVERGED):
-            self._check_standing(volume, server)
+            self._check_status(volume, server)
 
-    def _check_standing(self, volume: Volume, server: Server) -> None:
+    def _check_status(self, volume: Volume, server: Server) -> None:
         volume.diverged = not volume.diverged
         flipped = has_flipped_value(server)
         if volume.diverged:
@@ -132,7 +131,10 @@ class Ledger:
             if member_id in self.volumes and not self.volumes[member_id].lost:
                 raise Violation(f"{volume.name} removed the healthy member {self.volumes[member_id].name}")
 
-    def _check_leader(self, volume: Volume, server: Server) -> None:
+    def check_leader(self, volume: Volume, server: Server) -> None:
+        """Check that a new leader has all committed entries."""
+        if not server.raft.leading or server.raft.term == volume.leading_term:
+            return
         volume.leading_term = server.raft.term
         log = server.node.raft.log
         for index, (term, _) in self._entries.get(server.cluster_id, {}).items():

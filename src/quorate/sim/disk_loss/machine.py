@@ -310,6 +310,8 @@ class Machine(Node):
         if not original.lost:
             site.reach(RAN_AS_ORIGINAL)
         original.lost = site.ledger.may_fork = True
+        if self.server is not None and self._listed == site.initial:  # its peers are the originals
+            site.ledger.check_leader(self.volume, self.server)
 
     def _observe_repair(self) -> None:
         volume = self.volume
