@@ -7,7 +7,7 @@
 //	"stop"      only for the workloads that run until they are stopped; they reply {} to "start"
 //
 // The steps are separate so that the driver can exclude the preparation from the servers' CPU time.
-// A wrong or missing response ends the process with status 1. Only `endure` counts failed requests and continues.
+// A wrong or missing response ends the process with status 1. Only `endure`, `flood` and `quiet` count failed requests.
 //
 // For `python -m bench.adverse`, a process of this program also slows down disks (disk.go) and peers (link.go).
 package main
@@ -41,6 +41,9 @@ type request struct {
 	Listen         string `json:"listen"`           // link: the address that is forwarded to Endpoint
 	DelayMs        int    `json:"delay_ms"`         // disk: of each fsync; link: in each direction; pause: its length
 	BytesPerSecond int    `json:"bytes_per_second"` // link: of each connection, or 0 for no limit
+
+	Connections int  `json:"connections"`  // flood
+	OwnRequests bool `json:"own_requests"` // flood: also time reads, keepalives and a watch on its first connection
 }
 
 // job is a prepared workload. The workers share its calls.
@@ -152,6 +155,10 @@ func main() {
 			probe(store.dial(r.Endpoint))
 		case "endure":
 			endure(store.session(ctx, r))
+		case "flood":
+			flood(store, r)
+		case "quiet":
+			quiet(store, r)
 		case "disk":
 			serveDisk(r)
 		case "pause":

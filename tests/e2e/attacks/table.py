@@ -8,6 +8,7 @@ repeats the row's load for --seconds. The table shows the probe's latency, the m
 leader changed.
 
 A second table has the rows of tests/e2e/attacks/slow_readers.py: slow and stalled watchers of one 150 MB revision.
+A third, which the name `floods` selects, has the default rows of bench/floods.py: floods of writes on three members.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import base64
 import http.client
 import json
 import multiprocessing
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -26,6 +28,7 @@ from typing import NamedTuple
 import grpc
 import psutil
 
+from bench import floods
 from bench.settings import tuned
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3election_pb2 import LeaderRequest
@@ -287,19 +290,23 @@ def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keys", type=int, default=150_000, help="number of keys for the first table")
-    parser.add_argument("--seconds", type=float, default=5, help="duration of each row of the first table")
+    parser.add_argument("--seconds", type=float, default=5, help="duration of each row of the first and third table")
     parser.add_argument("--reader-seconds", type=float, default=15, help="duration of each row of the second table")
     parser.add_argument(
         "--kind", action="append", choices=["quorate", "upstream"], help="the server to measure; default: both"
     )
-    parser.add_argument("rows", nargs="*", choices=[*ROWS, *slow_readers.ROWS, []], help="default: all rows")
+    every_row = [*ROWS, *slow_readers.ROWS, "floods"]
+    parser.add_argument("rows", nargs="*", choices=[*every_row, []], help="default: all rows")
     chosen = parser.parse_args()
-    kinds, names = chosen.kind or ["quorate", "upstream"], chosen.rows or [*ROWS, *slow_readers.ROWS]
+    kinds, names = chosen.kind or ["quorate", "upstream"], chosen.rows or every_row
     if rows := [name for name in names if name in ROWS]:
         print_table(rows, kinds, chosen.keys, chosen.seconds)
         print()
     if rows := [name for name in names if name in slow_readers.ROWS]:
         slow_readers.print_table(rows, kinds, chosen.reader_seconds)
+        print()
+    if "floods" in names and not floods.print_table(floods.select([]), kinds, chosen.seconds):
+        sys.exit(1)
 
 
 if __name__ == "__main__":
