@@ -84,6 +84,9 @@ class Completion:
     def waits(self, now_ns: int) -> None:
         """Note that the request starts to wait for Raft: it is proposed, or needs a read index."""
 
+    def admitted(self, now_ns: int) -> None:
+        """Note when a write's wait for admission ends. When that wait begins, the time is `wire.rpc.NEVER_NS`."""
+
     def runs(self, now_ns: int) -> None:
         """Note that the member starts to execute the request, or continues to after `sends`."""
 
@@ -94,6 +97,10 @@ class Completion:
         """Note the name of the authenticated user."""
 
     # The caller's identity. By default the caller is anonymous.
+
+    def peer(self) -> str:
+        """Return the address that identifies the caller's connection, or "" for the member itself."""
+        return ""
 
     def metadata(self, name: bytes) -> bytes | None:  # noqa: ARG002
         """Return the first value of the call's header with this lower-case name, or None."""

@@ -79,6 +79,7 @@ class Thresholds:
         self.watch_prefix_length = 64  # longer prefixes are searched as ranges
 
         # Consensus
+        self.admission_bytes = 256 * KIB  # the smallest window of unapplied proposals, and the size of its reserve
         self.proposed_entries = 2_000  # per batch
         self.proposed_bytes = 8 * MIB  # per batch, unless a single entry is larger
         self.raft_message_bytes = 512 * KIB

@@ -117,7 +117,7 @@ class Server(RaftEvents):
         )
         slow = SlowLog(components.loop, components.log, config.warning_apply_ns, components.stats)
         responses = Responses(components, slow)
-        proposals = Proposals(ids, components.ticks, components.budgets.proposals, components.stats)
+        proposals = Proposals(self.loop, ids, components.ticks, components.budgets.proposals, components.stats)
         auth_applier = self.auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
         self.history = HistoryGuard(components)

@@ -60,6 +60,7 @@ class ServerCall(Completion):
     arrived_ns: int = 0  # when the request had arrived
     queue_ns: int = 0  # how long the transport held the request back; NEVER_NS while it does
     waiting_ns: int = 0  # see `waits`
+    admitted_ns: int = 0  # see `admitted`
     running_ns: int = 0  # the first `runs`
     sending_ns: int = 0  # the first `sends` since the last `runs`
     send_ns: int = 0  # how long the earlier periods of sending took
@@ -72,6 +73,10 @@ class ServerCall(Completion):
         """Record the start of the wait for Raft."""
         self.waiting_ns = now_ns
         self.running_ns = 0  # a login may be proposed again
+
+    def admitted(self, now_ns: int) -> None:
+        """Record the end of the wait for admission."""
+        self.admitted_ns = now_ns
 
     def runs(self, now_ns: int) -> None:
         """Record the start of the execution, or the end of a period of sending."""

@@ -199,7 +199,8 @@ class ServerConnection(Connection):
     def grant_connection(self) -> None:
         """Replenish the receive window, unless the client's waiting writes would fill the budget for proposals."""
         proposals = self.stats.proposals
-        self._throttled = self.recv_window >= 0 and proposals.clients.get(self.peer, 0) > proposals.limit
+        too_many = proposals.used > 2 * proposals.limit and proposals.clients.get(self.peer, 0) > proposals.limit
+        self._throttled = self.recv_window >= 0 and too_many
         if not self._throttled:
             super().grant_connection()
 

@@ -34,7 +34,7 @@ from quorate.raft.types import (
     Message,
     Snapshot,
 )
-from quorate.server.apply.proposals import Pending
+from quorate.server.apply.pending import Pending
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.wal import raise_commit
 from quorate.server.shared.config import ServerConfig

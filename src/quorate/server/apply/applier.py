@@ -42,7 +42,8 @@ from quorate.sched.limits import CONSENSUS_SLICE_NS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.membership import MembershipApplier
-from quorate.server.apply.proposals import Pending, Proposals
+from quorate.server.apply.pending import Pending
+from quorate.server.apply.proposals import Proposals
 from quorate.server.apply.state_machine import StateMachine
 from quorate.server.audit.lines import Position
 from quorate.server.audit.recorder import Recorder

@@ -39,6 +39,9 @@ class OnBehalf(Completion):
     def is_canceled(self) -> bool:
         return self.call.is_canceled()
 
+    def peer(self) -> str:
+        return self.call.peer()
+
     def metadata(self, name: bytes) -> bytes | None:
         return self.call.metadata(name)
 

@@ -1,6 +1,8 @@
 """Admits requests to the Raft log: clients' writes after the checks below, and the member's own requests.
 
-not stopping -> no commit or apply backlog -> authenticated user -> size limit -> queued for the next iteration
+not stopping -> no commit or apply backlog -> authenticated user -> size limit -> `apply.admission`
+
+If the budget for proposals is full, a write displaces waiting ones of a connection that holds more, or is refused.
 """
 
 from __future__ import annotations
@@ -92,25 +94,29 @@ class Proposer:
 
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Queue or refuse a client's request. `kind` is from `shared.entry`. The caller has validated the request."""
-        info = NOBODY
         if self._state.is_stopping():
             done.fail(self._state.stop_error())
-        elif self._overloaded(kind):
+            return
+        proposals, info = self._proposals, NOBODY
+        displaced = proposals.admission.displaced_by(done.peer(), len(raw)) if proposals.full() else None
+        if self._overloaded(kind, displaced is not None and not displaced):
             done.fail(errors.TOO_MANY_REQUESTS)
-        else:
-            if self._auth.enabled and kind != kinds.AUTHENTICATE:
-                user = self._access.authenticated_user(done)
-                if isinstance(user, RpcError):
-                    if self._applier.audit is not None:
-                        self._applier.audit.refused(done, kind, request, user)
-                    done.fail(user)
-                    return
-                info = user
-            now_ns = self._loop.monotonic_ns()
-            if self._proposals.add(kind, request, raw, done, self._config.max_request_bytes, info, now_ns):
-                self._raft.schedule()
-            else:
-                done.fail(errors.REQUEST_TOO_LARGE)
+            return
+        if self._auth.enabled and kind != kinds.AUTHENTICATE:
+            user = self._access.authenticated_user(done)
+            if isinstance(user, RpcError):
+                if self._applier.audit is not None:
+                    self._applier.audit.refused(done, kind, request, user)
+                done.fail(user)
+                return
+            info = user
+        if not proposals.add(kind, request, raw, done, self._config.max_request_bytes, info, self._loop.monotonic_ns()):
+            done.fail(errors.REQUEST_TOO_LARGE)
+            return
+        self._raft.schedule()
+        if displaced:
+            proposals.budget.rejections += len(displaced)
+            proposals.fail(displaced, errors.TOO_MANY_REQUESTS)
 
     def submit_auth(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Queue an auth change or a login. Its password has already been hashed or checked."""
@@ -122,7 +128,7 @@ class Proposer:
                 return
         self.submit(kind, request, raw, done)
 
-    def _overloaded(self, kind: int) -> bool:
+    def _overloaded(self, kind: int, budget_full: bool) -> bool:
         """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts.
 
         A leader refuses writes while Raft can still accept the ones that are already queued. Under a memory limit that
@@ -130,7 +136,7 @@ class Proposer:
         """
         budget, raft = self._proposals.budget, self._node.raft
         log_full = budget.pool is None and raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size
-        if log_full or self._proposals.full():
+        if log_full or budget_full:
             budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
             return True
         urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request

@@ -594,7 +594,7 @@ class RaftLoop(SnapshotEvents):
     def pass_tick(self) -> None:
         self._ticks.now += 1
         self._tick_due = True
-        self.proposals.expire(self._timeout_ticks, self.late_error)
+        self.proposals.tick(self._timeout_ticks, self.late_error)
         if self.reads.waiting():
             self.reads.expire()
         self.run()

@@ -1,0 +1,140 @@
+"""Admits proposals to the Raft log fairly between connections, and each connection's in order.
+
+While the `Window` is full, proposals wait in a queue for each connection, and the queues are served by deficit round
+robin. A connection that has nothing waiting may spend its quantum at once, from the window's reserve. So, as in
+FQ-CoDel, a quiet connection does not wait at all. The wait counts toward a proposal's timeout.
+
+The budget for proposals bounds the window too. Under a memory limit it is small, and proposals wait in memory that is
+borrowed from the pool. Only then is their connection slowed (`wire.server.grant_connection`), which delays its reads.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final
+
+from quorate.interfaces import Loop
+from quorate.sched.budget import Budget
+from quorate.sched.limits import COUNTED_REQUEST_BYTES, QUANTUM_BYTES, WAITING_WRITE_BYTES
+from quorate.sched.thresholds import thresholds
+from quorate.server.apply.pending import Pending
+from quorate.server.apply.window import Window
+from quorate.server.kv.key_write import KeyWrite
+from quorate.server.shared.entry import PUT, TXN, parse_entry
+from quorate.wire.rpc import NEVER_NS
+
+ENTRY_COST: Final = 512  # an entry takes about as long as this many more bytes would
+
+
+class _Flow:
+    """One connection's waiting proposals, oldest first, with the bytes that each is charged to the budget."""
+
+    def __init__(self, client: str) -> None:
+        self.client = client
+        self.waiting: OrderedDict[Pending, int] = OrderedDict()
+        self.cost = 0  # of all of them
+        self.deficit = QUANTUM_BYTES
+
+
+def _cost(pending: Pending) -> int:
+    return len(pending.data) + ENTRY_COST
+
+
+class Admission:
+    """Charges the budget only for waiting proposals. The member's own requests count as one connection."""
+
+    def __init__(self, loop: Loop, budget: Budget) -> None:
+        self.window = Window(thresholds().admission_bytes)
+        self.contended = False  # there are flows
+        self._loop = loop
+        self._budget = budget
+        self._flows: OrderedDict[str, _Flow] = OrderedDict()  # in the order of their turns
+        self._waiting_bytes = 0  # their part of `budget.used`
+
+    def _has_capacity(self, probe: bool) -> bool:
+        admitted = self._budget.used - self._waiting_bytes
+        return admitted == 0 or (admitted < self._budget.limit and (probe or self.window.is_open()))
+
+    def enter(self, pending: Pending) -> bool:
+        """Return whether a new proposal is admitted at once. Otherwise it waits for `admit_next` or `remove`."""
+        cost = _cost(pending)
+        if not self.contended and self._has_capacity(False):
+            pending.position = self.window.admit(cost)
+            return True
+        client = pending.done.peer()
+        flow = self._flows.get(client)
+        if flow is None:
+            flow = self._flows[client] = _Flow(client)
+            self.contended = True
+        if flow.cost == 0 and cost <= flow.deficit and self.window.use_reserve(cost):
+            flow.deficit -= cost
+            pending.position = self.window.position
+            return True
+        size = len(pending.data)
+        if self._budget.pool is not None and self._budget.used >= self._budget.limit:
+            # The call keeps the request too, and has charged it to the budget for requests only if it is long.
+            size = WAITING_WRITE_BYTES + (size if size >= COUNTED_REQUEST_BYTES else 2 * size)
+            if pending.kind in (PUT, TXN) and not isinstance(pending.request, KeyWrite):
+                pending.request = None  # it can be many times larger than its bytes, so it is parsed again
+        flow.waiting[pending] = size
+        flow.cost += cost
+        self._waiting_bytes += size
+        self._budget.release(client, -size)
+        pending.waits = True
+        pending.done.admitted(NEVER_NS)
+        return False
+
+    def admit_next(self, probe: bool) -> Pending | None:
+        """Return the proposal whose turn it is, if there is capacity. A `probe` need not fit in the window."""
+        while self.contended and self._has_capacity(probe):
+            flow = self._flows[next(iter(self._flows))]
+            if flow.cost == 0:
+                del self._flows[flow.client]
+                self.contended = len(self._flows) > 0
+                continue
+            pending = next(iter(flow.waiting))
+            cost = 0 if pending.done.is_canceled() else _cost(pending)  # such a write is never proposed
+            if cost > flow.deficit:
+                flow.deficit += QUANTUM_BYTES
+                self._flows.move_to_end(flow.client)
+                continue
+            flow.deficit -= cost
+            self.remove(pending)
+            pending.position = self.window.admit(cost)
+            if pending.request is None and cost:
+                pending.request = parse_entry(pending.data, 0).request
+            return pending
+        return None
+
+    def remove(self, pending: Pending) -> None:
+        """End a proposal's wait."""
+        flow = self._flows[pending.done.peer()]
+        size = flow.waiting.pop(pending)
+        flow.cost -= _cost(pending)
+        self._waiting_bytes -= size
+        self._budget.release(flow.client, size)
+        pending.waits = False
+        pending.done.admitted(self._loop.monotonic_ns())
+
+    def forget_idle(self) -> None:
+        """Drop the flows that have nothing waiting. While the window is closed, they get no turn that would."""
+        for client in [flow.client for flow in self._flows.values() if flow.cost == 0]:
+            del self._flows[client]
+        self.contended = len(self._flows) > 0
+
+    def displaced_by(self, client: str, size: int) -> list[Pending]:
+        """Return the largest holder's newest proposals that free `size` bytes, or none if `client` would hold more."""
+        own = self._flows.get(client)
+        most = size + ENTRY_COST + (0 if own is None else own.cost)
+        largest: _Flow | None = None
+        for flow in self._flows.values():
+            if flow.cost > most:
+                most, largest = flow.cost, flow
+        displaced: list[Pending] = []
+        if largest is not None:
+            for pending in reversed(largest.waiting):
+                displaced.append(pending)
+                size -= len(pending.data)
+                if size <= 0:
+                    return displaced
+        return []

@@ -1,0 +1,97 @@
+"""Limits the bytes that a member has proposed but not applied, so that a flood waits outside the Raft log.
+
+Every write and linearizable read in the cluster waits for the entries before it. The window therefore holds only what
+the cluster applies within a target latency. As in TCP Vegas, it is resized once per round trip:
+
+    target = QUEUE_NS + BASE_FACTOR * base latency
+    size   = bytes in flight * target / measured latency, but at most twice and at least half the previous size
+
+The base latency is that of a round with few bytes in flight, so a slow disk or a long link gets a larger window. If it
+rises, the window shrinks until a round measures it again. To notice that it has fallen, a rare round is kept small.
+
+Each proposal has a position: the bytes admitted up to its end. An applied one acknowledges all earlier positions, so
+proposals that were lost on their way to the leader do not keep the window closed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.base.units import MILLISECOND
+
+QUEUE_NS: Final = 20 * MILLISECOND  # enough for batches that keep the members busy
+BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
+PROBE_ROUNDS: Final = 128  # slow rounds between two small ones, each of which costs about one round's throughput
+INITIAL_FACTOR: Final = 16
+
+
+class Window:
+    """A pure state machine. Other classes only read the attributes."""
+
+    def __init__(self, smallest: int) -> None:
+        self.size = INITIAL_FACTOR * smallest
+        self.position = 0
+        self.round_end = 0  # the position whose latency is being measured, or 0
+        self._smallest = smallest
+        self._acknowledged = 0
+        self._reserve = smallest
+        self._base_ns = 0  # 0 until it is measured
+        self._slow_rounds = 0  # since it was measured
+        self._round_ns = 0  # when the latest round began
+        self._round_bytes = 0
+        self._round_is_small = False
+        self._last_cost = 0
+
+    def is_open(self) -> bool:
+        """Return whether another proposal may be admitted, however large it is."""
+        size = self.size if self._slow_rounds < PROBE_ROUNDS else self._smallest
+        return self.position - self._acknowledged < size
+
+    def admit(self, cost: int) -> int:
+        """Return the position of a new proposal."""
+        self.position += cost
+        self._last_cost = cost
+        return self.position
+
+    def use_reserve(self, cost: int) -> bool:
+        """Take from the bytes that each round has in addition to the window. Return whether they sufficed."""
+        if cost > self._reserve:
+            return False
+        self._reserve -= cost
+        return True
+
+    def proposed(self, position: int, now_ns: int) -> None:
+        """Begin a round, unless one is in progress: Raft has accepted the proposals up to a position."""
+        if not self.round_end and position > self._acknowledged:
+            self.round_end, self._round_ns = position, now_ns
+            self._round_bytes = position - self._acknowledged
+            self._round_is_small = self._round_bytes - self._last_cost < self._smallest
+
+    def acknowledge(self, position: int) -> bool:
+        """Free the window up to a position. If this returns True, call `end_round`."""
+        self._acknowledged = max(self._acknowledged, position)
+        return 0 < self.round_end <= position
+
+    def end_round(self, now_ns: int) -> None:
+        """Resize the window, and refill the reserve."""
+        latency_ns = max(now_ns - self._round_ns, 1)
+        self.round_end, self._reserve = 0, self._smallest
+        if latency_ns < self._base_ns or not self._base_ns:
+            self._base_ns = latency_ns
+        if self._round_is_small:
+            self._base_ns = min(latency_ns, 2 * self._base_ns + QUEUE_NS // 4)  # a single stall says little
+            self._slow_rounds = 0
+        elif latency_ns > QUEUE_NS:
+            self._slow_rounds += 1
+        fitting = self._round_bytes * self._target_ns() // latency_ns
+        if fitting > self.size:
+            self.size = min(fitting, 2 * self.size)
+        elif fitting < self._round_bytes and not self._round_is_small:
+            self.size = max(fitting, self.size // 2, self._smallest)
+
+    def is_stalled(self, now_ns: int) -> bool:
+        """Return whether everything in flight may be lost, so that only another proposal can reopen the window."""
+        return now_ns - self._round_ns > 2 * self._target_ns()
+
+    def _target_ns(self) -> int:
+        return QUEUE_NS + BASE_FACTOR * self._base_ns
