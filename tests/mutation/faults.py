@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutation.admission import ADMISSION
 from tests.mutation.agreement import AGREEMENT
 from tests.mutation.archive import ARCHIVE
 from tests.mutation.comparison import COMPARISON
@@ -639,6 +640,7 @@ AUTOPILOT: Final = (
 )
 
 FAULTS: Final = (
+    *ADMISSION,
     *AGREEMENT,
     *LEADER_CHANGES,
     *ARCHIVE,

@@ -40,6 +40,13 @@ def test_ordinary_users_write_and_are_refused_while_roles_change(tokens: str) ->
         assert counts[name] > 0, name
 
 
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_bursts_wait_for_admission_and_are_admitted_fairly_and_in_order(seed: int) -> None:
+    world = Run(Runner(0, [], [], scenario="floods").plan(seed))
+    world.run()
+    assert world.counts()["writes that waited"] > 20
+
+
 def test_each_process_runs_with_its_own_thresholds() -> None:
     plan = Plan(1, 3)
     plan.small_share = 1.0

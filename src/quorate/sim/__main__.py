@@ -57,6 +57,11 @@ class Runner:
             plan = Plan(seed, self.members or (3, 3, 5)[seed % 3])
             plan.use_leader_changes()
             plan.use_plain_peers()
+        elif self.scenario == "floods":
+            plan = Plan(seed, self.members)
+            plan.use_floods()
+            plan.use_plain_peers()
+            plan.use_small_thresholds()
         else:
             plan = self._general_plan(seed)
         if self.autopilot == "on":
@@ -126,10 +131,11 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
         "--scenario",
-        choices=("general", "disk-loss", "leader-changes"),
+        choices=("general", "disk-loss", "leader-changes", "floods"),
         default="general",
         help="disk-loss empties disks, with and without --auto-membership; leader-changes has short runs in which "
-        "proposals are lost, delayed and repeated (default: general)",
+        "proposals are lost, delayed and repeated; floods has short runs with bursts of writes and small admission "
+        "windows (default: general)",
     )
     parser.add_argument(
         "--faults",

@@ -11,6 +11,7 @@ call, and the client gets UNAVAILABLE after a delay, unless its deadline expires
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -18,13 +19,15 @@ from quorate.base.units import MILLISECOND
 from quorate.errors import DEADLINE_EXCEEDED, UNAVAILABLE, RpcError
 from quorate.sim.clock import Event
 from quorate.sim.environment import Environment
+from quorate.sim.history import Write
 from quorate.sim.node import Node
-from quorate.wire.rpc import ServerCall
+from quorate.wire.rpc import NEVER_NS, ServerCall
 
 BROKEN: Final = RpcError(UNAVAILABLE, "connection lost")
 REFUSED: Final = RpcError(UNAVAILABLE, "connection refused")
 EXPIRED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
 _SLOW_BYTES: Final = 400 << 10  # the size counted per message for a slow client; three messages fill its buffer
+_PUT: Final = b"/etcdserverpb.KV/Put"
 _PORTION_BYTES: Final = 100
 _READ_NS: Final = 2_000_000
 _NOTICE_NS: Final = 200 * MILLISECOND  # until a client notices that a connection is gone
@@ -138,6 +141,8 @@ class ServerEnd(ServerCall):
         self._waiting = 0
         self._parts: list[bytes] = []  # of a long response
         self._length = 0
+        self._request_bytes = 0
+        self._write: Write | None = None
 
     def open(self, request: bytes | None) -> None:
         """The call has reached the node."""
@@ -149,6 +154,7 @@ class ServerEnd(ServerCall):
         method = self.node.router.methods[self.path]
         if method.unary is not None:
             assert request is not None
+            self._request_bytes = len(request)
             method.unary(self, request)
             return
         assert method.stream is not None
@@ -192,7 +198,23 @@ class ServerEnd(ServerCall):
         self.ended = True
         self.node.calls.pop(self, None)
 
+    def _record_write(self) -> Write:
+        history = self.rpc.world.history
+        step = next(history.steps)
+        write = Write(self.rpc.client, self._request_bytes, step, step)
+        history.writes.setdefault((self.node.name, self.node.starts), []).append(write)
+        return write
+
     # -- ServerCall
+
+    def waits(self, now_ns: int) -> None:
+        super().waits(now_ns)
+        self._write = self._record_write() if self.path == _PUT else None  # another call may be a read
+
+    def admitted(self, now_ns: int) -> None:
+        super().admitted(now_ns)
+        self._write = self._write or self._record_write()
+        self._write.left = math.inf if now_ns == NEVER_NS else next(self.rpc.world.history.steps)
 
     def metadata(self, name: bytes) -> bytes | None:
         return self.rpc.headers.get(name)
@@ -208,6 +230,8 @@ class ServerEnd(ServerCall):
             self.rpc.arrived(response)
             self.rpc.ended(None)
 
+        if self._write is not None:
+            self._write.succeeded = True
         if not self.ended:
             self._over()
             self._respond(answer)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import count
 
 from google.protobuf.message import Message
 
@@ -46,6 +47,21 @@ def _short(message: Message | None) -> str:
 
 
 @dataclass
+class Write:
+    """A write's way through a member's admission. `arrived` and `left` are from `ClientRecords.steps`."""
+
+    client: str
+    size: int
+    arrived: int
+    left: float  # when it was admitted or failed; infinite while it waits
+    succeeded: bool = False
+
+    @property
+    def waited(self) -> bool:
+        return self.left > self.arrived
+
+
+@dataclass
 class Received:
     """One watch response: events, or a progress notification if there are none."""
 
@@ -80,6 +96,8 @@ class ClientRecords:
 
     def __init__(self) -> None:
         self.ops: list[Op] = []
+        self.writes: dict[tuple[str, int], list[Write]] = {}  # by member and start: all puts, and all that waited
+        self.steps = count(1)  # orders the events of one instant too
         self.watches: list[Watched] = []
         self.snapshots: list[tuple[str, bytes]] = []  # (member, database), saved by clients
         self.hashes: dict[tuple[int, int], tuple[int, str]] = {}  # by revision and compaction: hash, first member

@@ -117,6 +117,8 @@ class Node:
         self.loop.event_ns = environment.plan.event_ns
         if environment.plan.small_share:
             self.loop.thresholds = draw_thresholds(self.rng, environment.plan.small_share)
+        if environment.plan.admission_bytes:
+            self.loop.thresholds.admission_bytes = environment.plan.admission_bytes
         self.loop.job_wait_ns = self._job_wait_ns
         self.loop.after_event = self._look
         self.disk.loop = self.loop

@@ -42,6 +42,8 @@ class Plan:
     """The decisions of one seed."""
 
     abandoned_share: float = 0.0  # of the calls, which their clients cancel long before `timeout_ns`
+    flood_clients: int = 0
+    admission_bytes: int = 0  # the smallest window of every process; 0 leaves it to `tuning`
 
     def __init__(self, seed: int, members: int = 0, duration_ns: int = 0) -> None:
         """`members` is the initial cluster size. With 0, the seed decides."""
@@ -131,6 +133,18 @@ class Plan:
         self.think_ns = 60 * MILLISECOND
         self.admin, self.disk_check = [], ""
 
+    def use_floods(self) -> None:
+        """Make a short run in which several connections send bursts of writes into small admission windows."""
+        rng = random.Random(f"{self.seed}/floods")
+        self.flood_clients = rng.randrange(2, 6)
+        self.admission_bytes = rng.choice((1, 100, 1_000, 4_000))
+        self.duration_ns = rng.randrange(2, 5) * SECOND
+        self.fault_gap_ns = rng.choice((300, 1_000)) * MILLISECOND
+        self.abandoned_share = rng.choice((0.0, 0.2))
+        self.kv_clients, self.lease_clients, self.watch_clients = 2, int(rng.random() < 0.2), 0
+        self.think_ns = 60 * MILLISECOND
+        self.admin, self.disk_check = [], ""
+
     def use_auth(self) -> None:
         """Enable authentication, with users and roles that keep changing."""
         rng = random.Random(f"{self.seed}/auth")
@@ -213,6 +227,7 @@ class Plan:
             f"{links}, sync {self.sync_ns // MICROSECOND} us"
             f"{f', {self.tokens} tokens' if self.tokens else ''}"
             f"{f', {self.small_share:.0%} small thresholds' if self.small_share else ''}"
+            f"{f', {self.flood_clients} floods, window {self.admission_bytes}' if self.flood_clients else ''}"
             f"{f', {self.plain_share:.0%} plain peers' if self.plain_share else ''}"
             f"{f', autopilot with quotas {self.quotas}' if self.autopilot else ''}"
         )

@@ -10,6 +10,7 @@ from quorate.membership.cluster import Cluster
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthenticateResponse, LeaseKeepAliveRequest, PutRequest
 from quorate.server.shared.config import DEFAULT_QUOTA_BYTES
 from quorate.sim.boot import boot
+from quorate.sim.checks.admission import check_admission, check_bursts
 from quorate.sim.checks.end import check_end
 from quorate.sim.checks.kv import check_kv
 from quorate.sim.checks.lease import check_leases
@@ -25,6 +26,7 @@ from quorate.sim.plan import Plan
 from quorate.sim.tuning import empty_a_cache
 from quorate.sim.workload.admin import admin_script, hash_script
 from quorate.sim.workload.auth import USERS, auth_script, missing, set_up_script
+from quorate.sim.workload.floods import flood_script
 from quorate.sim.workload.keys import compact_script, kv_script
 from quorate.sim.workload.leases import lease_script
 from quorate.sim.workload.watchers import Stream, watch_script
@@ -43,6 +45,7 @@ class Run(World):
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan, boot)
         self.streams: list[Stream] = []
+        self.flooders: list[Client] = []
         self.nemesis = Nemesis(self)
 
     def run(self) -> None:
@@ -101,6 +104,9 @@ class Run(World):
             Task(self, lease_script(user(f"lease{number}", 0.2)))
         for number in range(plan.watch_clients):
             Task(self, watch_script(client(f"watch{number}"), self.streams))
+        self.flooders = [client(f"flood{number}") for number in range(plan.flood_clients)]
+        if self.flooders:
+            Task(self, flood_script(self.flooders))
         if plan.compacting:
             Task(self, compact_script(client("compactor")))
         Task(self, admin_script(client("admin")))
@@ -194,6 +200,7 @@ class Run(World):
         self.clock.run_until(self.clock.now_ns + _DRAIN_NS)
         self.wait(_EXPIRY_NS + len(self.model.leases) * SECOND, lambda: not self.model.leases)
         self._settle()
+        check_bursts(self, self.flooders)
         check_slow_disks(self)
         self._settle()
 
@@ -209,6 +216,7 @@ class Run(World):
         problems += check_kv(self.model, self.history, self.plan.autopilot)
         problems += check_watches(self.model, self.history, self.streams, [node.name for node in self.members()])
         problems += check_leases(self)
+        problems += check_admission(self.history)
         problems += check_end(self)
         if problems:
             raise Violation("; ".join(problems[:5]) + (f" (and {len(problems) - 5} more)" if len(problems) > 5 else ""))
@@ -228,6 +236,7 @@ class Run(World):
             "terms with a leader": len(observer.leaders),
             "repeated proposals": observer.repeated_proposals(),
             "abandoned proposals": len(observer.abandoned),
+            "writes that waited": sum(write.waited for writes in history.writes.values() for write in writes),
             "starts": sum(node.starts for node in self.nodes.values()),
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,
