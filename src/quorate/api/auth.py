@@ -262,5 +262,8 @@ class _Login(OnBehalf):
     def waits(self, now_ns: int) -> None:
         self.call.waits(now_ns)
 
+    def admitted(self, now_ns: int) -> None:
+        self.call.admitted(now_ns)
+
     def runs(self, now_ns: int) -> None:
         self.call.runs(now_ns)

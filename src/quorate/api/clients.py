@@ -103,6 +103,7 @@ def _describe(source: Endpoint | Closed, now_ns: int) -> ClientActivity:
     traffic.tick(now_ns)
     traffic.forget_lists(now_ns)
     request_rate, received_rate, sent_rate = traffic.rates(now_ns)
+    delayed_write_rate, mean_admission_ns = traffic.recent_waits(now_ns)
     client = ClientActivity(
         user=shown_name(traffic.user),
         common_name=shown_name(source.common_name or ""),
@@ -114,6 +115,9 @@ def _describe(source: Endpoint | Closed, now_ns: int) -> ClientActivity:
         request_rate=request_rate,
         received_rate=received_rate,
         sent_rate=sent_rate,
+        waiting_writes=traffic.waiting,
+        delayed_write_rate=delayed_write_rate,
+        mean_admission_nanos=mean_admission_ns,
     )
     if isinstance(source, Closed):
         client.address, client.closed = source.host, source.connections
@@ -154,4 +158,6 @@ def _rank(client: ClientActivity, order: int) -> tuple[float, float]:
         return float(client.stalled_nanos), float(client.backlog_bytes)
     if order == ClientsRequest.LISTS:
         return float(sum([listed.size for listed in client.lists])), 0.0
+    if order == ClientsRequest.ADMISSION:
+        return float(client.waiting_writes), client.delayed_write_rate * client.mean_admission_nanos
     return client.sent_rate, float(client.sent_bytes)

@@ -1,9 +1,9 @@
 """Keeps the recent slow calls with their time per phase, and counts each client's large lists.
 
-    arrived_ns ...... waiting_ns ........................ running_ns .......................... end
-             queue               consensus, fsync, queue             apply and send, alternating
+    arrived_ns ..... waiting_ns ................. admitted_ns ....................... running_ns ............ end
+               queue            queue (admission)             consensus, fsync, queue            apply, send
 
-The services mark these times on the call, mostly from clock readings that they take anyway. The wait in the middle is
+The services mark these times on the call, mostly from clock readings that they take anyway. The wait for Raft is
 divided afterwards. While committed entries were waiting to be applied, it counts as queue. While this member's WAL was
 in fsync, it counts as fsync. The rest is consensus.
 
@@ -105,6 +105,8 @@ class SlowCalls(CallMonitor):
                 running_ns = waiting_ns
         unfinished = not running_ns  # it was still waiting when it ended
         running_ns = running_ns or end_ns
+        admission = max(min(call.admitted_ns, running_ns) - waiting_ns, 0)
+        waiting_ns += admission
         waited = running_ns - waiting_ns
         backlog = min(waited, self._raft.apply_backlogs.within(waiting_ns, running_ns, True))
         # An fsync that is still running did not delay a call that has run.
@@ -113,6 +115,7 @@ class SlowCalls(CallMonitor):
         if path == _KV + b"Compact":
             send = 0  # with `physical`, the response waits until the revisions are deleted
         slow.queue_nanos = waiting_ns - call.arrived_ns + backlog
+        slow.admission_nanos = admission
         slow.consensus_nanos = waited - backlog - fsync
         slow.fsync_nanos = fsync
         slow.apply_nanos = end_ns - running_ns - send

@@ -11,11 +11,19 @@ from quorate.client import PermissionDeniedError
 from quorate.console.urls import range_json
 from quorate.errors import PERMISSION_DENIED
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.clients import NEEDS_ROOT, ORDERS, UNSUPPORTED, MemberResponse, fetch_clients, fetch_slow, merged
+from quorate.ops.probe.clients import (
+    NEEDS_ROOT,
+    ORDERS,
+    UNSUPPORTED,
+    MemberResponse,
+    fetch_clients,
+    fetch_slow,
+    merged,
+    phases,
+)
 from quorate.proto.clients_pb2 import ClientActivity, SlowCall
 
 ROWS = 100  # of all members together
-PHASES = ("queue", "consensus", "fsync", "apply", "send")
 
 
 async def connections(access: Access, order: str) -> dict[str, Any]:
@@ -72,6 +80,9 @@ def _client(member: str, client: ClientActivity) -> dict[str, Any]:
         "requests": client.requests,
         "sent_bytes": client.sent_bytes,
         "received_bytes": client.received_bytes,
+        "waiting_writes": client.waiting_writes,
+        "delayed_write_rate": client.delayed_write_rate,
+        "mean_admission_s": client.mean_admission_nanos / 1e9,
         "watches": client.watches,
         "backlog_bytes": client.backlog_bytes,
         "lag_revisions": client.lag_revisions,
@@ -97,5 +108,5 @@ def _call(member: str, call: SlowCall) -> dict[str, Any]:
         "response_bytes": call.response_bytes,
         "outcome": call.outcome,
         "total_s": call.total_nanos / 1e9,
-        "phases": {name: getattr(call, f"{name}_nanos") / 1e9 for name in PHASES},
+        "phases": {name: time_ns / 1e9 for name, time_ns in phases(call).items()},
     }

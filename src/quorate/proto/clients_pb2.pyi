@@ -18,12 +18,14 @@ class ClientsRequest(_message.Message):
         WATCHES: _ClassVar[ClientsRequest.Order]
         BACKLOG: _ClassVar[ClientsRequest.Order]
         LISTS: _ClassVar[ClientsRequest.Order]
+        ADMISSION: _ClassVar[ClientsRequest.Order]
     SENT: ClientsRequest.Order
     RECEIVED: ClientsRequest.Order
     REQUESTS: ClientsRequest.Order
     WATCHES: ClientsRequest.Order
     BACKLOG: ClientsRequest.Order
     LISTS: ClientsRequest.Order
+    ADMISSION: ClientsRequest.Order
     ORDER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     order: ClientsRequest.Order
@@ -43,7 +45,7 @@ class ListedRange(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., count: _Optional[int] = ..., size: _Optional[int] = ...) -> None: ...
 
 class ClientActivity(_message.Message):
-    __slots__ = ("address", "user", "common_name", "protocol", "closed", "age_nanos", "requests", "received_bytes", "sent_bytes", "request_rate", "received_rate", "sent_rate", "watches", "backlog_bytes", "lag_revisions", "stalled_nanos", "watch_key", "watch_range_end", "lists")
+    __slots__ = ("address", "user", "common_name", "protocol", "closed", "age_nanos", "requests", "received_bytes", "sent_bytes", "request_rate", "received_rate", "sent_rate", "watches", "backlog_bytes", "lag_revisions", "stalled_nanos", "watch_key", "watch_range_end", "lists", "waiting_writes", "delayed_write_rate", "mean_admission_nanos")
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     COMMON_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +65,9 @@ class ClientActivity(_message.Message):
     WATCH_KEY_FIELD_NUMBER: _ClassVar[int]
     WATCH_RANGE_END_FIELD_NUMBER: _ClassVar[int]
     LISTS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_WRITES_FIELD_NUMBER: _ClassVar[int]
+    DELAYED_WRITE_RATE_FIELD_NUMBER: _ClassVar[int]
+    MEAN_ADMISSION_NANOS_FIELD_NUMBER: _ClassVar[int]
     address: str
     user: str
     common_name: str
@@ -82,7 +87,10 @@ class ClientActivity(_message.Message):
     watch_key: bytes
     watch_range_end: bytes
     lists: _containers.RepeatedCompositeFieldContainer[ListedRange]
-    def __init__(self, address: _Optional[str] = ..., user: _Optional[str] = ..., common_name: _Optional[str] = ..., protocol: _Optional[str] = ..., closed: _Optional[int] = ..., age_nanos: _Optional[int] = ..., requests: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., request_rate: _Optional[float] = ..., received_rate: _Optional[float] = ..., sent_rate: _Optional[float] = ..., watches: _Optional[int] = ..., backlog_bytes: _Optional[int] = ..., lag_revisions: _Optional[int] = ..., stalled_nanos: _Optional[int] = ..., watch_key: _Optional[bytes] = ..., watch_range_end: _Optional[bytes] = ..., lists: _Optional[_Iterable[_Union[ListedRange, _Mapping]]] = ...) -> None: ...
+    waiting_writes: int
+    delayed_write_rate: float
+    mean_admission_nanos: int
+    def __init__(self, address: _Optional[str] = ..., user: _Optional[str] = ..., common_name: _Optional[str] = ..., protocol: _Optional[str] = ..., closed: _Optional[int] = ..., age_nanos: _Optional[int] = ..., requests: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., request_rate: _Optional[float] = ..., received_rate: _Optional[float] = ..., sent_rate: _Optional[float] = ..., watches: _Optional[int] = ..., backlog_bytes: _Optional[int] = ..., lag_revisions: _Optional[int] = ..., stalled_nanos: _Optional[int] = ..., watch_key: _Optional[bytes] = ..., watch_range_end: _Optional[bytes] = ..., lists: _Optional[_Iterable[_Union[ListedRange, _Mapping]]] = ..., waiting_writes: _Optional[int] = ..., delayed_write_rate: _Optional[float] = ..., mean_admission_nanos: _Optional[int] = ...) -> None: ...
 
 class ClientsResponse(_message.Message):
     __slots__ = ("header", "clients", "connections", "omitted")
@@ -101,7 +109,7 @@ class SlowRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class SlowCall(_message.Message):
-    __slots__ = ("start_unix_nanos", "address", "user", "common_name", "method", "key", "range_end", "request_bytes", "response_bytes", "outcome", "total_nanos", "queue_nanos", "consensus_nanos", "fsync_nanos", "apply_nanos", "send_nanos")
+    __slots__ = ("start_unix_nanos", "address", "user", "common_name", "method", "key", "range_end", "request_bytes", "response_bytes", "outcome", "total_nanos", "queue_nanos", "consensus_nanos", "fsync_nanos", "apply_nanos", "send_nanos", "admission_nanos")
     START_UNIX_NANOS_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +126,7 @@ class SlowCall(_message.Message):
     FSYNC_NANOS_FIELD_NUMBER: _ClassVar[int]
     APPLY_NANOS_FIELD_NUMBER: _ClassVar[int]
     SEND_NANOS_FIELD_NUMBER: _ClassVar[int]
+    ADMISSION_NANOS_FIELD_NUMBER: _ClassVar[int]
     start_unix_nanos: int
     address: str
     user: str
@@ -134,7 +143,8 @@ class SlowCall(_message.Message):
     fsync_nanos: int
     apply_nanos: int
     send_nanos: int
-    def __init__(self, start_unix_nanos: _Optional[int] = ..., address: _Optional[str] = ..., user: _Optional[str] = ..., common_name: _Optional[str] = ..., method: _Optional[str] = ..., key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., request_bytes: _Optional[int] = ..., response_bytes: _Optional[int] = ..., outcome: _Optional[str] = ..., total_nanos: _Optional[int] = ..., queue_nanos: _Optional[int] = ..., consensus_nanos: _Optional[int] = ..., fsync_nanos: _Optional[int] = ..., apply_nanos: _Optional[int] = ..., send_nanos: _Optional[int] = ...) -> None: ...
+    admission_nanos: int
+    def __init__(self, start_unix_nanos: _Optional[int] = ..., address: _Optional[str] = ..., user: _Optional[str] = ..., common_name: _Optional[str] = ..., method: _Optional[str] = ..., key: _Optional[bytes] = ..., range_end: _Optional[bytes] = ..., request_bytes: _Optional[int] = ..., response_bytes: _Optional[int] = ..., outcome: _Optional[str] = ..., total_nanos: _Optional[int] = ..., queue_nanos: _Optional[int] = ..., consensus_nanos: _Optional[int] = ..., fsync_nanos: _Optional[int] = ..., apply_nanos: _Optional[int] = ..., send_nanos: _Optional[int] = ..., admission_nanos: _Optional[int] = ...) -> None: ...
 
 class SlowResponse(_message.Message):
     __slots__ = ("header", "calls", "threshold_nanos", "total")

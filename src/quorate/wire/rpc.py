@@ -75,8 +75,17 @@ class ServerCall(Completion):
         self.running_ns = 0  # a login may be proposed again
 
     def admitted(self, now_ns: int) -> None:
-        """Record the end of the wait for admission."""
+        """Record the start or the end of the wait for admission, for the call and for its connection."""
         self.admitted_ns = now_ns
+        traffic = self.traffic
+        if traffic is None:
+            return
+        if now_ns == NEVER_NS:
+            traffic.waiting += 1
+        else:
+            traffic.waiting -= 1
+            traffic.waits += 1
+            traffic.waited_ns += now_ns - self.waiting_ns
 
     def runs(self, now_ns: int) -> None:
         """Record the start of the execution, or the end of a period of sending."""

@@ -1,4 +1,4 @@
-"""What the client of one connection has done, for `quorate clients`: totals, recent rates and large lists.
+"""What the client of one connection has done, for `quorate clients`: totals, recent rates, waits and large lists.
 
 A request only increments counters. Rates come from copies of the counters, taken every RATE_NS by the connection's
 timer. Bytes are those of the protobuf messages, as in etcd's metrics.
@@ -21,16 +21,25 @@ _SLOT_NS: Final = 5_000_000_000  # lists are added up in slots of this length
 class Counts:
     """A copy of a connection's counters."""
 
-    def __init__(self, at_ns: int, requests: int, received: int, sent: int) -> None:
+    def __init__(
+        self, at_ns: int, requests: int = 0, received: int = 0, sent: int = 0, waits: int = 0, waited_ns: int = 0
+    ) -> None:
         self.at_ns = at_ns
         self.requests = requests
         self.received = received
         self.sent = sent
+        self.waits = waits
+        self.waited_ns = waited_ns
 
     def plus(self, other: Counts) -> Counts:
         """Return the sum, with the time of this copy."""
         return Counts(
-            self.at_ns, self.requests + other.requests, self.received + other.received, self.sent + other.sent
+            self.at_ns,
+            self.requests + other.requests,
+            self.received + other.received,
+            self.sent + other.sent,
+            self.waits + other.waits,
+            self.waited_ns + other.waited_ns,
         )
 
 
@@ -70,17 +79,20 @@ class Traffic:
         self.requests = 0  # unary calls, and messages of streams
         self.received = 0
         self.sent = 0
+        self.waiting = 0  # writes that wait for admission now
+        self.waits = 0  # such waits that have ended
+        self.waited_ns = 0  # their sum
         self.user = ""  # of the latest authenticated request
         self.gateway = ""  # "json" or "websocket", once it has used the gateway
         self.opened_ns = 0
         self.streams: dict[StreamMeter, None] = {}
         self.lists: dict[bytes, Listed] = {}  # by range end
-        self._older = self._newer = Counts(0, 0, 0, 0)
+        self._older = self._newer = Counts(0)
 
     def open(self, now_ns: int) -> None:
         """Start the clock."""
         self.opened_ns = now_ns
-        self._older = self._newer = Counts(now_ns, 0, 0, 0)
+        self._older = self._newer = Counts(now_ns)
 
     def tick(self, now_ns: int) -> None:
         """Advance the periods, and poll the streams."""
@@ -94,27 +106,37 @@ class Traffic:
             stream.poll(now_ns)
 
     def _counts(self, at_ns: int) -> Counts:
-        return Counts(at_ns, self.requests, self.received, self.sent)
+        return Counts(at_ns, self.requests, self.received, self.sent, self.waits, self.waited_ns)
 
     def rates(self, now_ns: int) -> tuple[float, float, float]:
         """Return the recent requests, received bytes and sent bytes per second, averaged over at least a second."""
         older = self._older
-        seconds = max(now_ns - older.at_ns, _SECOND) / _SECOND
+        seconds = self._recent_seconds(now_ns)
         return (
             (self.requests - older.requests) / seconds,
             (self.received - older.received) / seconds,
             (self.sent - older.sent) / seconds,
         )
 
+    def recent_waits(self, now_ns: int) -> tuple[float, int]:
+        """Return how many waits for admission have recently ended per second, and their mean in nanoseconds."""
+        waits = self.waits - self._older.waits
+        return waits / self._recent_seconds(now_ns), (self.waited_ns - self._older.waited_ns) // max(waits, 1)
+
+    def _recent_seconds(self, now_ns: int) -> float:
+        return max(now_ns - self._older.at_ns, _SECOND) / _SECOND
+
     def add_closed(self, other: Traffic, now_ns: int) -> None:
         """Add a connection that has just closed. Only its recent activity counts toward the rates."""
         self.tick(now_ns)
         if self.requests == 0:
             self.opened_ns = other.opened_ns
-            self._older = Counts(other._older.at_ns, 0, 0, 0)
+            self._older = Counts(other._older.at_ns)
         self.requests += other.requests
         self.received += other.received
         self.sent += other.sent
+        self.waits += other.waits
+        self.waited_ns += other.waited_ns
         self._older = self._older.plus(other._older)
         self._newer = self._newer.plus(other._older)
         other.forget_lists(now_ns)

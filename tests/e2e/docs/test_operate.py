@@ -43,9 +43,9 @@ def put_megabytes(keys):
     return f"for key in {keys}; do head -c 1000000 /dev/zero | etcdctl put $key; done"
 
 
-def etcdctl_as(user):
+def as_user(user):
     files = f"ETCDCTL_CERT=pki/{user}/client.pem ETCDCTL_KEY=pki/{user}/client-key.pem"
-    return f"ETCDCTL_ENDPOINTS=$CLIENT_URL {files} etcdctl"
+    return f"ETCDCTL_ENDPOINTS=$CLIENT_URL {files}"
 
 
 def assert_prints_sample(lab, heading, page, index=0):
@@ -59,7 +59,7 @@ def wait_for_sample(lab, script, heading, page):
 
 
 def test_slow_and_clients_name_the_user_that_lists_a_large_prefix(lab):
-    lab.run(f"{etcdctl_as('report')} get --prefix /jobs/ >/dev/null\n" * 2)
+    lab.run(f"{as_user('report')} etcdctl get --prefix /jobs/ >/dev/null\n" * 2)
     assert_prints_sample(lab, "quorate slow", SLOW)
     assert_prints_sample(lab, "quorate clients", SLOW)
 
@@ -92,11 +92,11 @@ def test_du_shows_the_prefixes_and_the_key_that_fill_the_database(lab):
 
 def test_history_and_blame_show_what_happened_to_a_key(lab):
     for replicas in (3, 5):
-        lab.run(f"printf 'replicas: {replicas}\\ntimeout: 30\\n' | {etcdctl_as('deploy')} put /config/app")
+        lab.run(f"printf 'replicas: {replicas}\\ntimeout: 30\\n' | {as_user('deploy')} etcdctl put /config/app")
     revision = re.findall(r'"mod_revision":(\d+)', lab.run("etcdctl get /config/app -w json"))[0]
     (read,) = commands("Read keys as of a time", KEYS)
     wait_for_sample(lab, read.replace("10 minutes", "1 second"), "Read keys as of a time", KEYS)
-    assert "permission denied" in lab.attempt(f"{etcdctl_as('app')} put /config/app x")[1]
+    assert "permission denied" in lab.attempt(f"{as_user('app')} etcdctl put /config/app x")[1]
     lab.run("etcdctl del --prefix /config/")
 
     revisions, diff = commands("quorate history", KEYS)
@@ -137,3 +137,10 @@ def test_mirror_copies_a_key(tmp_path):
             wait_for_sample(shell, check, *section)
         finally:
             shell.run(f"kill -KILL {pid}")
+
+
+def test_clients_names_the_user_whose_writes_waited(lab):
+    # This test is the last, because its writes would change what `quorate du` shows.
+    section = ("Find a flood of writes", "operate/noisy-clients.md")
+    flood = f"{as_user('deploy')} quorate benchmark put --clients=300 --total=300 --val-size=100000"
+    wait_for_sample(lab, f"{flood}\n{commands(*section)[0].strip()} --limit=1", *section)

@@ -10,6 +10,7 @@ from quorate.base.units import SECOND
 from quorate.errors import DEADLINE_EXCEEDED
 from quorate.ops.doctor.clients import heavy_listers
 from quorate.ops.probe.client_load import ClientLoad
+from quorate.ops.probe.clients import phases
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.clients_pb2 import ClientActivity, ListedRange, SlowCall
@@ -69,6 +70,39 @@ def test_latency_of_timed_out_call_is_attributed_to_where_it_waited() -> None:
     assert recorder.end(stuck, 5 * SECOND, code=DEADLINE_EXCEEDED) == [0, 100, 4900, 0, 0]
     queued.queue_ns = NEVER_NS
     assert recorder.end(queued, SECOND, code=DEADLINE_EXCEEDED) == [1000, 0, 0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("admitted_ns", "shown"),
+    [(START + 610 * MS, [10, 600, 300, 90, 0, 0]), (NEVER_NS, [10, 990, 0, 0, 0, 0]), (0, [10, 0, 300, 690, 0, 0])],
+)
+def test_wait_for_admission_is_its_own_phase_and_part_of_queue_for_older_tools(
+    admitted_ns: int, shown: list[int]
+) -> None:
+    recorder, call = SlowCallRecorder(), Call()
+    recorder.fsyncs.add(START, START + 700 * MS)
+    call.waits(START + 10 * MS)
+    call.admitted_ns = admitted_ns
+    assert recorder.end(call, SECOND, code=DEADLINE_EXCEEDED) == [shown[0] + shown[1], *shown[2:]]
+    assert [each // MS for each in phases(SlowCall.FromString(recorder.slow.kept[-1])).values()] == shown
+
+
+def test_connection_counts_its_waiting_writes_and_its_recent_waits() -> None:
+    traffic, closed, calls = Traffic(), Traffic(), [Call() for _ in range(3)]
+    traffic.open(START)
+    closed.open(START)
+    for call in calls:
+        call.traffic = traffic
+        call.waits(START)
+        call.admitted(NEVER_NS)
+    calls[0].admitted(START + 100 * MS)
+    calls[1].admitted(START + 300 * MS)
+    assert traffic.waiting == 1
+    closed.add_closed(traffic, START + SECOND)
+    for each in (traffic, closed):
+        assert each.recent_waits(START + 4 * SECOND) == (0.5, 200 * MS)
+        each.tick(START + 30 * SECOND)
+        assert each.recent_waits(START + 30 * SECOND) == (0, 0)
 
 
 def test_range_stream_latency_sums_alternating_read_and_send_phases() -> None:

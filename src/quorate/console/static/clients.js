@@ -11,6 +11,7 @@ const ORDERS = {
 	watches: "Watches",
 	backlog: "Backlog",
 	lists: "Large lists",
+	admission: "Waiting writes",
 };
 
 class Clients extends Report {
@@ -72,11 +73,18 @@ function connections({ rows, connections: open, omitted }, order) {
 }
 
 const two = (first, second) => [h("div", first), second && h("div.note", second)];
+const rate = (perSecond) => count(+perSecond.toFixed(perSecond < 10 ? 1 : 0));
 
-function remarks({ stalled_s, lag_revisions, watched, lists }) {
+function remarks({ waiting_writes, delayed_write_rate, mean_admission_s, stalled_s, lag_revisions, watched, lists }) {
 	const watch = watched ? ["Watch of ", range(watched)] : ["A watch"];
 	const behind = `${plural(lag_revisions, "revision")} behind`;
 	const all = [
+		waiting_writes > 0 && h("div", `${plural(waiting_writes, "write")} waiting for admission`),
+		delayed_write_rate > 0 &&
+			h(
+				"div",
+				`Admission delayed ${rate(delayed_write_rate)} writes/s by ${seconds(mean_admission_s)} on average`,
+			),
 		stalled_s >= 1
 			? h("div.problem", watch, ` stalled for ${seconds(stalled_s)}`, lag_revisions > 0 && `, ${behind}`)
 			: lag_revisions > 0 && h("div", watch, ` is ${behind}`),
@@ -105,11 +113,7 @@ const CONNECTIONS = [
 		],
 	],
 	["Member", "text", ({ member }) => text(member)],
-	[
-		"Requests",
-		"number",
-		(row) => two(`${count(+row.request_rate.toFixed(row.request_rate < 10 ? 1 : 0))}/s`, count(row.requests)),
-	],
+	["Requests", "number", (row) => two(`${rate(row.request_rate)}/s`, count(row.requests))],
 	["Sent", "number", (row) => two(`${bytes(Math.round(row.sent_rate))}/s`, bytes(row.sent_bytes))],
 	["Received", "number", (row) => two(`${bytes(Math.round(row.received_rate))}/s`, bytes(row.received_bytes))],
 	["Watches", "number", ({ watches }) => count(watches)],

@@ -11,7 +11,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.client.method import Method
 from quorate.client.ranges import printable
-from quorate.errors import UNAVAILABLE, UNIMPLEMENTED
+from quorate.errors import INVALID_ARGUMENT, UNAVAILABLE, UNIMPLEMENTED
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.clients_pb2 import (
@@ -38,6 +38,7 @@ ORDERS: dict[str, Callable[[ClientActivity], tuple[float, ...]]] = {
     "watches": lambda each: (each.watches,),
     "backlog": lambda each: (each.stalled_nanos, each.backlog_bytes),
     "lists": lambda each: (sum(listed.size for listed in each.lists),),
+    "admission": lambda each: (each.waiting_writes, each.delayed_write_rate * each.mean_admission_nanos),
 }
 """The sort key for each order of ClientsRequest, for merging the responses of several members."""
 
@@ -55,7 +56,12 @@ class MemberResponse(Generic[R]):
 
 async def list_clients(client: Client, order: str = "sent", limit: int = 100) -> ClientsResponse:
     """Return the first `limit` clients of one member, in one of the ORDERS. Raises EtcdError."""
-    return await client.channel.unary(LIST, ClientsRequest(order=order.upper(), limit=limit))
+    try:
+        return await client.channel.unary(LIST, ClientsRequest(order=order.upper(), limit=limit))
+    except EtcdError as error:
+        if order != "admission" or error.code != INVALID_ARGUMENT:
+            raise
+    return await list_clients(client, "received", limit)  # 0.2.0 lacks that order, and this one also finds a flood
 
 
 async def list_slow(client: Client) -> SlowResponse:
@@ -77,6 +83,18 @@ def merged(reports: Sequence[MemberResponse[ClientsResponse]], order: str) -> li
     """Return the clients of all members in one of the ORDERS, each with the name of its member."""
     rows = [(report.name, each) for report in reports if report.response for each in report.response.clients]
     return sorted(rows, key=lambda row: ORDERS[order](row[1]), reverse=True)
+
+
+def phases(call: SlowCall) -> dict[str, int]:
+    """Return the nanoseconds of each phase. Members report admission as a part of queue, which older tools show."""
+    return {
+        "queue": call.queue_nanos - call.admission_nanos,
+        "admission": call.admission_nanos,
+        "consensus": call.consensus_nanos,
+        "fsync": call.fsync_nanos,
+        "apply": call.apply_nanos,
+        "send": call.send_nanos,
+    }
 
 
 def error_text(error: Exception) -> str:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
+from quorate.base.units import MILLISECOND
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
@@ -49,6 +50,10 @@ def _failures(reports: Sequence[MemberResponse[R]]) -> list[str]:
 def warn_of_failures(reports: Sequence[MemberResponse[R]]) -> None:
     sys.stdout.flush()
     sys.stderr.writelines([f"not included: {line}\n" for line in _failures(reports)])
+
+
+def milliseconds(duration_ns: int) -> str:
+    return f"{duration_ns / MILLISECOND:.0f}ms"
 
 
 def as_json(

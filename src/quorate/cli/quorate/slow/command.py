@@ -6,18 +6,16 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from quorate.base.gotext import format_duration
-from quorate.base.units import MILLISECOND, SECOND, human_bytes
+from quorate.base.units import SECOND, human_bytes
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import bad_args
 from quorate.cli.framework.terminal import clean, columns
 from quorate.cli.quorate.shared.hints import plural
-from quorate.cli.quorate.shared.reports import as_json, fetch_reports, sort_order, warn_of_failures
+from quorate.cli.quorate.shared.reports import as_json, fetch_reports, milliseconds, sort_order, warn_of_failures
 from quorate.client.ranges import range_text
-from quorate.ops.probe.clients import fetch_slow, user_text
+from quorate.ops.probe.clients import fetch_slow, phases, user_text
 from quorate.proto.clients_pb2 import SlowCall, SlowResponse
-
-PHASES = ("queue", "consensus", "fsync", "apply", "send")
 
 
 def run(context: Context) -> None:
@@ -41,12 +39,12 @@ def slow_text(rows: Sequence[tuple[str, SlowCall]], responses: Sequence[SlowResp
     threshold = format_duration(min(each.threshold_nanos for each in responses))
     if not rows:
         return f"No request has taken longer than {threshold} since the members started.\n"
-    table = [["STARTED", "MEMBER", "TOTAL", *[phase.upper() for phase in PHASES], "OUTCOME"]]
+    table = [["STARTED", "MEMBER", "TOTAL", *[phase.upper() for phase in phases(SlowCall())], "OUTCOME"]]
     for member, call in rows:
         started = datetime.fromtimestamp(call.start_unix_nanos // SECOND)
-        times = [_milliseconds(getattr(call, f"{phase}_nanos")) for phase in ("total", *PHASES)]
+        times = [milliseconds(each) for each in (call.total_nanos, *phases(call).values())]
         table.append([f"{started:%m-%d %H:%M:%S}", clean(member), *times, clean(call.outcome)])
-    head, *lines = columns(table, "<<>>>>>><").splitlines()
+    head, *lines = columns(table, "<<>>>>>>><").splitlines()
     parts = [head]
     for line, (_, call) in zip(lines, rows, strict=True):
         keys = f" {range_text(call.key, call.range_end)}" if call.key else ""
@@ -57,7 +55,3 @@ def slow_text(rows: Sequence[tuple[str, SlowCall]], responses: Sequence[SlowResp
     return "\n".join(
         [*parts, "", f"Showing {len(rows)} of {total} slower than {threshold} since the members started.\n"]
     )
-
-
-def _milliseconds(duration_ns: int) -> str:
-    return f"{duration_ns / MILLISECOND:.0f}ms"

@@ -19,7 +19,8 @@ SLOW = Command(
         number("limit", "number of requests to show", 20),
     ],
     long="List the recent requests that took longer than the members' --warning-apply-duration (100 ms by default), "
-    f"with their client, key range, size and time per phase: queue, consensus, fsync, apply and send. {REPORTS_HELP}",
+    "with their client, key range, size and time per phase: queue, admission, consensus, fsync, apply and send. "
+    f"{REPORTS_HELP}",
     example="""\
 # The latest slow requests
 quorate slow
