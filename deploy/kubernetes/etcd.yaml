@@ -54,6 +54,7 @@ spec:
         # would refuse the flags.
         - {name: ETCD_AUTO_MEMBERSHIP, value: "true"}
         - {name: ETCD_AUTOPILOT, value: "true"}
+        - {name: ETCD_LIMIT_PREFIX_GROWTH, value: "true"}
       # To turn on continuous backup, uncomment these lines on all nodes. The recipient is the public key from
       # `quorate backup keygen`. The bucket's credentials are in a file, because the kubelet publishes this manifest
       # in the API. A directory works too, if all nodes share it and the pod mounts it.

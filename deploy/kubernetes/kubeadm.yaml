@@ -13,6 +13,8 @@ etcd:
     extraEnvs:
       - name: ETCD_AUTOPILOT
         value: "true"
+      - name: ETCD_LIMIT_PREFIX_GROWTH
+        value: "true"
       # - name: ETCD_BACKUP_URL
       #   value: s3://BUCKET/etcd?credentials-file=/etc/kubernetes/pki/etcd/backup.env
       # - name: ETCD_BACKUP_RECIPIENT

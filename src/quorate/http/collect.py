@@ -10,6 +10,7 @@ import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
+from quorate.base.gotext import quote
 from quorate.base.histogram import Histogram
 from quorate.errors import CODE_NAMES
 from quorate.http import metrics
@@ -39,6 +40,12 @@ FAMILIES = {
         "counter",
         "The total number of actions that this member's autopilot has started, by 'action' and 'reason'.",
     ),
+    "quorate_prefix_growth_bytes": (
+        "gauge",
+        "The estimated size of a 'prefix' that causes most of the database's growth. Its 'state' is growing or "
+        "limited. While authentication is enabled, the prefix is hidden.",
+    ),
+    "quorate_prefix_growth_refusals_total": ("counter", "The total number of writes that a prefix limit has refused."),
     "quorate_certificate_not_after_timestamp_seconds": (
         "gauge",
         "When a certificate expires. The 'certificate' label is server, client-ca, peer, peer-client or peer-ca.",
@@ -310,6 +317,7 @@ def _server(out: Exposition, server: Server) -> None:
     out.add("quorate_server_syncs_total", stats.syncs_worker_total, (("where", "worker"),))
     for (action, cause), count in server.autopilot.journal.counts.items():
         out.add("quorate_autopilot_actions_total", count, (("action", action), ("reason", cause)))
+    _prefix_growth(out, server)
     for budget in server.budgets.all:
         named = (("budget", budget.name),)
         out.add("quorate_memory_budget_limit_bytes", budget.limit, named)
@@ -342,6 +350,16 @@ def _server(out: Exposition, server: Server) -> None:
     out.histogram("etcd_snap_fsync_duration_seconds", times.fsync_seconds)
     out.histogram("etcd_debugging_snap_save_marshalling_duration_seconds", times.marshal_seconds)
     out.histogram("etcd_debugging_snap_save_total_duration_seconds", times.total_seconds)
+
+
+def _prefix_growth(out: Exposition, server: Server) -> None:
+    gate = server.autopilot.gate
+    out.add("quorate_prefix_growth_refusals_total", gate.refusals)
+    for number, each in enumerate(gate.prefixes, 1):
+        # Metrics need no login, so they must not show keys that do.
+        prefix = f"(hidden {number})" if server.auth.enabled else quote(each.prefix)[1:-1]
+        labels = (("prefix", prefix), ("state", "limited" if each.limited else "growing"))
+        out.add("quorate_prefix_growth_bytes", each.size, labels)
 
 
 def _cluster(out: Exposition, server: Server) -> None:

@@ -1,28 +1,38 @@
+from quorate.proto import autopilot_pb2 as _autopilot_pb2
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Mapping as _Mapping
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Poll(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "term", "ticket", "last_move", "verdict")
+    __slots__ = ("cluster_id", "member_id", "term", "ticket", "last_move", "verdict", "growth")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
     LAST_MOVE_FIELD_NUMBER: _ClassVar[int]
     VERDICT_FIELD_NUMBER: _ClassVar[int]
+    GROWTH_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     term: int
     ticket: int
     last_move: LeaderMove
     verdict: Verdict
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ...) -> None: ...
+    growth: GrowthDecision
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., term: _Optional[int] = ..., ticket: _Optional[int] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., verdict: _Optional[_Union[Verdict, _Mapping]] = ..., growth: _Optional[_Union[GrowthDecision, _Mapping]] = ...) -> None: ...
+
+class GrowthDecision(_message.Message):
+    __slots__ = ("prefixes",)
+    PREFIXES_FIELD_NUMBER: _ClassVar[int]
+    prefixes: _containers.RepeatedCompositeFieldContainer[_autopilot_pb2.GrowingPrefix]
+    def __init__(self, prefixes: _Optional[_Iterable[_Union[_autopilot_pb2.GrowingPrefix, _Mapping]]] = ...) -> None: ...
 
 class MemberReport(_message.Message):
-    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing", "only_restarted")
+    __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing", "only_restarted", "growing")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +56,7 @@ class MemberReport(_message.Message):
     COMPARISON_TICKET_FIELD_NUMBER: _ClassVar[int]
     STANDING_FIELD_NUMBER: _ClassVar[int]
     ONLY_RESTARTED_FIELD_NUMBER: _ClassVar[int]
+    GROWING_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     enabled: bool
     ticket: int
@@ -69,7 +80,8 @@ class MemberReport(_message.Message):
     comparison_ticket: int
     standing: str
     only_restarted: bool
-    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ..., only_restarted: _Optional[bool] = ...) -> None: ...
+    growing: _containers.RepeatedCompositeFieldContainer[_autopilot_pb2.GrowingPrefix]
+    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ..., only_restarted: _Optional[bool] = ..., growing: _Optional[_Iterable[_Union[_autopilot_pb2.GrowingPrefix, _Mapping]]] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("ticket", "agrees", "outvoted", "dispute")

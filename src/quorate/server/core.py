@@ -35,6 +35,7 @@ from quorate.server.apply.applier import Applier
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.apply.state_machine import StateMachine
+from quorate.server.autopilot.create_gate import CreateGate
 from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
@@ -142,8 +143,9 @@ class Server(RaftEvents):
         self.contact = LeaderContact(components, self.raft, self.reads.linearizable)
         self.readiness = Readiness(components, self.raft, self.applier, self.members, self.auth)
         self._auto_compaction = AutoCompaction(components, self.proposer)
+        gate = CreateGate(components, self.proposer, self.reads)
         self.autopilot = Autopilot(
-            components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers
+            components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers, gate
         )
         self._corruption = Corruption(components, self.proposer, self.reads)
         self._lost_files = LostFiles(components, self.raft, self.detach)

@@ -12,6 +12,9 @@ Reading order:
     poll        the leader's side: one round of requests to all members
     defrag      chooses the next member to defragment, and follows the outcome
     space       the quota warnings, and compaction
+    growth_rule decides which prefixes --limit-prefix-growth limits, as a pure state machine
+    growth      the leader's side: samples the database for that rule
+    create_gate every member's side: refuses to create keys under those prefixes
     alarms      disarms NOSPACE
     leadership  moves leadership when `fitness` says so
     hashing     has members hash their keys; `base.comparison` decides whether they are equal

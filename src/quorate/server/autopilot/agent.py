@@ -19,6 +19,7 @@ from quorate.errors import reason_of
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
+from quorate.server.autopilot.create_gate import CreateGate
 from quorate.server.autopilot.data_status import DataStatus
 from quorate.server.autopilot.fitness import MoveLimit
 from quorate.server.autopilot.meter import Meter
@@ -29,7 +30,7 @@ from quorate.server.shared.components import ServerComponents
 class Agent:
     """Reports this member's state, and runs its automatic defragmentations."""
 
-    def __init__(self, components: ServerComponents, applier: Applier, quota: Quota) -> None:
+    def __init__(self, components: ServerComponents, applier: Applier, quota: Quota, gate: CreateGate) -> None:
         self.defragmenting = False  # on a leader's command
         self.meter = Meter(components)
         self.moves = MoveLimit()
@@ -37,6 +38,7 @@ class Agent:
         self._components = components
         self._applier = applier
         self._quota = quota
+        self._gate = gate
         self._nonce = 0
         self._nonce_term = 0
         self._finished_nonce = 0
@@ -63,6 +65,8 @@ class Agent:
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         if poll.HasField("verdict"):
             self.status.accept(poll.verdict)
+        if poll.HasField("growth") and components.config.limit_prefix_growth:
+            self._gate.accept(list(poll.growth.prefixes))
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
@@ -124,6 +128,7 @@ class Agent:
             comparison_ticket=self.status.request_id,
             only_restarted=self.status.only_restarted,
             standing=self.status.kind,
+            growing=self._gate.prefixes,
         )
 
     def compacting(self) -> bool:

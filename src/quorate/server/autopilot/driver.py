@@ -14,7 +14,9 @@ from quorate.server.autopilot import policy
 from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.alarms import Disarmer
 from quorate.server.autopilot.comparer import Comparer
+from quorate.server.autopilot.create_gate import CreateGate
 from quorate.server.autopilot.defrag import RollingDefrag
+from quorate.server.autopilot.growth import Growth
 from quorate.server.autopilot.journal import NOT_ENABLED, Journal
 from quorate.server.autopilot.leadership import Leadership
 from quorate.server.autopilot.poll import Poller, Round
@@ -52,7 +54,7 @@ class Delayed:
 
 
 class Autopilot:
-    """One member's autopilot. Without --autopilot, it only responds to polls, unless `admits_members` is set."""
+    """One member's autopilot. Without --autopilot, it polls only for `admits_members` or --limit-prefix-growth."""
 
     def __init__(
         self,
@@ -63,19 +65,30 @@ class Autopilot:
         members: Members,
         quota: Quota,
         transfers: Transfers,
+        gate: CreateGate,
     ) -> None:
         self.enabled = components.config.autopilot
         self.admits_members = False  # set by automatic membership, which needs comparisons and promotions
         self.journal = Journal(components)
         self.comparer = Comparer(components, self.journal)
-        self.agent = Agent(components, applier, quota)
+        self.agent = Agent(components, applier, quota, gate)
+        self.gate = gate
+        self._limits_growth = components.config.limit_prefix_growth
+        self._prefixes = Growth(components, self.agent, self.journal)
         self._components = components
         self._raft = raft
         self._state = components.state
         self._transfers = transfers
         self._promotion = Promotion(components, members, self.comparer, self.journal)
         self._leadership = Leadership(components, self.agent, transfers, self.journal)
-        self._poller = Poller(components, self.agent, self._act, self._leadership.responded, self.comparer.verdict)
+        self._poller = Poller(
+            components,
+            self.agent,
+            self._act,
+            self._leadership.responded,
+            self.comparer.verdict,
+            self._prefixes.decision,
+        )
         self._defrag = RollingDefrag(components, self.journal)
         self._space = Space(components, proposer, self.journal)
         self._disarmer = Disarmer(components, proposer, self.journal)
@@ -85,6 +98,7 @@ class Autopilot:
         self._growth = 0.0  # of the data in bytes per second, not counting compactions
         self._size = components.backend.size_of_data()
         self._sized_ns = components.loop.monotonic_ns()
+        self._defragmenting = False  # a defragmentation was due or running in the latest round
         self._term = 0  # in which this member polls; 0 if it does not lead
         self._poll_ns = 0  # when the next round is due
 
@@ -110,10 +124,12 @@ class Autopilot:
     # -- Rounds
 
     def tick(self) -> None:
-        if not self.enabled and not self.admits_members:
+        if not (self.enabled or self.admits_members or self._limits_growth):
             return
         now_ns = self._components.loop.monotonic_ns()
         self._old_commit.note(now_ns, self._raft.committed_index)
+        self._measure_growth(now_ns)
+        self.gate.tick(self._raft.leader != 0)
         if self.enabled:
             self._tick_member(now_ns)
         term = self._leading_term()
@@ -122,6 +138,7 @@ class Autopilot:
             self._poller.round = None
             self._defrag.reset()
             self._space.reset()
+            self._prefixes.reset()
             self.comparer.reset()
             self._leadership.reset(term)
             self.journal.end_round()
@@ -137,7 +154,6 @@ class Autopilot:
     def _tick_member(self, now_ns: int) -> None:
         self._old_rev.note(now_ns, self._components.store.current_rev)
         self._recent_rev.note(now_ns, self._components.store.current_rev)
-        self._measure_growth(now_ns)
         self.agent.pace_compaction()
         self.agent.meter.tick()
         self.agent.status.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
@@ -145,7 +161,8 @@ class Autopilot:
             self._transfers.hand_over()
 
     def _needs_rounds(self) -> bool:
-        return self.enabled or self.comparer.requested or self.comparer.busy() or bool(self._promotion.learners())
+        always = self.enabled or self._limits_growth
+        return always or self.comparer.requested or self.comparer.busy() or bool(self._promotion.learners())
 
     def bars_snapshot(self, member_id: int) -> bool:
         """Return whether no snapshot may go to or come from a member, because one of the two has diverged."""
@@ -180,6 +197,8 @@ class Autopilot:
         pause_ns = BUSY_POLL_NS if self.comparer.busy() else LEARNER_POLL_NS if learners else POLL_NS
         self._poll_ns = current.started_ns + pause_ns
         nonces = self._maintain(current, healthy, wrong_quota) if self.enabled else {}
+        if self._limits_growth and self._prefixes.after_round(current, self._growth, self._defragmenting, wrong_quota):
+            self._poll_ns = current.started_ns + BUSY_POLL_NS
         self.journal.end_round()
         if nonces:
             self._poller.begin(current.term, nonces, self._wanted_index())
@@ -196,8 +215,10 @@ class Autopilot:
         self._disarmer.after_round(current)
         self._warn_not_enabled(current)
         self._space.warn(current)
+        self._prefixes.discount_free_space(current)
         due = self._defrag.due(current, growth, unhealthy)
         defragmenting = bool(due) or any(each.defragmenting for each in current.reports.values())
+        self._defragmenting = defragmenting
         compacting = self._space.compact(current, growth, self._old_rev.value, defragmenting, wrong_quota)
         growing = any(policy.fills_within(each, growth, policy.GROWING_S) for each in current.reports.values())
         if compacting or defragmenting or growing:

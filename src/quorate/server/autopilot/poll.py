@@ -12,7 +12,7 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll, Verdict
+from quorate.proto.autopilot_peer_pb2 import GrowthDecision, MemberReport, Poll, Verdict
 from quorate.server.autopilot.agent import Agent
 from quorate.server.shared.alarm import NOSPACE
 from quorate.server.shared.components import ServerComponents
@@ -42,7 +42,7 @@ class Poller:
     """Runs one round at a time, and passes it to `then` when it ends.
 
     `on_response` gets the outcome of each poll of another member, even after the round has ended. `verdict`
-    returns the verdict for a member's poll.
+    returns the verdict for a member's poll, and `growth` the decision about prefixes.
     """
 
     def __init__(
@@ -52,6 +52,7 @@ class Poller:
         then: Callable[[Round], None],
         on_response: Callable[[Round, int, MemberReport | None], None],
         verdict: Callable[[int], Verdict],
+        growth: Callable[[], GrowthDecision | None],
     ) -> None:
         self.round: Round | None = None  # in progress
         self._components = components
@@ -59,6 +60,7 @@ class Poller:
         self._then = then
         self._on_response = on_response
         self._verdict = verdict
+        self._growth = growth
         self._in_flight: set[int] = set()
 
     def begin(self, term: int, nonces: dict[int, int], old_commit: int) -> None:
@@ -76,6 +78,7 @@ class Poller:
                 ticket=nonces.get(member_id, 0),
                 last_move=self._agent.moves.latest(now_ns),
                 verdict=self._verdict(member_id),
+                growth=self._growth(),
             )
             if member_id == components.member_id:
                 self._note(current, member_id, self._agent.respond(poll))

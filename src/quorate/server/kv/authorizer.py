@@ -52,7 +52,7 @@ class Authorizer:
         return errors.AUTH_OLD_REVISION if revision not in (0, self._auth.revision) else None
 
     def txn_error(self, call: Completion, request: TxnRequest) -> RpcError | None:
-        """Check a read-only transaction."""
+        """Check a transaction that is answered without a Raft entry."""
         user = self._user(call)
         if user is None or isinstance(user, RpcError):
             return user

@@ -87,6 +87,9 @@ class ServerConfig:
         "leadership away from a member with a slow disk or CPU.")
     autopilot_keep_ns: int = 5 * SECOND
     """Autopilot never compacts history that is more recent than this."""
+    limit_prefix_growth: bool = flag("limit-prefix-growth", "bool", False,
+        "Shortly before live keys fill the quota, refuse to create keys under the prefix that causes most of the "
+        "growth. Updates, deletes and other prefixes are not affected.")
 
     lease_checkpoint: bool = False
     lease_checkpoint_persist: bool = False

@@ -1,0 +1,175 @@
+"""Decides under which prefixes no keys may be created, as a pure state machine.
+
+    live data, of the quota    a prefix that holds most of the newest keys' bytes
+    -------------------------  ------------------------------------------------------------------------------
+    WARN_PERCENT               is reported if it is growing, and from LIFT_PERCENT on in any case
+    LIMIT_PERCENT              is limited; from EARLY_PERCENT on if LAST_PERCENT is less than LEAD_S away
+    LAST_PERCENT               is limited too, if the data has grown in spite of a limit
+    below LIFT_PERCENT         is no longer limited; nor is a prefix that has lost half of its data
+
+The newest keys are those with the highest create_revision, so a leader that has just started finds the same prefix.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from quorate.base.units import SECOND
+from quorate.mvcc.record_sample import Pick, size_under
+from quorate.proto.autopilot_pb2 import GrowingPrefix
+from quorate.server.autopilot.create_gate import is_kubernetes_lease
+
+# Percentages of the quota.
+WARN_PERCENT: Final = 70
+LIFT_PERCENT: Final = 80
+EARLY_PERCENT: Final = 82
+LIMIT_PERCENT: Final = 90
+LAST_PERCENT: Final = 95
+NEWEST_PERCENT: Final = 20  # the newest keys that are examined,
+FURTHER_PERCENT: Final = 4  # or these, once a prefix is limited
+
+MOST: Final = 2 / 3
+NEARLY_ALL: Final = 0.9
+STRAY_KEYS: Final = 10  # fewer keys outside a root, such as Kubernetes' compact_rev_key, do not make it less of one
+LEAD_S: Final = 10  # enough for an election and the new leader's scan
+FURTHER_LEAD_S: Final = 2
+RATE_NS: Final = 5 * SECOND  # the growth rate is averaged over this time
+LIFT_NS: Final = 5 * SECOND  # until autopilot may compact what a clean-up has deleted
+PREFIX_BYTES_MAX: Final = 200
+LIMITS_MAX: Final = 8
+
+
+@dataclass
+class Usage:
+    """The live data at one time."""
+
+    now_ns: int
+    quota: int
+    picks: list[Pick]
+    overhead: float  # bytes of the database for each byte of a record
+    count: Callable[[bytes], int]  # returns the number of keys under a prefix
+    defragmenting: bool = False  # `overhead` is about to fall
+
+    @cached_property
+    def size(self) -> int:
+        return size_under(self.picks, b"")
+
+    def percent(self, size: int) -> float:
+        """Return how much of the quota records of this size take."""
+        return 100 * size * self.overhead / self.quota
+
+
+class GrowthRule:
+    """One leader's decisions. `inherited` are those of its predecessor."""
+
+    def __init__(self, inherited: list[GrowingPrefix]) -> None:
+        self._limits = {each.prefix: each for each in inherited if each.limited}  # as they were when they began
+        self._unneeded_ns: dict[bytes, int] = {}  # since when each limit could be lifted
+        self._sizes: deque[tuple[int, int]] = deque()  # times and sizes of the live data
+        self._lowest: Usage | None = None  # growth is measured from here
+
+    def update(self, usage: Usage) -> list[GrowingPrefix]:
+        """Return the prefixes that are limited, and then the one that will be if it keeps growing."""
+        live, rate = usage.percent(usage.size), self._rate(usage)
+        if self._lowest is None or live < WARN_PERCENT or usage.size < self._lowest.size:
+            self._lowest = usage
+        self._lift(usage)
+        suspect = self._suspect(usage, self._lowest) if live >= WARN_PERCENT else None
+        if suspect is not None and self._is_due(usage, rate):
+            suspect.limited = True
+            self._limits = {name: each for name, each in self._limits.items() if not name.startswith(suspect.prefix)}
+            self._limits[suspect.prefix] = suspect
+            self._lowest = usage
+        elif suspect is not None and (usage.percent(suspect.grown) >= 1 or live >= LIFT_PERCENT):
+            return [*self._limits.values(), suspect]
+        return list(self._limits.values())
+
+    def _rate(self, usage: Usage) -> float:
+        """Return the growth of the live data, in percent of the quota per second."""
+        self._sizes.append((usage.now_ns, usage.size))
+        while len(self._sizes) > 1 and usage.now_ns - self._sizes[1][0] >= RATE_NS:
+            self._sizes.popleft()
+        then_ns, size = self._sizes[0]
+        return usage.percent(max(0, usage.size - size)) * SECOND / max(SECOND, usage.now_ns - then_ns)
+
+    def _lift(self, usage: Usage) -> None:
+        self._unneeded_ns = {
+            prefix: self._unneeded_ns.get(prefix, usage.now_ns)
+            for prefix, limit in self._limits.items()
+            if usage.percent(usage.size) < LIFT_PERCENT or 2 * size_under(usage.picks, prefix) < limit.size
+        }
+        for prefix, since_ns in self._unneeded_ns.items():
+            if usage.now_ns - since_ns >= LIFT_NS:
+                del self._limits[prefix]
+
+    def _is_due(self, usage: Usage, rate: float) -> bool:
+        live = usage.percent(usage.size)
+        if live < EARLY_PERCENT or len(self._limits) >= LIMITS_MAX:
+            return False
+        if self._limits:
+            return live + rate * FURTHER_LEAD_S >= LAST_PERCENT
+        return live + rate * LEAD_S >= LAST_PERCENT or (live >= LIMIT_PERCENT and not usage.defragmenting)
+
+    def _suspect(self, usage: Usage, lowest: Usage) -> GrowingPrefix | None:
+        """Return the prefix that causes most of the growth, if it may be limited and is not yet."""
+        newest = _newest(usage, FURTHER_PERCENT if self._limits else NEWEST_PERCENT)
+        prefix = _deepest(newest)
+        if prefix.startswith(tuple(self._limits)) or _is_protected(prefix, newest, usage.count):
+            return None
+        for limited in self._limits:  # a leak that has moved to a sibling would move again
+            parent = prefix
+            while not limited.startswith(parent):
+                parent = parent[: parent.rfind(b"/", 0, -1) + 1]
+            if not _is_protected(parent, newest, usage.count):
+                prefix = parent
+        size = size_under(usage.picks, prefix)
+        grown, all_grown = size - size_under(lowest.picks, prefix), usage.size - lowest.size
+        if usage.percent(all_grown) >= FURTHER_PERCENT and grown < (1 - MOST) * all_grown:
+            return None  # the values of older keys are growing
+        seconds = (usage.now_ns - lowest.now_ns) // SECOND
+        return GrowingPrefix(prefix=prefix, size=size, grown=max(0, grown), grown_seconds=seconds)
+
+
+def _newest(usage: Usage, percent: int) -> list[Pick]:
+    """Return the most recently created keys that take this much of the quota."""
+    picks, size = sorted(usage.picks, key=lambda pick: -pick.created), 0
+    for place, pick in enumerate(picks):
+        if usage.percent(size) >= percent:
+            return picks[:place]
+        size += pick.size
+    return picks
+
+
+def _children(picks: list[Pick], prefix: bytes) -> Counter[bytes]:
+    """Return the bytes under each prefix that is one level deeper."""
+    sizes: Counter[bytes] = Counter()
+    for pick in picks:
+        end = pick.key.find(b"/", len(prefix), PREFIX_BYTES_MAX) + 1
+        if end and pick.key.startswith(prefix):
+            sizes[pick.key[:end]] += pick.size
+    return sizes
+
+
+def _deepest(picks: list[Pick]) -> bytes:
+    """Return the deepest prefix that has MOST of the bytes. It may be b""."""
+    prefix, needed = b"", MOST * size_under(picks, b"")
+    while (largest := _children(picks, prefix).most_common(1)) and largest[0][1] >= needed:
+        prefix = largest[0][0]
+    return prefix
+
+
+def _is_protected(prefix: bytes, newest: list[Pick], count: Callable[[bytes], int]) -> bool:
+    """Return whether a prefix holds Kubernetes' leases, or is a root.
+
+    A leak can have nearly all keys too. But its keys are directly in the prefix, or it is one branch of a larger tree.
+    """
+    if prefix in (b"", b"/", b"/registry/") or is_kubernetes_lease(prefix) or count(prefix + b"masterleases/"):
+        return True
+    inside, total = count(prefix), count(b"")
+    branches = 2 * _children(newest, prefix).total() > size_under(newest, prefix)
+    outermost = b"/" not in prefix.strip(b"/") or total - inside < STRAY_KEYS
+    return inside == total or (inside >= NEARLY_ALL * total and branches and outermost)

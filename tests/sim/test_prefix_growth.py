@@ -1,0 +1,158 @@
+"""--limit-prefix-growth in scripted simulations."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from quorate import errors
+from quorate.base.units import SECOND
+from quorate.client import ops
+from quorate.proto import rpc_pb2 as pb
+from quorate.sim.history import Op
+from quorate.sim.plan import Plan
+from tests.sim.cluster import QUOTA, VALUE, Cluster
+from tests.sim.fault_free import leader_of
+
+NEW = pb.PutRequest(key=b"/leak/new")
+
+
+@pytest.fixture(autouse=True)
+def settings(monkeypatch: pytest.MonkeyPatch) -> dict[str, bool]:
+    """Return the settings with which members start."""
+    chosen, config = {"limit_prefix_growth": True}, Plan.server_config
+    monkeypatch.setattr(Plan, "server_config", lambda *args: replace(config(*args), **chosen))
+    return chosen
+
+
+def refused(op: Op) -> bool:
+    """Return whether the limit has refused a write. No other error is expected."""
+    if op.error is not None:
+        assert 'cannot create keys under "/leak/"' in op.error.text
+        assert op.error.code == errors.RESOURCE_EXHAUSTED
+    return op.error is not None
+
+
+def leaked(value: bytes = VALUE) -> Cluster:
+    """Return a cluster in which a client has created keys until it was refused."""
+    cluster = Cluster()
+    cluster.put("/other/key")
+    warnings, number = set(), 0
+    while True:
+        puts = [ops.put(f"/leak/{number + each}", value) for each in range(len(VALUE) // len(value))]
+        if refused(cluster.call(pb.TxnRequest(success=puts), cluster.followers[0])):
+            break
+        number += len(puts)
+        warnings |= set(cluster.warnings())
+        cluster.run(0.08)
+    assert "prefix-growth" in warnings
+    assert 0.8 * QUOTA < cluster.server.backend.size_of_data() < 0.95 * QUOTA
+    return cluster
+
+
+def create(key: str, revision: int = 0) -> pb.TxnRequest:
+    return pb.TxnRequest(compare=[ops.mod_revision(key, "=", revision)], success=[ops.put(key, "v")])
+
+
+def test_only_creates_under_the_prefix_are_refused_until_the_clean_up() -> None:
+    cluster = leaked()
+    nested = pb.RequestOp(request_txn=create("/leak/new"))
+    otherwise = pb.TxnRequest(compare=create("/leak/0").compare, failure=[nested])
+    for node in cluster.world.nodes.values():
+        for request in (NEW, pb.PutRequest(key=b"/leak/new", prev_kv=True), create("/leak/new"), otherwise):
+            assert refused(cluster.call(request, node))
+        for request in (create("/leak/0"), create("/leak/deleted", 5)):
+            assert not cluster.call(request, node).response.succeeded
+    for key in ("/leak/0", "/leaks", "/other/new", "/leak/cluster/masterleases/10.0.0.1"):
+        assert not refused(cluster.put(key))
+    assert "Most new keys come from test" in cluster.warnings()["prefix-limited"]
+    assert not cluster.call(pb.AlarmRequest()).response.alarms
+    cluster.call(pb.DeleteRangeRequest(key=b"/leak/", range_end=b"/leak0"))
+    cluster.run(10)
+    assert not refused(cluster.call(NEW))
+    assert not cluster.server.state.gates_writes
+
+
+def test_a_lagging_member_refuses_no_update_and_keeps_the_order_of_writes() -> None:
+    cluster = leaked()
+    lagging, network = cluster.followers[0], cluster.world.network
+    network.isolate(lagging.name, [cluster.leader.name])
+    cluster.server.config.limit_prefix_growth = False  # the leader now accepts creates, as upstream etcd would
+    cluster.server.autopilot.gate.accept([])
+    assert not refused(cluster.call(NEW))
+    update = cluster.client.call(NEW, lagging, 10 * SECOND)
+    cluster.run(0.1)
+    network.cut.clear()
+    later = cluster.call(pb.DeleteRangeRequest(key=NEW.key), lagging)
+    cluster.run(2)
+    assert not refused(update)
+    assert update.rev < later.rev
+
+
+def test_the_limit_survives_a_rolling_restart_and_a_larger_quota_lifts_it() -> None:
+    cluster = leaked()
+    for node in (*cluster.followers, cluster.leader):
+        node.kill()
+        cluster.run(3)
+        node.start()
+        cluster.run(1)
+        assert refused(cluster.call(NEW, node))
+        assert cluster.call(pb.MoveLeaderRequest(targetID=node.member_id), leader_of(cluster.world)).error is None
+        for _ in range(12):
+            assert refused(cluster.call(NEW, node))
+            cluster.run(0.1)
+    cluster.server = cluster.leader.member()[0]
+    for node in cluster.world.nodes.values():
+        cluster.restart([node], 60)
+        cluster.run(3)
+    cluster.run(7)
+    assert not refused(cluster.call(NEW))
+
+
+def test_members_that_all_restart_find_the_prefix_again() -> None:
+    cluster = leaked()
+    cluster.restart(list(cluster.world.nodes.values()), 93)
+    cluster.run(5)
+    assert refused(cluster.call(NEW))
+
+
+def test_the_limit_expires_under_a_leader_without_the_flag(settings: dict[str, bool]) -> None:
+    cluster = leaked()
+    settings["limit_prefix_growth"] = False
+    plain = cluster.followers[0]
+    plain.kill()
+    plain.start()
+    cluster.run(2)
+    assert not refused(cluster.call(create("/leak/bypass"), plain))
+    cluster.call(pb.MoveLeaderRequest(targetID=plain.member_id))
+    assert refused(cluster.call(NEW))
+    cluster.run(31)
+    assert not refused(cluster.call(NEW))
+
+
+def test_without_autopilot_values_that_fill_pages_badly_are_limited_in_time(settings: dict[str, bool]) -> None:
+    settings["autopilot"] = False
+    assert not leaked(b"v" * 2100).journal.actions
+
+
+def test_history_causes_no_limit(settings: dict[str, bool]) -> None:
+    settings["autopilot"] = False
+    cluster = Cluster()
+    cluster.put("/other/key")
+    for number in range(170):
+        assert not refused(cluster.put(f"/leak/{number % 120}"))
+        cluster.run(0.1)
+    cluster.restart(list(cluster.world.nodes.values()), 91)
+    cluster.run(5)
+    assert not refused(cluster.call(NEW))
+
+
+def test_updates_at_the_limit_cause_neither_nospace_nor_endless_defragmentation() -> None:
+    cluster = leaked()
+    for _ in range(80):
+        assert not refused(cluster.put("/other/key"))
+        cluster.run(0.6)
+    assert refused(cluster.call(NEW))
+    assert len(cluster.actions("compact")) > 5
+    assert len(cluster.actions("defragment")) <= 3

@@ -1,0 +1,169 @@
+"""The rule of --limit-prefix-growth, on a model of a database whose clients obey it."""
+
+from __future__ import annotations
+
+import itertools
+import random
+
+import pytest
+
+from quorate.base.units import SECOND
+from quorate.mvcc.record_sample import Pick
+from quorate.server.autopilot.growth_rule import GrowthRule, Usage
+
+KINDS = [f"/registry/{kind}/default/" for kind in ("pods", "secrets", "configmaps", "services", "jobs")]
+LEAK = "/registry/events/a/"
+
+
+class Model:
+    """A key takes 0.25% of the quota, and the rule decides once per second."""
+
+    def __init__(self, percent: int = 0) -> None:
+        self.quota, self.now_ns, self.defragmenting = 400, 0, False
+        self.keys: list[Pick] = []
+        self.rule, self.decision = GrowthRule([]), []
+        self._revisions = itertools.count(1)
+        for prefix in itertools.islice(itertools.cycle(KINDS), 4 * percent):
+            self.create(prefix)
+
+    def percent(self) -> float:
+        return 100 * sum(each.size for each in self.keys) / self.quota
+
+    def limited(self) -> list[str]:
+        return [each.prefix.decode() for each in self.decision if each.limited]
+
+    def create(self, prefix: str) -> bool:
+        allowed = not prefix.startswith(tuple(self.limited()))
+        if allowed:
+            revision = next(self._revisions)
+            self.keys.append(Pick(f"{prefix}{revision}".encode(), revision, 1))
+        return allowed
+
+    def delete(self, prefix: str) -> None:
+        self.keys = [each for each in self.keys if not each.key.startswith(prefix.encode())]
+
+    def _count(self, prefix: bytes) -> int:
+        return sum(each.key.startswith(prefix) for each in self.keys)
+
+    def wait(self, seconds: int = 1) -> None:
+        for _ in range(seconds):
+            self.now_ns += SECOND
+            usage = Usage(self.now_ns, self.quota, list(self.keys), 1.0, self._count, self.defragmenting)
+            self.decision = self.rule.update(usage)
+
+    def fill(self, *prefixes: str, until: int = 100) -> None:
+        """Create a key per second under the prefixes in turn, until one is refused."""
+        turns = itertools.cycle(prefixes)
+        while self.percent() < until and self.create(next(turns)):
+            self.wait()
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_leaks_are_limited_late_kept_by_new_leaders_and_lifted(seed: int) -> None:
+    rng = random.Random(seed)
+    model = Model(rng.randrange(5, 60))
+    for leak in ("/registry/events/", "/other/tenant/"):
+        folders = [f"{leak}{number}/" for number in range(rng.choice((1, 5)))]
+        expected, rate, warned = folders[0] if len(folders) == 1 else leak, rng.choice((1, 2, 4, 8)), False
+        for _ in range(400 // rate):
+            before = model.limited()
+            for _ in range(rate):
+                model.create(rng.choice(folders))
+            if rng.random() < 0.05:  # ordinary keys come and go
+                del model.keys[0]
+                assert model.create(rng.choice(KINDS))
+            if rng.random() < 0.05:
+                model.rule = GrowthRule(model.decision)
+            model.wait()
+            assert model.limited() in (before, [expected])
+            assert model.percent() <= 92
+            if model.limited():
+                assert warned
+                assert model.percent() >= (90 if rate == 1 else 80)
+            warned = warned or bool(model.decision)
+        assert model.limited() == [expected]
+        if rng.random() < 0.5:
+            model.quota *= 2
+        else:
+            model.delete(leak)
+        model.wait(6)
+        assert model.decision == []
+        model.delete(leak)
+        model.quota = 400
+
+
+@pytest.mark.parametrize(
+    "prefixes",
+    [
+        KINDS,
+        ["/a/", "/b/"],
+        ["/app/a/", "/app/b/"],
+        ["/company/app/a/", "/company/app/b/"],
+        ["no-slash-"],
+        ["/registry/leases/kube-node-lease/"],
+        ["/custom/masterleases/"],
+    ],
+)
+def test_even_growth_roots_and_leases_are_never_limited(prefixes: list[str]) -> None:
+    model = Model()
+    model.create("compact_rev_key")
+    model.fill(*prefixes)
+    assert (model.percent(), model.decision) == (100, [])
+
+
+def test_the_root_of_one_of_several_kubernetes_clusters_is_never_limited() -> None:
+    model = Model(50)
+    model.create("/second/masterleases/")
+    model.fill("/second/pods/", "/second/secrets/")
+    assert model.decision == []
+
+
+def test_loading_equal_prefixes_one_after_another_limits_none() -> None:
+    model = Model()
+    for number in range(1, 11):
+        model.fill(f"/data/{number}/", until=10 * number)
+    assert (model.percent(), model.decision) == (100, [])
+
+
+def test_the_growing_prefix_is_limited_and_not_the_largest_even_after_all_members_restart() -> None:
+    model = Model()
+    model.fill("/large/", until=70)
+    model.fill(LEAK)
+    assert model.limited() == [LEAK]
+    model.rule = GrowthRule([])
+    model.wait()
+    assert model.limited() == [LEAK]
+
+
+@pytest.mark.parametrize(("second", "limits"), [("/b/", [LEAK, "/b/"]), ("/registry/events/b/", ["/registry/events/"])])
+def test_a_second_leak_is_limited_too(second: str, limits: list[str]) -> None:
+    model = Model(30)
+    model.fill(LEAK)
+    model.fill(second)
+    assert model.limited() == limits
+    assert 94 <= model.percent() <= 95
+
+
+def test_the_newest_keys_are_not_blamed_for_values_that_grow() -> None:
+    model = Model(30)
+    model.fill(LEAK, until=60)
+    for size in range(1, 160):
+        model.keys[0] = Pick(b"/log", 1, size)
+        model.wait()
+        assert model.decision == []
+
+
+def test_a_clean_up_lifts_the_limit_even_if_other_keys_keep_the_database_full() -> None:
+    model = Model(82)
+    model.fill(LEAK)
+    assert model.limited() == [LEAK]
+    model.delete(LEAK)
+    model.wait(6)
+    assert model.limited() == []
+
+
+def test_a_limit_waits_for_a_defragmentation_as_long_as_it_safely_can() -> None:
+    model = Model(30)
+    model.defragmenting = True
+    model.fill(LEAK)
+    assert 92 <= model.percent() <= 95
