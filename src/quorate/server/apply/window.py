@@ -17,11 +17,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.base.units import MILLISECOND
+from quorate.base.units import MILLISECOND, SECOND
 
 QUEUE_NS: Final = 20 * MILLISECOND  # enough for batches that keep the members busy
 BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
 PROBE_ROUNDS: Final = 128  # slow rounds between two small ones, each of which costs about one round's throughput
+RECENT_ROUNDS: Final = 8  # the base latency is at most that of each of these, because a single stall says little
 INITIAL_FACTOR: Final = 16
 
 
@@ -35,7 +36,9 @@ class Window:
         self._smallest = smallest
         self._acknowledged = 0
         self._reserve = smallest
-        self._base_ns = 0  # 0 until it is measured
+        self._rounds = 0
+        self._recent_ns = [SECOND] * RECENT_ROUNDS  # their latencies
+        self._base_ns = SECOND  # until it is measured
         self._slow_rounds = 0  # since it was measured
         self._round_ns = 0  # when the latest round began
         self._round_bytes = 0
@@ -76,11 +79,11 @@ class Window:
         """Resize the window, and refill the reserve."""
         latency_ns = max(now_ns - self._round_ns, 1)
         self.round_end, self._reserve = 0, self._smallest
-        if latency_ns < self._base_ns or not self._base_ns:
-            self._base_ns = latency_ns
+        self._base_ns = min(self._base_ns, latency_ns)
+        self._rounds += 1
+        self._recent_ns[self._rounds % RECENT_ROUNDS] = latency_ns
         if self._round_is_small:
-            self._base_ns = min(latency_ns, 2 * self._base_ns + QUEUE_NS // 4)  # a single stall says little
-            self._slow_rounds = 0
+            self._base_ns, self._slow_rounds = min(self._recent_ns), 0
         elif latency_ns > QUEUE_NS:
             self._slow_rounds += 1
         fitting = self._round_bytes * self._target_ns() // latency_ns
