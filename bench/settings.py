@@ -5,7 +5,8 @@ from __future__ import annotations
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 
-QUORATE_SETTINGS = {"ETCD_AUTOPILOT": "true", "ETCD_AUTO_MEMBERSHIP": "true"}  # as in deploy/
+# As in deploy/.
+QUORATE_SETTINGS = {"ETCD_AUTOPILOT": "true", "ETCD_AUTO_MEMBERSHIP": "true", "ETCD_LIMIT_PREFIX_GROWTH": "true"}
 
 
 def tuned(member: Member) -> Member:

@@ -73,7 +73,13 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
     """Return the stages. Random tests start at `seed`, and a short form follows the full run on `full_commit`."""
 
     def simulations(count: int) -> list[str]:
-        shares = {"sim": 5, "sim SCENARIO=disk-loss": 3, "sim SCENARIO=leader-changes": 2, "sim-archive": 1}
+        shares = {
+            "sim": 5,
+            "sim SCENARIO=disk-loss": 3,
+            "sim SCENARIO=leader-changes": 2,
+            "sim SCENARIO=floods": 1,
+            "sim-archive": 1,
+        }
         return [f"{target} SEEDS={seed}..{seed + share * count - 1}" for target, share in shares.items()]
 
     return {
