@@ -139,7 +139,7 @@ def budgets() -> list[str]:
             f"1/{limits.LONG_KEYS_SHARES}",
             "Such watches, locks and campaigns are refused.",
         ),
-        "proposals": ("Writes that are not applied yet", "", f"Writes are refused with {TOO_MANY}."),
+        "proposals": ("Writes that are not applied yet", "", f"The largest holder's are refused with {TOO_MANY}."),
         "token_waits": (
             "Calls whose auth token the member has not applied yet, each charged its size plus "
             + size(limits.TOKEN_WAIT_CALL_BYTES),
@@ -192,7 +192,7 @@ def pool() -> list[str]:
         table(
             ("Load", "What it needs from the pool", "If it does not fit"),
             ("A burst of writes",
-             "About twice the size of the writes that wait. Only the size of `proposals` is replicated at a time. "
+             "About twice the size of the writes that wait. At most the size of `proposals` is replicated at a time. "
              "While a client's waiting writes exceed that size, HTTP/2 flow control stops its connection from sending "
              "more. The wait counts toward the request timeout. Partly received requests must fit too, and Go clients "
              "send parts of all their concurrent requests in turn.",

@@ -50,6 +50,7 @@ class Admission:
         self._budget = budget
         self._flows: OrderedDict[str, _Flow] = OrderedDict()  # in the order of their turns
         self._waiting_bytes = 0  # their part of `budget.used`
+        self._last_client = ""
 
     def _has_capacity(self, probe: bool) -> bool:
         admitted = self._budget.used - self._waiting_bytes
@@ -57,11 +58,13 @@ class Admission:
 
     def enter(self, pending: Pending) -> bool:
         """Return whether a new proposal is admitted at once. Otherwise it waits for `admit_next` or `remove`."""
-        cost = _cost(pending)
+        cost, client = _cost(pending), pending.done.peer()
+        if client != self._last_client:
+            self._last_client = client
+            self.window.note_other_client()
         if not self.contended and self._has_capacity(False):
             pending.position = self.window.admit(cost)
             return True
-        client = pending.done.peer()
         flow = self._flows.get(client)
         if flow is None:
             flow = self._flows[client] = _Flow(client)

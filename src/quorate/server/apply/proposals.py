@@ -224,6 +224,7 @@ class Proposals:
         suffix = data[-self._suffix_bytes :]
         pending = self._pending.get(suffix)
         if pending is None or pending.waits or pending.data != data:
+            self._window.note_other_client()
             return None
         del self._pending[suffix]
         self.budget.used -= len(data)

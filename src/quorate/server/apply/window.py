@@ -9,6 +9,9 @@ the cluster applies within a target latency. As in TCP Vegas, it is resized once
 The base latency is that of a round with few bytes in flight, so a slow disk or a long link gets a larger window. If it
 rises, the window shrinks until a round measures it again. To notice that it has fallen, a rare round is kept small.
 
+Smaller batches cost throughput. So LONE_QUEUE_NS applies instead while nobody else is seen to wait for these entries.
+It is still a bound, because a follower does not see the other members' reads.
+
 Each proposal has a position: the bytes admitted up to its end. An applied one acknowledges all earlier positions, so
 proposals that were lost on their way to the leader do not keep the window closed.
 """
@@ -20,6 +23,8 @@ from typing import Final
 from quorate.base.units import MILLISECOND, SECOND
 
 QUEUE_NS: Final = 20 * MILLISECOND  # enough for batches that keep the members busy
+LONE_QUEUE_NS: Final = 150 * MILLISECOND
+SHARED_NS: Final = 15 * SECOND  # another client is remembered for longer than a kubelet pauses between lease updates
 BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
 PROBE_ROUNDS: Final = 128  # slow rounds between two small ones, each of which costs about one round's throughput
 RECENT_ROUNDS: Final = 8  # the base latency is at most that of each of these, because a single stall says little
@@ -44,6 +49,8 @@ class Window:
         self._round_bytes = 0
         self._round_is_small = False
         self._last_cost = 0
+        self._is_shared = False  # in this round
+        self._lone_from_ns = 0
 
     def is_open(self) -> bool:
         """Return whether another proposal may be admitted, however large it is."""
@@ -55,6 +62,11 @@ class Window:
         self.position += cost
         self._last_cost = cost
         return self.position
+
+    def note_other_client(self) -> None:
+        """Note a linearizable read, or a write of another connection or member."""
+        if self.position > self._acknowledged:
+            self._is_shared = True
 
     def use_reserve(self, cost: int) -> bool:
         """Take from the bytes that each round has in addition to the window. Return whether they sufficed."""
@@ -86,7 +98,9 @@ class Window:
             self._base_ns, self._slow_rounds = min(self._recent_ns), 0
         elif latency_ns > QUEUE_NS:
             self._slow_rounds += 1
-        fitting = self._round_bytes * self._target_ns() // latency_ns
+        if self._is_shared:
+            self._is_shared, self._lone_from_ns = False, now_ns + SHARED_NS
+        fitting = self._round_bytes * self._target_ns(now_ns) // latency_ns
         if fitting > self.size:
             self.size = min(fitting, 2 * self.size)
         elif fitting < self._round_bytes and not self._round_is_small:
@@ -94,7 +108,7 @@ class Window:
 
     def is_stalled(self, now_ns: int) -> bool:
         """Return whether everything in flight may be lost, so that only another proposal can reopen the window."""
-        return now_ns - self._round_ns > 2 * self._target_ns()
+        return now_ns - self._round_ns > 2 * self._target_ns(now_ns)
 
-    def _target_ns(self) -> int:
-        return QUEUE_NS + BASE_FACTOR * self._base_ns
+    def _target_ns(self, now_ns: int) -> int:
+        return (QUEUE_NS if now_ns < self._lone_from_ns else LONE_QUEUE_NS) + BASE_FACTOR * self._base_ns

@@ -68,7 +68,16 @@ from mypy_extensions import mypyc_attr
 from quorate.errors import LEADER_CHANGED, CorruptError, RpcError
 from quorate.raft.core import LEADER, ProposalDropped
 from quorate.raft.node import Ready, StepError
-from quorate.raft.types import ENTRY_NORMAL, MSG_HEARTBEAT, MSG_PROP, ConfChange, ConfState, Entry, Message
+from quorate.raft.types import (
+    ENTRY_NORMAL,
+    MSG_HEARTBEAT,
+    MSG_PROP,
+    MSG_READ_INDEX,
+    ConfChange,
+    ConfState,
+    Entry,
+    Message,
+)
 from quorate.sched.limits import CONSENSUS_SLICE_NS, DEFER_NS
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.applier import Applier
@@ -223,6 +232,7 @@ class RaftLoop(SnapshotEvents):
                 self._step(message)
         self._propose()
         if self.reads.waiting():
+            self.proposals.admission.window.note_other_client()
             self._ask_reads()
         node = self._node
         deadline_ns = self._loop.monotonic_ns() + CONSENSUS_SLICE_NS
@@ -612,6 +622,8 @@ class RaftLoop(SnapshotEvents):
         window = self._window
         if window is not None and not window.admits(message, self._applier.applied_index, self.committed_index):
             return
+        if message.type == MSG_READ_INDEX:
+            self.proposals.admission.window.note_other_client()
         if message.type != MSG_PROP or not self._held.hold(message):
             self._step(message)
 

@@ -1,0 +1,108 @@
+"""Which of several connections' writes a member applies first, and which it refuses."""
+
+import pytest
+
+from quorate.base.units import SECOND
+from quorate.errors import TOO_MANY_REQUESTS
+from quorate.proto.rpc_pb2 import PutRequest, PutResponse
+from quorate.sched.thresholds import thresholds
+from quorate.server.shared.config import ServerConfig
+from quorate.server.shared.entry import PUT
+from tests.support.node import Answer, Node
+
+
+class Write(Answer):
+    def __init__(self, node, client, size):
+        super().__init__()
+        self.client, self.waited, self.canceled = client, False, False
+        request = PutRequest(key=client.encode(), value=bytes(size))
+        node.server.proposer.submit(PUT, request, request.SerializeToString(), self)
+
+    def peer(self):
+        return self.client
+
+    def admitted(self, _now_ns):
+        self.waited = True
+
+    def is_canceled(self):
+        return self.canceled
+
+    @property
+    def revision(self):
+        return PutResponse.FromString(self.response).header.revision
+
+
+@pytest.fixture
+def node(monkeypatch):
+    monkeypatch.setattr(thresholds(), "admission_bytes", 4_000)
+    return Node().start()
+
+
+def flood(node, client, count=100, size=20_000):
+    return [Write(node, client, size) for _ in range(count)]
+
+
+def finish(node):
+    node.loop.run_until(lambda: not len(node.server.raft.proposals))
+    budget = node.server.budgets.proposals
+    assert (budget.used, budget.clients) == (0, {})
+
+
+@pytest.mark.parametrize(("size", "waits"), [(500, False), (30_000, True)])
+def test_quiet_write_overtakes_a_flood(node, size, waits):
+    loud, quiet = flood(node, "loud"), Write(node, "quiet", size)
+    finish(node)
+    assert quiet.waited == waits
+    assert quiet.revision < loud[30].revision
+
+
+def test_connections_get_equal_bytes(node):
+    flood(node, "first", 30)
+    large, small = flood(node, "large", 20, 100_000), flood(node, "small", 200, 10_000)
+    finish(node)
+    assert small[85].revision < large[9].revision < small[105].revision
+
+
+@pytest.mark.parametrize(("window", "memory"), [(1, 0), (4_000, 0), (1 << 30, 0), (4_000, 16 << 20)])
+def test_one_connection_gets_the_same_results_with_any_window(monkeypatch, window, memory):
+    monkeypatch.setattr(thresholds(), "admission_bytes", window)
+    node = Node(config=ServerConfig(memory_bytes=memory)).start()
+    writes = [Write(node, "only", size) for size in [50_000, 10, 3_000] * 30]
+    finish(node)
+    assert writes[-1].waited == (window < 1 << 30)
+    assert [each.revision for each in writes] == list(range(2, 92))
+    assert node.get(b"only") == bytes(3_000)
+
+
+def test_full_budget_refuses_the_largest_holder(node):
+    node.server.budgets.proposals.limit = 1_000_000
+    modest, loud = flood(node, "modest", 15), flood(node, "loud")
+    accepted = [each for each in loud if not each.done]
+    quiet = Write(node, "quiet", 30_000)
+    finish(node)
+    assert loud[-1].error is TOO_MANY_REQUESTS
+    assert [each.error for each in accepted[-3:]] == [None, TOO_MANY_REQUESTS, TOO_MANY_REQUESTS]
+    assert all(each.response for each in (*modest, quiet))
+
+
+def test_write_that_is_canceled_while_it_waits_is_not_applied(node):
+    flood(node, "loud")
+    Write(node, "impatient", 30_000).canceled = True
+    finish(node)
+    assert node.get(b"impatient") is None
+
+
+def test_lost_proposals_do_not_keep_the_window_closed(node):
+    writes = flood(node, "loud")
+    node.server.raft.proposals.queue = []
+    node.loop.advance(SECOND)
+    assert not writes[0].done
+    assert writes[-1].response
+
+
+def test_alarm_does_not_wait(node):
+    for number in range(100):
+        flood(node, f"client-{number}", 1, 20_000 if number < 30 else 0)
+    queued = len(node.server.raft.proposals.queue)
+    node.server.proposer.raise_no_space()
+    assert len(node.server.raft.proposals.queue) == queued + 1 < 100
