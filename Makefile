@@ -208,7 +208,7 @@ bench-backup: build .venv/.dev ## Measure the backup agent and a restore: KIND=q
 	$(subst src:,,$(MODULE)) bench.backup --kind $(or $(KIND),quorate)
 	$(MODULE) bench.large_archive
 
-bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites and after NOSPACE: RUNS="name ..."
+bench-autopilot: build .venv/.dev ## Measure autopilot under overwrites, after NOSPACE and with a leak: RUNS="name ..."
 	$(MODULE) bench.autopilot $(RUNS)
 
 bench-volume-loss: build .venv/.dev ## Measure how fast --auto-membership replaces emptied or damaged members under load

@@ -1,12 +1,15 @@
-"""Measure autopilot on three members: sustained overwrites, recovery from NOSPACE, and latency during defragmentation.
+"""Measure autopilot on three members: overwrites, recovery from NOSPACE, latency during defragmentation, and a leak.
 
-    python -m bench.autopilot [overwrite] [nospace] [latency] [--quota-mb 256] [--times 20] [--database-mb 1000]
+    python -m bench.autopilot [overwrite] [nospace] [latency] [leak] [--quota-mb 256] [--times 20] [--database-mb 1000]
 
 overwrite   Overwrites a tenth of the quota at a steady rate, until `--times` the quota has been written. Expect no
             refused write and no election.
 nospace     Fills the quota with live keys, deletes them, and measures the time until a write succeeds.
 latency     Fills a database, and puts at a steady rate. Half of the keys are then deleted and compacted, which makes
             autopilot defragment. Compares the p99 before the deletion with that during the defragmentations.
+leak        With --limit-prefix-growth, leaks 1% of the quota per second through all members for `--leak-s`, beside
+            other writes. Leadership moves just before the limit is due, and again under the limit. Exits with status 1
+            after NOSPACE or another failed write, or if creates do not resume within 10 s of the clean-up.
 
 To measure the compiled build, set QUORATE_ETCD to its `etcd` command.
 """
@@ -36,9 +39,9 @@ Rows = dict[str, str]
 
 
 @asynccontextmanager
-async def three_members(quota_bytes: int) -> AsyncIterator[list[Client]]:
+async def three_members(quota_bytes: int, *flags: str) -> AsyncIterator[list[Client]]:
     """Yield a client for each member, the leader's first."""
-    with cluster(["quorate"] * 3, ["--autopilot", f"--quota-backend-bytes={quota_bytes}"]) as made:
+    with cluster(["quorate"] * 3, ["--autopilot", f"--quota-backend-bytes={quota_bytes}", *flags]) as made:
         members = [made.leader(), *made.followers()]
         async with AsyncExitStack() as stack:
             yield [await stack.enter_async_context(Client(each.endpoint, timeout_s=30)) for each in members]
@@ -118,13 +121,8 @@ async def nospace(args: argparse.Namespace) -> Rows:
         await asyncio.sleep(10)
         assert await client.alarms(), "the live keys did not keep NOSPACE raised"
         await client.delete("/bench/", prefix=True)
-        begun_s = time.perf_counter()
-        while time.perf_counter() - begun_s < PATIENCE_S:
-            with suppress(EtcdError):
-                await client.put("after", "v")
-                break
-            await asyncio.sleep(0.1)
-        return {"writes resume after": f"{time.perf_counter() - begun_s:.1f} s", "actions": await actions(clients)}
+        resumed_s = await seconds_until_put(client, "after")
+        return {"writes resume after": f"{resumed_s:.1f} s", "actions": await actions(clients)}
 
 
 async def latency(args: argparse.Namespace) -> Rows:
@@ -166,10 +164,78 @@ async def latency(args: argparse.Namespace) -> Rows:
         }
 
 
+async def move_leader(clients: list[Client]) -> None:
+    """Make the next member the leader."""
+    ids = [(await each.status()).header.member_id for each in clients]
+    place = ids.index((await clients[0].status()).leader)
+    await clients[place].move_leader(ids[place - 1])
+
+
+async def seconds_until_put(client: Client, key: str) -> float:
+    begun_s = time.perf_counter()
+    while time.perf_counter() - begun_s < PATIENCE_S:
+        with suppress(EtcdError):
+            await client.put(key, "v")
+            break
+        await asyncio.sleep(0.1)
+    return time.perf_counter() - begun_s
+
+
+async def leak(args: argparse.Namespace) -> Rows:
+    quota, prefix = int(args.leak_quota_mb * MB), "/registry/reports/"
+    errors, refused, largest, moves = Counter[str](), 0, 0, 0
+    async with three_members(quota, "--limit-prefix-growth") as clients:
+        await fill(clients[0], "/registry/secrets/default/", quota * 6 // 10, args.value_bytes)
+        end_s = time.perf_counter() + args.leak_s
+
+        def running(_number: int) -> bool:
+            return time.perf_counter() < end_s
+
+        async def create(number: int) -> None:
+            nonlocal refused
+            try:
+                await clients[number % 3].put(f"{prefix}{number % 5}/{number}", b"v" * args.value_bytes)
+            except EtcdError as error:
+                if f'cannot create keys under "{prefix}"' in str(error):
+                    refused += 1
+                else:
+                    errors[str(error)] += 1
+
+        async def write_elsewhere(number: int) -> None:
+            client, pod = clients[number % 3], f"/registry/pods/default/{number}"
+            try:
+                for key in ("/registry/leases/kube-system/scheduler", f"{prefix}0/0", pod):
+                    await client.put(key, b"v" * 1000)
+                await client.delete(pod)
+            except EtcdError as error:
+                errors[str(error)] += 1
+
+        rate = quota / 100 / args.value_bytes
+        load = asyncio.gather(paced(rate, running, create), paced(10, running, write_elsewhere))
+        while not load.done():
+            largest = max(largest, *[(await each.status()).dbSize for each in clients])
+            if moves < (largest > 0.83 * quota) + (refused > 3 * rate):
+                await move_leader(clients)
+                moves += 1
+            await asyncio.sleep(0.2)
+        await load
+        await clients[0].delete(prefix, prefix=True)
+        resumed_s = max(await asyncio.gather(*[seconds_until_put(clients[at], f"{prefix}{at}") for at in range(3)]))
+        return {
+            "refused creates": str(refused),
+            "other failed writes": f"{errors.total()} {dict(errors) or ''}",
+            "leader changes": str(moves),
+            "largest database": f"{100 * largest / quota:.0f}% of the quota",
+            "creates resume after": f"{resumed_s:.1f} s",
+            "last 100 actions": await actions(clients),
+            "result": "passed" if refused and moves and not errors and resumed_s <= 10 else "FAILED",
+        }
+
+
 def main() -> None:
-    runs = {each.__name__: each for each in (overwrite, nospace, latency)}
+    runs = {each.__name__: each for each in (overwrite, nospace, latency, leak)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("runs", nargs="*", metavar="RUN", help="default: all three")
+    parser.add_argument("runs", nargs="*", metavar="RUN", help="default: all")
     parser.add_argument("--quota-mb", type=float, default=256)
     parser.add_argument("--times", type=float, default=20, help="overwrite: multiples of the quota to write")
     parser.add_argument("--mb-per-s", type=float, default=15, help="overwrite: the write rate")
@@ -177,12 +243,16 @@ def main() -> None:
     parser.add_argument("--database-mb", type=float, default=1000, help="latency: the size before defragmenting")
     parser.add_argument("--rate", type=float, default=500, help="latency: puts per second")
     parser.add_argument("--baseline-s", type=float, default=15, help="latency: how long to measure before")
+    parser.add_argument("--leak-s", type=float, default=600, help="leak: its duration, at least 30")
+    parser.add_argument("--leak-quota-mb", type=float, default=32)
     args = parser.parse_args()
     if unknown := set(args.runs) - set(runs):
         parser.error(f"unknown run {min(unknown)!r}; choose from {', '.join(runs)}")
     for name in args.runs or runs:
         rows = uvloop.run(runs[name](args))
         print(name, *[f"  {label:30}{value}" for label, value in rows.items()], sep="\n", flush=True)
+        if rows.get("result") == "FAILED":
+            parser.exit(1)
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from tests.mutation.comparison import COMPARISON
 from tests.mutation.disk_loss import DISK_LOSS
 from tests.mutation.fault import Edit, Fault, Seeds, Suite
 from tests.mutation.fitness import FITNESS
+from tests.mutation.growth import GROWTH
 from tests.mutation.leader_changes import LEADER_CHANGES
 from tests.mutation.volumes import VOLUMES
 
@@ -651,6 +652,7 @@ FAULTS: Final = (
     *VOLUMES,
     *COMPARISON,
     *FITNESS,
+    *GROWTH,
     *UNTRUSTED_INPUT,
     *HISTORY,
 )

@@ -66,7 +66,7 @@ def test_only_creates_under_the_prefix_are_refused_until_the_clean_up() -> None:
             assert not cluster.call(request, node).response.succeeded
     for key in ("/leak/0", "/leaks", "/other/new", "/leak/cluster/masterleases/10.0.0.1"):
         assert not refused(cluster.put(key))
-    assert "Most new keys come from test" in cluster.warnings()["prefix-limited"]
+    assert "most come from test" in cluster.warnings()["prefix-limited"]
     assert not cluster.call(pb.AlarmRequest()).response.alarms
     cluster.call(pb.DeleteRangeRequest(key=b"/leak/", range_end=b"/leak0"))
     cluster.run(10)
@@ -134,6 +134,17 @@ def test_the_limit_expires_under_a_leader_without_the_flag(settings: dict[str, b
 def test_without_autopilot_values_that_fill_pages_badly_are_limited_in_time(settings: dict[str, bool]) -> None:
     settings["autopilot"] = False
     assert not leaked(b"v" * 2100).journal.actions
+
+
+def test_under_a_mere_warning_most_writes_skip_the_gate() -> None:
+    cluster = leaked()
+    cluster.restart(list(cluster.world.nodes.values()), 84)
+    cluster.run(5)
+    gated = 0
+    for _ in range(100):
+        gated += cluster.leader.member()[0].state.gates_writes
+        assert not refused(cluster.call(NEW))
+    assert 0 < gated < 50
 
 
 def test_history_causes_no_limit(settings: dict[str, bool]) -> None:

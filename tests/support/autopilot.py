@@ -1,13 +1,21 @@
-"""Reads what autopilot has done, for tests and benchmarks."""
+"""Reads what autopilot has done, and leaks keys, for tests and benchmarks."""
 
 from __future__ import annotations
 
 import asyncio
+import uuid
 from collections.abc import Iterable
+from contextlib import suppress
 
-from quorate.client import Client, EtcdError
+from quorate.client import BlockingClient, Client, EtcdError
 from quorate.ops.probe.autopilot import AUTOPILOT_STATUS, AutopilotReport, merge
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest, AutopilotStatusResponse
+from tests.support.oracle import Member
+from tests.support.waiting import until
+
+LEAK_QUOTA = 8_000_000
+# Each put is committed at once, so that the reported size is current.
+LEAK_FLAGS = ["--limit-prefix-growth", f"--quota-backend-bytes={LEAK_QUOTA}", "--backend-batch-limit=1"]
 
 
 async def fetch_autopilot(clients: Iterable[Client]) -> AutopilotReport:
@@ -20,3 +28,23 @@ async def fetch_autopilot(clients: Iterable[Client]) -> AutopilotReport:
             return None
 
     return merge(each for each in await asyncio.gather(*map(ask, clients)) if each is not None)
+
+
+def leak_until(member: Member, prefix: bytes, state: str) -> None:
+    """Create keys on a member with LEAK_FLAGS until the prefix is "growing" or "limited"."""
+    most = LEAK_QUOTA * (0.805 if state == "growing" else 0.91)  # enough, however late the member looks
+    with BlockingClient(member.endpoint) as client:
+        client.put("other", "v")
+
+        def create() -> None:
+            client.put(prefix + uuid.uuid4().hex.encode(), "v" * 40_000)
+
+        def reached() -> bool:
+            if client.status().dbSizeInUse < most:
+                with suppress(EtcdError):
+                    create()
+            return f'state="{state}"'.encode() in member.get("/metrics")
+
+        for _ in range(140 - client.range(prefix, prefix=True, count_only=True).count):
+            create()
+        until(reached)

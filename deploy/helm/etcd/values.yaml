@@ -110,6 +110,7 @@ audit:
   maxBytes: 256Mi
   rules: ""  # a string, or a list of rules
 
+# Members also run with --limit-prefix-growth. To turn that off, set ETCD_LIMIT_PREFIX_GROWTH to false in extraEnvVars.
 autopilot:
   enabled: true
 autoCompactionMode: ""

@@ -25,6 +25,5 @@ class AutopilotService:
             enabled=autopilot.enabled,
             actions=list(autopilot.journal.actions),
             warnings=list(autopilot.journal.warnings.values()),
-            growing=autopilot.gate.prefixes,
         )
         call.complete(self._server.current_header() + response.SerializeToString())

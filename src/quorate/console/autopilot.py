@@ -8,7 +8,7 @@ from typing import Any
 from quorate.client import EtcdError, PermissionDeniedError
 from quorate.console.pool import Pool
 from quorate.errors import UNIMPLEMENTED
-from quorate.ops.probe.autopilot import AUTOPILOT_STATUS, merge
+from quorate.ops.probe.autopilot import AUTOPILOT_STATUS, PREFIX_WARNINGS, merge
 from quorate.ops.probe.recorder import Moment
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest, AutopilotStatusResponse
 
@@ -28,7 +28,7 @@ async def status(pool: Pool, moment: Moment) -> dict[str, Any]:
     return {
         "state": next((each for each in ("on", "off", "denied", "upstream") if each in states), "unknown"),
         "enabled": sorted(names.get(each, f"{each:x}") for each in report.enabled),
-        "warnings": list(dict.fromkeys(each.text for each in report.warnings)),
+        "warnings": list(dict.fromkeys(each.text for each in report.warnings if each.kind not in PREFIX_WARNINGS)),
         "actions": [
             {
                 "at": each.unix_nanos / 1e9,

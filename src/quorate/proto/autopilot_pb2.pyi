@@ -39,34 +39,14 @@ class AutopilotWarning(_message.Message):
     text: str
     def __init__(self, unix_nanos: _Optional[int] = ..., kind: _Optional[str] = ..., member_id: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
 
-class GrowingPrefix(_message.Message):
-    __slots__ = ("prefix", "limited", "size", "grown", "grown_seconds", "client", "client_lead")
-    PREFIX_FIELD_NUMBER: _ClassVar[int]
-    LIMITED_FIELD_NUMBER: _ClassVar[int]
-    SIZE_FIELD_NUMBER: _ClassVar[int]
-    GROWN_FIELD_NUMBER: _ClassVar[int]
-    GROWN_SECONDS_FIELD_NUMBER: _ClassVar[int]
-    CLIENT_FIELD_NUMBER: _ClassVar[int]
-    CLIENT_LEAD_FIELD_NUMBER: _ClassVar[int]
-    prefix: bytes
-    limited: bool
-    size: int
-    grown: int
-    grown_seconds: int
-    client: str
-    client_lead: int
-    def __init__(self, prefix: _Optional[bytes] = ..., limited: _Optional[bool] = ..., size: _Optional[int] = ..., grown: _Optional[int] = ..., grown_seconds: _Optional[int] = ..., client: _Optional[str] = ..., client_lead: _Optional[int] = ...) -> None: ...
-
 class AutopilotStatusResponse(_message.Message):
-    __slots__ = ("header", "enabled", "actions", "warnings", "growing")
+    __slots__ = ("header", "enabled", "actions", "warnings")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     ACTIONS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
-    GROWING_FIELD_NUMBER: _ClassVar[int]
     header: _rpc_pb2.ResponseHeader
     enabled: bool
     actions: _containers.RepeatedCompositeFieldContainer[AutopilotAction]
     warnings: _containers.RepeatedCompositeFieldContainer[AutopilotWarning]
-    growing: _containers.RepeatedCompositeFieldContainer[GrowingPrefix]
-    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., actions: _Optional[_Iterable[_Union[AutopilotAction, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[AutopilotWarning, _Mapping]]] = ..., growing: _Optional[_Iterable[_Union[GrowingPrefix, _Mapping]]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_rpc_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., actions: _Optional[_Iterable[_Union[AutopilotAction, _Mapping]]] = ..., warnings: _Optional[_Iterable[_Union[AutopilotWarning, _Mapping]]] = ...) -> None: ...

@@ -1,4 +1,3 @@
-from quorate.proto import autopilot_pb2 as _autopilot_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -28,8 +27,26 @@ class Poll(_message.Message):
 class GrowthDecision(_message.Message):
     __slots__ = ("prefixes",)
     PREFIXES_FIELD_NUMBER: _ClassVar[int]
-    prefixes: _containers.RepeatedCompositeFieldContainer[_autopilot_pb2.GrowingPrefix]
-    def __init__(self, prefixes: _Optional[_Iterable[_Union[_autopilot_pb2.GrowingPrefix, _Mapping]]] = ...) -> None: ...
+    prefixes: _containers.RepeatedCompositeFieldContainer[GrowingPrefix]
+    def __init__(self, prefixes: _Optional[_Iterable[_Union[GrowingPrefix, _Mapping]]] = ...) -> None: ...
+
+class GrowingPrefix(_message.Message):
+    __slots__ = ("prefix", "limited", "size", "grown", "grown_seconds", "client", "client_lead")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    LIMITED_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    GROWN_FIELD_NUMBER: _ClassVar[int]
+    GROWN_SECONDS_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_LEAD_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    limited: bool
+    size: int
+    grown: int
+    grown_seconds: int
+    client: str
+    client_lead: int
+    def __init__(self, prefix: _Optional[bytes] = ..., limited: _Optional[bool] = ..., size: _Optional[int] = ..., grown: _Optional[int] = ..., grown_seconds: _Optional[int] = ..., client: _Optional[str] = ..., client_lead: _Optional[int] = ...) -> None: ...
 
 class MemberReport(_message.Message):
     __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing", "only_restarted", "growing")
@@ -80,8 +97,8 @@ class MemberReport(_message.Message):
     comparison_ticket: int
     standing: str
     only_restarted: bool
-    growing: _containers.RepeatedCompositeFieldContainer[_autopilot_pb2.GrowingPrefix]
-    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ..., only_restarted: _Optional[bool] = ..., growing: _Optional[_Iterable[_Union[_autopilot_pb2.GrowingPrefix, _Mapping]]] = ...) -> None: ...
+    growing: _containers.RepeatedCompositeFieldContainer[GrowingPrefix]
+    def __init__(self, member_id: _Optional[int] = ..., enabled: _Optional[bool] = ..., ticket: _Optional[int] = ..., applied_index: _Optional[int] = ..., size: _Optional[int] = ..., in_use: _Optional[int] = ..., quota: _Optional[int] = ..., refused_cost: _Optional[int] = ..., disk_free: _Optional[int] = ..., compact_revision: _Optional[int] = ..., compacting: _Optional[bool] = ..., deleted: _Optional[int] = ..., defragmenting: _Optional[bool] = ..., finished_ticket: _Optional[int] = ..., error: _Optional[str] = ..., effort: _Optional[_Union[Effort, _Mapping]] = ..., last_move: _Optional[_Union[LeaderMove, _Mapping]] = ..., revision: _Optional[int] = ..., settled: _Optional[bool] = ..., wants_comparison: _Optional[bool] = ..., comparison_ticket: _Optional[int] = ..., standing: _Optional[str] = ..., only_restarted: _Optional[bool] = ..., growing: _Optional[_Iterable[_Union[GrowingPrefix, _Mapping]]] = ...) -> None: ...
 
 class Verdict(_message.Message):
     __slots__ = ("ticket", "agrees", "outvoted", "dispute")

@@ -195,6 +195,34 @@ etcdExcessiveDatabaseGrowth:
     the quota is disabled:
       series: {etcd_mvcc_db_total_size_in_bytes: 790e6+1e6x30, etcd_server_quota_backend_bytes: -1}
 
+etcdPrefixGrowing:
+  fires:
+    two members report the prefix:
+      series:
+        quorate_prefix_growth_bytes{prefix="/leak/",state="growing"}: 1500000000
+        quorate_prefix_growth_bytes{prefix="/leak/",state="growing",instance="m2"}: 1500000000
+      minutes: 1
+      labels: {prefix: /leak/}
+      description: New keys under /leak/ will be refused if it keeps growing. It has 1.5GB.
+  silent:
+    the prefix is limited:
+      series:
+        quorate_prefix_growth_bytes{prefix="/leak/",state="limited"}: 1500000000
+
+etcdPrefixLimited:
+  fires:
+    two members report the prefix:
+      series:
+        quorate_prefix_growth_bytes{prefix="/leak/",state="limited"}: 1500000000
+        quorate_prefix_growth_bytes{prefix="/leak/",state="limited",instance="m2"}: 1500000000
+      minutes: 1
+      labels: {prefix: /leak/}
+      description: New keys under /leak/ are refused. It had reached 1.5GB.
+  silent:
+    the prefix is growing:
+      series:
+        quorate_prefix_growth_bytes{prefix="/leak/",state="growing"}: 1500000000
+
 etcdDatabaseHighFragmentationRatio:
   fires:
     49% is in use:

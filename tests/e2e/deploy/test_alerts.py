@@ -16,8 +16,9 @@ from quorate.proto.v3lock_pb2 import LockRequest
 from tests.compat.http.promql import selectors
 from tests.compat.http.scrape import scrape
 from tests.e2e.deploy.helm import render, spec
+from tests.support.autopilot import LEAK_FLAGS, leak_until
 from tests.support.cluster import Cluster
-from tests.support.oracle import CACHE, ROOT
+from tests.support.oracle import CACHE, ROOT, running
 from tests.support.ports import free_port
 from tests.support.rpc import Client
 from tests.support.waiting import until
@@ -129,9 +130,13 @@ def test_a_member_exports_every_series_of_the_cases(tmp_path):
             if dict(labels)["grpc_method"] in ("Lock", "Campaign"):
                 missing.discard(comparable(name, dict(labels)))
 
-        def has_exported_all():
+        def has_exported_all(member=member):
             for family in scrape(member.url).values():
                 missing.difference_update(comparable(name, dict(labels)) for name, labels in family.samples)
             return not missing
 
+        with running("quorate", flags=LEAK_FLAGS) as leaking:
+            for state in ("growing", "limited"):
+                leak_until(leaking, b"/leak/", state)
+                has_exported_all(leaking)
         until(has_exported_all, why=lambda: f"no member exports {sorted(missing)}")

@@ -196,6 +196,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "downgrade-open": (WARNING, start_downgrade),
     "corrupt": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.CORRUPT)])),
     "no-space": (ERROR, fault("alarms", [pb.AlarmMember(memberID=1, alarm=pb.NOSPACE)])),
+    "prefix-growth": (WARNING, with_metrics('quorate_prefix_growth_bytes{prefix="/a/",state="growing"} 1')),
     "quota": (WARNING, with_status("dbSizeQuota", 1_200_000)),
     "filling": (WARNING, at_member("growth", Growth(1 << 30, 3 * 86400.0))),
     "volume-space": (WARNING, volume(500e6, 8e9)),

@@ -155,6 +155,26 @@ groups:
           description: "At the growth rate of the last four hours, {{ $labels.instance }} will reach its quota."
           runbook: >-
             Run `quorate du` to see whether live keys or history are growing. See `quorate doctor --explain filling`.
+      - alert: etcdPrefixGrowing
+        expr: |
+          max by (job, prefix) (quorate_prefix_growth_bytes{job=~".*etcd.*", state="growing"})
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: One prefix is filling the database.
+          description: "New keys under {{ $labels.prefix }} will be refused if it keeps growing. It has {{ $value | humanize }}B."
+          runbook: >-
+            Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
+      - alert: etcdPrefixLimited
+        expr: |
+          max by (job, prefix) (quorate_prefix_growth_bytes{job=~".*etcd.*", state="limited"})
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: New keys under a prefix are refused.
+          description: "New keys under {{ $labels.prefix }} are refused. It had reached {{ $value | humanize }}B."
+          runbook: >-
+            Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} / etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} < 0.5

@@ -18,6 +18,7 @@ from quorate.ops.doctor.backup import continuous_backup, own_history, reported_p
 from quorate.ops.doctor.clients import heavy_listers, stalled_watchers
 from quorate.ops.doctor.divergence import DECIDE, TWO_CLUSTERS, corrupt, divergence_check, histories_differ
 from quorate.ops.doctor.finding import ERROR, WARNING, Finding, Found
+from quorate.ops.doctor.growth import prefix_growth
 from quorate.ops.doctor.security import (
     authority_certificate,
     client_certificate,
@@ -663,8 +664,8 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     histories_differ, members_waiting,
     members_down, members_unknown, no_leader, no_agreement, stuck, leaders_differ, clusters_differ, member_lists_differ,
     peers_apart, leader_changes, lagging, even_voters, unstarted, learners, versions_differ, old_version,
-    downgrade_open, corrupt, no_space, quota, filling, volume_space, fragmented, history, many_leases, hot_key,
-    backups, continuous_backup, stalled_watchers, heavy_listers,
+    downgrade_open, corrupt, no_space, prefix_growth, quota, filling, volume_space, fragmented, history, many_leases,
+    hot_key, backups, continuous_backup, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, saturation, descriptors, audit_log, slow_watchers,
     member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
     role_conflicts, clocks,

@@ -9,6 +9,9 @@ from quorate.client.method import Method
 from quorate.proto.autopilot_pb2 import AutopilotAction, AutopilotStatusResponse, AutopilotWarning
 
 AUTOPILOT_STATUS = Method("/quorate.Autopilot/AutopilotStatus", AutopilotStatusResponse.FromString, read=True)
+PREFIX_BYTES = "quorate_prefix_growth_bytes"
+PREFIX_LIMITED = "prefix-limited"
+PREFIX_WARNINGS = ("prefix-growth", PREFIX_LIMITED)  # the kinds that doctor reports
 
 
 @dataclass

@@ -20,6 +20,7 @@ from quorate.errors import (
     WAITING,
 )
 from quorate.ops.probe.access import Access, find_endpoints
+from quorate.ops.probe.autopilot import AUTOPILOT_STATUS, PREFIX_BYTES, PREFIX_WARNINGS
 from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import measure_clients
 from quorate.ops.probe.compare import (
@@ -37,6 +38,7 @@ from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, undefined_alarms
 from quorate.proto import rpc_pb2 as pb
+from quorate.proto.autopilot_pb2 import AutopilotStatusRequest
 
 WATCHED_S = 0.5  # how long to watch for a hot key, and the pause between repeated samples
 MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little
@@ -67,6 +69,7 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
             await _measure_again(access, state)
             await compare_hashes(clients, state)
         await _ask_for_clients(clients, state)
+        await _ask_for_prefix_warning(clients, state)
         await compare_users(clients, state, compare)
         if compare:
             await check_roles(clients, state)
@@ -244,6 +247,15 @@ async def _ask_for_clients(clients: Clients, state: ClusterState) -> None:
     await asyncio.gather(*[ask(each) for each in state.answering()])
     errors = {each.clients.error for each in state.members if each.clients and each.clients.error}
     state.unknown += [f"stalled watchers and heavy listers: {error}" for error in sorted(errors)]
+
+
+async def _ask_for_prefix_warning(clients: Clients, state: ClusterState) -> None:
+    """Ask the leader about a growing prefix, unless its metrics show that there is none."""
+    for each in state.answering():
+        if each.id == each.status.leader and (each.metrics is None or each.metrics.has(PREFIX_BYTES)):
+            with suppress(EtcdError):  # the check then uses the metrics
+                status = await clients.of(each.endpoint).channel.unary(AUTOPILOT_STATUS, AutopilotStatusRequest())
+                state.prefix_warning = next((one for one in status.warnings if one.kind in PREFIX_WARNINGS), None)
 
 
 async def _note_silent(access: Access, state: ClusterState) -> None:

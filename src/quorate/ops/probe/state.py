@@ -21,6 +21,7 @@ from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.quorum import has_started, quorum_lost, spare_voters
 from quorate.ops.probe.serving import refuses_clients
 from quorate.proto import rpc_pb2 as pb
+from quorate.proto.autopilot_pb2 import AutopilotWarning
 
 
 @dataclass
@@ -116,6 +117,7 @@ class ClusterState:
     leases: int = 0
     hot_key: bytes = b""  # the most frequently written key
     hot_writes_s: float = 0.0
+    prefix_warning: AutopilotWarning | None = None  # from --limit-prefix-growth
     auth_enabled: bool | None = None  # None if unknown
     auth: AuthComparison = field(default_factory=AuthComparison)
     conflicts: list[Conflict] = field(default_factory=list)  # named in reports only if `auth.has_names`

@@ -17,7 +17,7 @@ from quorate.base.gotext import quote
 from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
-from quorate.proto.autopilot_pb2 import GrowingPrefix
+from quorate.proto.autopilot_peer_pb2 import GrowingPrefix
 from quorate.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
 from quorate.server.audit.origin import OnBehalf
 from quorate.server.consensus.proposer import Proposer
@@ -31,6 +31,7 @@ EXPIRY_NS: Final = 30 * SECOND  # under a leader that decides nothing, such as u
 COMPARED_MAX: Final = 4000  # keys; a transaction that compares more is proposed
 HELD_OVERHEAD: Final = 1000  # bytes of a held write, apart from its request
 CLIENT_LEAD_MAX: Final = 1000
+SAMPLED_WRITES: Final = 20  # after each poll, to find the client of a prefix that is not limited yet
 
 _CALLER: Final = "server/autopilot/create_gate.py"
 
@@ -61,6 +62,7 @@ class CreateGate:
         self._proposer = proposer
         self._reads = reads
         self._decided_ns = 0
+        self._writes = 0  # since then
         self._held: dict[object, deque[_Held]] = {}  # by connection
         self._held_bytes = 0
 
@@ -78,6 +80,7 @@ class CreateGate:
         for prefix in sorted(before - after):
             self._components.log.info(_CALLER, "prefix growth limit lifted", prefix=quote(prefix)[1:-1])
         self.prefixes, self._decided_ns = prefixes, self._components.loop.monotonic_ns()
+        self._writes = 0
         self._update_state()
 
     def tick(self, has_leader: bool) -> None:
@@ -89,12 +92,16 @@ class CreateGate:
             self.accept([])
 
     def _update_state(self) -> None:
-        self._components.state.gates_writes = bool(self.prefixes or self._held)
+        needed = any(each.limited or self._writes < SAMPLED_WRITES for each in self.prefixes)
+        self._components.state.gates_writes = needed or bool(self._held)
 
     # -- Writes
 
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Like `Proposer.submit`, but the write may be held, and refused."""
+        self._writes += 1
+        if self._writes == SAMPLED_WRITES:
+            self._update_state()
         call = done.call if isinstance(done, OnBehalf) else done
         assert isinstance(call, ServerCall)
         connection = call.traffic or call.peer()

@@ -6,14 +6,14 @@ learns the limits in its first round, and keeps them until its own sample is com
 
 from __future__ import annotations
 
+from copy import copy
 from functools import partial
 from typing import Final
 
 from quorate.base.gotext import format_duration, quote
 from quorate.base.units import SECOND, human_bytes
 from quorate.mvcc.record_sample import RecordSample
-from quorate.proto.autopilot_pb2 import GrowingPrefix
-from quorate.proto.autopilot_peer_pb2 import GrowthDecision
+from quorate.proto.autopilot_peer_pb2 import GrowingPrefix, GrowthDecision
 from quorate.sched.scheduler import CLIENT
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.agent import Agent
@@ -43,7 +43,7 @@ class Growth:
         self._sample: RecordSample | None = None
         self._scanning = False
         self._rule = GrowthRule([])
-        self._overhead = 1.0
+        self._overhead = 0.0  # not measured yet
         self._quota = 0
         self._defragmenting = False
         self._defragmented: dict[int, int] = {}  # each member's `finished_ticket` when the limits began
@@ -110,10 +110,13 @@ class Growth:
         live, stored = sample.measure()
         if stored and not self._agent.compacting():  # otherwise the size still includes compacted records
             self._overhead = min(OVERHEAD_MAX, max(1.0, self._components.backend.size_of_data() / stored))
+        elif stored and not self._overhead and self.is_limiting():
+            return  # an estimate that is too low would lift the inherited limits
         now_ns = self._components.loop.monotonic_ns()
-        usage = Usage(now_ns, self._quota, live, self._overhead, self._count, self._defragmenting)
+        usage = Usage(now_ns, self._quota, live, self._overhead or 1.0, self._count, self._defragmenting)
         clients = {each.prefix: each.client for each in self._prefixes or []}
-        self._prefixes = self._rule.update(usage)
+        # Copies, because a long-lived protobuf message keeps every string that was ever assigned to it.
+        self._prefixes = [copy(each) for each in self._rule.update(usage)]
         for each in self._prefixes:
             each.client = clients.get(each.prefix, "")
 
@@ -126,19 +129,18 @@ class Growth:
             if seen:
                 growing.client = max(seen, key=lambda each: each.client_lead).client
         if prefixes:
-            text = " ".join(f"{describe_growth(each)}." for each in prefixes)
-            advice = "Stop the client and delete its keys, or raise --quota-backend-bytes."
+            text = "; ".join(map(_describe, prefixes))
             kind = "prefix-limited" if self.is_limiting() else "prefix-growth"
-            self._journal.warn(kind, self._components.member_id, f"{text} {advice}")
+            self._journal.warn(kind, self._components.member_id, text)
 
 
-def describe_growth(growing: GrowingPrefix) -> str:
-    """Return a prefix's state, growth and client, without a final period."""
+def _describe(growing: GrowingPrefix) -> str:
+    """Return a prefix's state, growth and client."""
     name, size = quote(growing.prefix), human_bytes(growing.size)
     if growing.limited:
-        text = f"New keys under {name} are refused: it had reached about {size}"
+        text = f"new keys under {name} are refused: it had reached about {size}"
     else:
-        text = f"New keys under {name} will be refused if it keeps growing: it has about {size}"
+        text = f"new keys under {name} will be refused if it keeps growing: it has about {size}"
     if growing.grown:
         text += f", up {human_bytes(growing.grown)} in {format_duration(max(1, growing.grown_seconds) * SECOND)}"
-    return f"{text}. Most new keys come from {growing.client}" if growing.client else text
+    return f"{text}; most come from {growing.client}" if growing.client else text

@@ -20,7 +20,7 @@ from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.mvcc.record_sample import Pick, size_under
-from quorate.proto.autopilot_pb2 import GrowingPrefix
+from quorate.proto.autopilot_peer_pb2 import GrowingPrefix
 from quorate.server.autopilot.create_gate import is_kubernetes_lease
 
 # Percentages of the quota.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import json
+import re
 import shutil
 import sys
 import tarfile
@@ -196,7 +197,11 @@ def versions(state: ClusterState) -> list[tuple[str, str]]:
 def _without_keys(state: ClusterState) -> ClusterState:
     """Return a copy of the state without the names of keys and users."""
     members = [replace(each, clients=each.clients and each.clients.anonymous()) for each in state.members]
-    return replace(state, hot_key=b"(key name omitted)", members=members, auth=state.auth.anonymous())
+    for each in members:
+        each.metrics_text = re.sub(r'(?<=\{prefix=").*(?=",state=)', "(omitted)", each.metrics_text)
+    return replace(
+        state, hot_key=b"(key name omitted)", prefix_warning=None, members=members, auth=state.auth.anonymous()
+    )
 
 
 def pack(path: str, state: ClusterState) -> None:

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from quorate.ops.doctor import thresholds as limit
 from quorate.ops.doctor.runbooks.model import runbook
-from quorate.ops.doctor.runbooks.procedures import RECLAIM_SPACE, RESOLVE_DIVERGENCE, RESTORE_SNAPSHOT, RESUME_BACKUPS
+from quorate.ops.doctor.runbooks.procedures import (
+    CLEAN_UP_LEAK,
+    RECLAIM_SPACE,
+    RESOLVE_DIVERGENCE,
+    RESTORE_SNAPSHOT,
+    RESUME_BACKUPS,
+)
 
 RUNBOOKS = {
     "corrupt": runbook(
@@ -65,6 +71,25 @@ RUNBOOKS = {
               disarm the alarm on their own.
         """,
         procedures=(RECLAIM_SPACE,),
+    ),
+    "prefix-growth": runbook(
+        "One prefix is filling the database",
+        meaning="""
+            Members run with `--limit-prefix-growth`, live data nears the quota, and most of the newest data is under
+            one prefix. This is a warning, and an error once new keys under that prefix are refused.
+        """,
+        impact="""
+            Shortly before the quota is reached, creating a key under the prefix fails with `prefix growth limit`.
+            Updates, deletes and other prefixes keep working.
+        """,
+        confirm="""
+            - See which prefixes use the space.
+              $ quorate du
+        """,
+        fix="""
+            - Follow "Clean up a leak".
+        """,
+        procedures=(CLEAN_UP_LEAK,),
     ),
     "quota": runbook(
         "A database is close to its quota, or quotas differ",

@@ -205,6 +205,25 @@ RECLAIM_SPACE = Procedure(
     """),
 )
 
+CLEAN_UP_LEAK = Procedure(
+    "Clean up a leak",
+    parse_steps("""
+        - Find the prefix and the client. With authentication, this needs the root role.
+          $ quorate doctor
+        - Look at the keys. If you need them all, raise the quota on all members, for example with
+          `ETCD_QUOTA_BACKEND_BYTES=8589934592`, restart the members one at a time, and go to step 5.
+          $ quorate du /LEAKING/PREFIX/
+        - Stop or fix the client, or it will fill the prefix again. Under Kubernetes, the client is the API server, and
+          the prefix names the resource. An object's `managedFields` name the controller that created it.
+        - Delete the keys that you do not need. Under Kubernetes, use `kubectl delete` instead. It rewrites Pods and
+          objects with finalizers before it deletes them, so delete at most 2% of the quota every 10 seconds at first.
+          $ etcdctl del --prefix /LEAKING/PREFIX/
+        - Run doctor again to check that the finding is gone. The limit is lifted within 10 seconds once half of the
+          prefix is deleted, or live data takes less than 80% of the quota. Without autopilot, run `quorate maintain` to
+          free the space.
+    """),
+)
+
 TEST_PEER_NETWORK = Procedure(
     "Test the peer network",
     parse_steps(rf"""
