@@ -40,6 +40,10 @@ FAMILIES = {
         "counter",
         "The total number of actions that this member's autopilot has started, by 'action' and 'reason'.",
     ),
+    "quorate_prefix_growth_bytes_per_second": (
+        "gauge",
+        "How fast a 'prefix' has grown, until it was limited. 'client' is the host that creates most of its keys.",
+    ),
     "quorate_prefix_growth_bytes": (
         "gauge",
         "The estimated size of a 'prefix' that causes most of the database's growth. Its 'state' is growing or "
@@ -360,6 +364,9 @@ def _prefix_growth(out: Exposition, server: Server) -> None:
         prefix = f"(hidden {number})" if server.auth.enabled else quote(each.prefix)[1:-1]
         labels = (("prefix", prefix), ("state", "limited" if each.limited else "growing"))
         out.add("quorate_prefix_growth_bytes", each.size, labels)
+        host = "" if server.auth.enabled else each.client.partition(" ")[0].rpartition(":")[0]
+        rate = each.grown // max(1, each.grown_seconds)
+        out.add("quorate_prefix_growth_bytes_per_second", rate, (("client", host), ("prefix", prefix)))
 
 
 def _cluster(out: Exposition, server: Server) -> None:

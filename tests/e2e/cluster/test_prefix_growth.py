@@ -32,6 +32,7 @@ def test_a_leak_is_reported_then_refused_and_named_only_to_those_with_permission
         leak_until(member, PREFIX, "growing")
         assert finding(member).startswith(f"warning: new keys under {SHOWN} will be refused")
         leak_until(member, PREFIX, "limited")
+        assert b'quorate_prefix_growth_bytes_per_second{client="127.0.0.1",prefix=' in member.get("/metrics")
         lock = LockRequest(name=PREFIX + b"lock", lease=client.lease_grant(600).ID)  # a campaign has the same fields
         for path in ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"):
             with Client(member.endpoint) as rpc, pytest.raises(grpc.RpcError) as refusal:

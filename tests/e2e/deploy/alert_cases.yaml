@@ -201,9 +201,10 @@ etcdPrefixGrowing:
       series:
         quorate_prefix_growth_bytes{prefix="/leak/",state="growing"}: 1500000000
         quorate_prefix_growth_bytes{prefix="/leak/",state="growing",instance="m2"}: 1500000000
+        quorate_prefix_growth_bytes_per_second{prefix="/leak/",client="127.0.0.1"}: 2000000
       minutes: 1
       labels: {prefix: /leak/}
-      description: New keys under /leak/ will be refused if it keeps growing. It has 1.5GB.
+      description: New keys under /leak/ will be refused if it keeps growing. It has 1.5GB. It grew by 2MB/s, mostly from 127.0.0.1.
   silent:
     the prefix is limited:
       series:
@@ -215,9 +216,11 @@ etcdPrefixLimited:
       series:
         quorate_prefix_growth_bytes{prefix="/leak/",state="limited"}: 1500000000
         quorate_prefix_growth_bytes{prefix="/leak/",state="limited",instance="m2"}: 1500000000
+        quorate_prefix_growth_bytes_per_second{prefix="/leak/",client="127.0.0.1"}: 2000000
+        quorate_prefix_growth_bytes_per_second{prefix="/other/",client="127.0.0.1"}: 3000000
       minutes: 1
       labels: {prefix: /leak/}
-      description: New keys under /leak/ are refused. It had reached 1.5GB.
+      description: New keys under /leak/ are refused. It had reached 1.5GB. It grew by 2MB/s, mostly from 127.0.0.1.
   silent:
     the prefix is growing:
       series:

@@ -98,7 +98,8 @@ def test_alerts_fire_and_stay_silent(source, tmp_path):
 
 def comparable(name, labels):
     """Return a series without what depends on the cluster or on Prometheus."""
-    return name, *sorted((key, "" if key in MEMBER_IDS else labels[key]) for key in labels if key != "instance")
+    varying = {*MEMBER_IDS, "prefix"}
+    return name, *sorted((key, "" if key in varying else labels[key]) for key in labels if key != "instance")
 
 
 @pytest.mark.process

@@ -162,7 +162,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: One prefix is filling the database.
-          description: "New keys under {{ $labels.prefix }} will be refused if it keeps growing. It has {{ $value | humanize }}B."
+          description: >-
+            New keys under {{ $labels.prefix }} will be refused if it keeps growing. It has {{ $value | humanize }}B.
+            {{- range query `topk by (job, prefix) (1, quorate_prefix_growth_bytes_per_second)` }}
+            {{- if and (eq .Labels.job $labels.job) (eq .Labels.prefix $labels.prefix) }}
+            It grew by {{ .Value | humanize }}B/s{{ with .Labels.client }}, mostly from {{ . }}{{ end }}.{{ end }}{{ end }}
           runbook: >-
             Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
       - alert: etcdPrefixLimited
@@ -172,7 +176,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: New keys under a prefix are refused.
-          description: "New keys under {{ $labels.prefix }} are refused. It had reached {{ $value | humanize }}B."
+          description: >-
+            New keys under {{ $labels.prefix }} are refused. It had reached {{ $value | humanize }}B.
+            {{- range query `topk by (job, prefix) (1, quorate_prefix_growth_bytes_per_second)` }}
+            {{- if and (eq .Labels.job $labels.job) (eq .Labels.prefix $labels.prefix) }}
+            It grew by {{ .Value | humanize }}B/s{{ with .Labels.client }}, mostly from {{ . }}{{ end }}.{{ end }}{{ end }}
           runbook: >-
             Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
       - alert: etcdDatabaseHighFragmentationRatio

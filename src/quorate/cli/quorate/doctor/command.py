@@ -198,7 +198,7 @@ def _without_keys(state: ClusterState) -> ClusterState:
     """Return a copy of the state without the names of keys and users."""
     members = [replace(each, clients=each.clients and each.clients.anonymous()) for each in state.members]
     for each in members:
-        each.metrics_text = re.sub(r'(?<=\{prefix=").*(?=",state=)', "(omitted)", each.metrics_text)
+        each.metrics_text = re.sub(r'(?<=[{,]prefix=")(?:[^"\\]|\\.)*', "(omitted)", each.metrics_text)
     return replace(
         state, hot_key=b"(key name omitted)", prefix_warning=None, members=members, auth=state.auth.anonymous()
     )
