@@ -71,7 +71,7 @@ def test_only_creates_under_the_prefix_are_refused_until_the_clean_up() -> None:
     cluster.call(pb.DeleteRangeRequest(key=b"/leak/", range_end=b"/leak0"))
     cluster.run(10)
     assert not refused(cluster.call(NEW))
-    assert not cluster.server.state.gates_writes
+    assert cluster.server.proposer.gate is None
 
 
 def test_a_lagging_member_refuses_no_update_and_keeps_the_order_of_writes() -> None:
@@ -88,6 +88,22 @@ def test_a_lagging_member_refuses_no_update_and_keeps_the_order_of_writes() -> N
     cluster.run(2)
     assert not refused(update)
     assert update.rev < later.rev
+
+
+def test_a_revocation_does_not_overtake_a_put_that_waits_behind_a_refusal() -> None:
+    cluster = leaked()
+    follower, network = cluster.followers[0], cluster.world.network
+    cluster.call(pb.LeaseGrantRequest(ID=7, TTL=600))
+    network.isolate(follower.name, [cluster.leader.name])
+    cluster.client.call(NEW, follower, 10 * SECOND)
+    cluster.run(0.1)
+    put = cluster.client.call(pb.PutRequest(key=b"/other/leased", lease=7), follower, 10 * SECOND)
+    cluster.run(0.1)
+    network.cut.clear()
+    revocation = cluster.call(pb.LeaseRevokeRequest(ID=7), follower)
+    cluster.run(2)
+    assert not refused(put)
+    assert put.rev < revocation.rev
 
 
 def test_the_limit_survives_a_rolling_restart_and_a_larger_quota_lifts_it() -> None:
@@ -142,7 +158,7 @@ def test_under_a_mere_warning_most_writes_skip_the_gate() -> None:
     cluster.run(5)
     gated = 0
     for _ in range(100):
-        gated += cluster.leader.member()[0].state.gates_writes
+        gated += cluster.leader.member()[0].proposer.gate is not None
         assert not refused(cluster.call(NEW))
     assert 0 < gated < 50
 

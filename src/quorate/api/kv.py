@@ -81,16 +81,10 @@ class KVService:
             return False
         proposer = self._server.proposer
         if proposer.has_capacity(cost_of_key_write(write)):
-            self._write(write.kind, write, write.data, call)
+            proposer.submit(write.kind, write, write.data, call)
         else:
             proposer.refuse_no_space(call)
         return True
-
-    def _write(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
-        if self._server.state.gates_writes:
-            self._server.autopilot.gate.submit(kind, request, raw, done)
-        else:
-            self._server.proposer.submit(kind, request, raw, done)
 
     def put(self, call: ServerCall, request: pb.PutRequest, raw: bytes) -> None:
         if not self._server.proposer.has_capacity(cost_of_put(request)):
@@ -100,13 +94,13 @@ class KVService:
         if error is not None:
             call.fail(error)
         else:
-            self._write(PUT, request, raw, call)
+            self._server.proposer.submit(PUT, request, raw, call)
 
     def delete_range(self, call: ServerCall, request: pb.DeleteRangeRequest, raw: bytes) -> None:
         if not request.key:
             call.fail(errors.EMPTY_KEY)
         else:
-            self._write(DELETE_RANGE, request, raw, call)
+            self._server.proposer.submit(DELETE_RANGE, request, raw, call)
 
     def txn(self, done: Completion, request: pb.TxnRequest, raw: bytes) -> None:
         """Serve Txn, for a client or for a service here that is built on transactions."""
@@ -127,7 +121,7 @@ class KVService:
         elif is_read_only(request):  # served without a Raft entry (etcd: isTxnReadonly)
             self._server.reads.txn(request, done)
         else:
-            self._write(TXN, request, raw, done)
+            self._server.proposer.submit(TXN, request, raw, done)
 
     def compact(self, call: ServerCall, request: pb.CompactionRequest, raw: bytes) -> None:
         self._server.proposer.submit(COMPACTION, request, raw, call)

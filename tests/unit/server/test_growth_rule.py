@@ -118,6 +118,18 @@ def test_the_root_of_one_of_several_kubernetes_clusters_is_never_limited() -> No
     assert model.decision == []
 
 
+@pytest.mark.parametrize(("full", "rate"), [(81, 1), (81, 4), (84, 4)])
+def test_the_prefix_that_grew_before_a_leak_is_not_limited(full: int, rate: int) -> None:
+    model = Model(50)
+    model.fill(KINDS[0], until=full)
+    model.wait(60)
+    while model.percent() < 100 and not model.limited():
+        for _ in range(rate):
+            model.create(LEAK)
+        model.wait()
+    assert model.limited() == [LEAK]
+
+
 def test_loading_equal_prefixes_one_after_another_limits_none() -> None:
     model = Model()
     for number in range(1, 11):

@@ -53,7 +53,7 @@ class _Held:
 
 
 class CreateGate:
-    """While `state.gates_writes` is set, clients' writes of keys go through `submit`."""
+    """While it has work to do, `submit` is the proposer's gate, and gets all clients' writes."""
 
     def __init__(self, components: ServerComponents, proposer: Proposer, reads: Reads) -> None:
         self.prefixes: list[GrowingPrefix] = []
@@ -63,7 +63,7 @@ class CreateGate:
         self._reads = reads
         self._decided_ns = 0
         self._writes = 0  # since then
-        self._held: dict[object, deque[_Held]] = {}  # by connection
+        self._held: dict[str, deque[_Held]] = {}  # by connection
         self._held_bytes = 0
 
     # -- The leader's decision
@@ -81,7 +81,7 @@ class CreateGate:
             self._components.log.info(_CALLER, "prefix growth limit lifted", prefix=quote(prefix)[1:-1])
         self.prefixes, self._decided_ns = prefixes, self._components.loop.monotonic_ns()
         self._writes = 0
-        self._update_state()
+        self._update_gate()
 
     def tick(self, has_leader: bool) -> None:
         """Drop a decision that the leader does not repeat, because nothing else would lift it."""
@@ -91,9 +91,9 @@ class CreateGate:
         elif now_ns - self._decided_ns >= EXPIRY_NS:
             self.accept([])
 
-    def _update_state(self) -> None:
+    def _update_gate(self) -> None:
         needed = any(each.limited or self._writes < SAMPLED_WRITES for each in self.prefixes)
-        self._components.state.gates_writes = needed or bool(self._held)
+        self._proposer.gate = self.submit if needed or self._held else None
 
     # -- Writes
 
@@ -101,18 +101,16 @@ class CreateGate:
         """Like `Proposer.submit`, but the write may be held, and refused."""
         self._writes += 1
         if self._writes == SAMPLED_WRITES:
-            self._update_state()
-        call = done.call if isinstance(done, OnBehalf) else done
-        assert isinstance(call, ServerCall)
-        connection = call.traffic or call.peer()
+            self._update_gate()
+        connection = done.peer()
         growing = self._created_under(_put_keys(request))
         suspect = False
         if growing is not None and self._reads.authorizer.txn_error(done, _as_txn(request)) is None:
-            _vote(growing, call)
+            _vote(growing, done)
             suspect = growing.limited
         budget = self._components.budgets.proposals
         if not suspect and connection not in self._held:
-            self._proposer.submit(kind, request, raw, done)
+            self._proposer.submit_ungated(kind, request, raw, done)
         elif self._held_bytes >= budget.limit and connection in self._held:
             budget.rejections += 1
             done.fail(errors.TOO_MANY_REQUESTS)
@@ -123,7 +121,7 @@ class CreateGate:
             if suspect:
                 self._reads.linearizable(partial(self._confirmed, connection, held))
 
-    def _confirmed(self, connection: object, held: _Held, error: RpcError | None) -> None:
+    def _confirmed(self, connection: str, held: _Held, error: RpcError | None) -> None:
         held.waiting, held.error = False, error
         while (queue := self._held.get(connection)) and not queue[0].waiting:
             first = queue.popleft()
@@ -131,12 +129,12 @@ class CreateGate:
             if not queue:
                 del self._held[connection]
             first.done.guarded(self._release)(first)
-        self._update_state()
+        self._update_gate()
 
     def _release(self, held: _Held) -> None:
         error = held.error or (self._refusal(_as_txn(held.request), held.done) if held.suspect else None)
         if error is None:
-            self._proposer.submit(held.kind, held.request, held.raw, held.done)
+            self._proposer.submit_ungated(held.kind, held.request, held.raw, held.done)
         else:
             held.done.fail(error)
 
@@ -190,8 +188,10 @@ def _as_txn(request: object) -> TxnRequest:
     return message
 
 
-def _vote(growing: GrowingPrefix, call: ServerCall) -> None:
+def _vote(growing: GrowingPrefix, done: Completion) -> None:
     """Count a create in a Boyer-Moore majority vote, which finds the main client in constant space."""
+    call = done.call if isinstance(done, OnBehalf) else done
+    assert isinstance(call, ServerCall)
     name = call.user or call.common_name()
     client = f"{call.peer()} ({quote(name)})" if name else call.peer()
     if not growing.client_lead:

@@ -31,6 +31,7 @@ LIMIT_PERCENT: Final = 90
 LAST_PERCENT: Final = 95
 NEWEST_PERCENT: Final = 20  # the newest keys that are examined,
 FURTHER_PERCENT: Final = 4  # or these, once a prefix is limited
+LATEST_PERCENT: Final = 2  # a prefix that has few of these keys has stopped growing
 
 MOST: Final = 2 / 3
 NEARLY_ALL: Final = 0.9
@@ -120,6 +121,9 @@ class GrowthRule:
         prefix = _deepest(newest)
         if prefix.startswith(tuple(self._limits)) or _is_protected(prefix, newest, usage.count):
             return None
+        latest = _newest(usage, LATEST_PERCENT)
+        if size_under(latest, prefix) < (1 - MOST) * size_under(latest, b""):
+            return None  # it has filled the database, but another prefix is growing now
         for limited in self._limits:  # a leak that has moved to a sibling would move again
             parent = prefix
             while not limited.startswith(parent):

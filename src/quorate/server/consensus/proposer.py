@@ -7,6 +7,7 @@ If the budget for proposals is full, a write displaces waiting ones of a connect
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from google.protobuf.message import Message
@@ -75,6 +76,7 @@ class Proposer:
         access: Access,
         quota: Quota,
     ) -> None:
+        self.gate: Callable[[int, object, bytes, Completion], None] | None = None  # set by `autopilot.create_gate`
         self._loop = components.loop
         self._config = components.config
         self._node = components.node
@@ -94,6 +96,13 @@ class Proposer:
 
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Queue or refuse a client's request. `kind` is from `shared.entry`. The caller has validated the request."""
+        if self.gate is None:
+            self.submit_ungated(kind, request, raw, done)
+        else:
+            self.gate(kind, request, raw, done)
+
+    def submit_ungated(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
+        """Like `submit`, for a request that has passed `gate`."""
         if self._state.is_stopping():
             done.fail(self._state.stop_error())
             return

@@ -71,7 +71,6 @@ class ServingState:
     def __init__(self, waits_for: Callable[[], str] = str) -> None:
         self.value = WAITING  # the first of `_PRECEDENCE` that holds, or else the phase
         self.error: RpcError | None = None  # explains a value from `_PRECEDENCE`
-        self.gates_writes = False  # set by `autopilot.create_gate`; here because every write reads it
         self.phase = WAITING
         self.lacks_auth = False  # in ENABLING_AUTH, and while it stops from there
         self.waits_for = waits_for  # explains WAITING; `Probes` calls it in another thread
