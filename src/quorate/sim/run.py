@@ -138,7 +138,8 @@ class Run(World):
         core = rng.sample(voters, rng.randrange(need, len(voters) + 1))
         self.say(f"quorum alone: {','.join(node.name for node in core)}")
         # A node that is about to be added may soon be a voter, so it stays connected to the quorum.
-        members = self.members()
+        # So does the learner of a sole voter, which is no quorum once a promotion in flight is applied.
+        members = self.members() if len(voters) > 1 or "members" not in self.plan.faults else voters
         outside = [node.name for node in self.nodes.values() if node not in core and (node in members or node.gone)]
         self.network.faults = LinkFaults()
         self.network.cut.clear()
