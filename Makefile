@@ -108,7 +108,7 @@ promtool: $(CACHE)/promtool/promtool ## Install promtool for the tests of the al
 
 ##@ Test in a real Kubernetes (needs root)
 
-cluster: cluster-images ## Run the manual's procedures: SUITE="kubeadm helm migration", WHEEL=1. ARGS goes to pytest
+cluster: cluster-images ## Run the manual's procedures: SUITE="kubeadm helm migration noisy", WHEEL=1. ARGS goes to pytest
 	$(MODULE) tests.cluster test $(addprefix --suite=,$(SUITE)) $(ARGS)
 
 cluster-up: cluster-images ## Start a cluster, and keep it: SUITE=helm or kubeadm

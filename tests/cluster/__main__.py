@@ -14,7 +14,7 @@ from tests.cluster import images, results
 from tests.cluster.nodes import NODES
 from tests.cluster.workstation import Workstation
 
-SUITES = ("kubeadm", "helm", "migration")  # each has its own folder of tests, and its own cluster
+SUITES = ("kubeadm", "helm", "migration", "noisy")  # each has its own folder of tests, and its own cluster
 LOGS = results.FILE.with_name("logs")
 
 

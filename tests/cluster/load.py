@@ -20,11 +20,12 @@ from tests.support.rpc import UNLIMITED_RESPONSE_SIZE, unary
 from tests.support.waiting import until
 
 TIMEOUT_S = 5
-INTERVAL_S = 0.2  # between a response and the next request
 
 
 class Writer:
     """Writes distinct keys, one at a time, while it is open as a context manager."""
+
+    interval_s = 0.2  # between a response and the next request
 
     def __init__(self) -> None:
         self.acknowledged: dict[str, float] = {}
@@ -64,7 +65,7 @@ class Writer:
 
     def _run(self) -> None:
         name, numbers = uuid.uuid4().hex[:8], itertools.count()
-        while not self._stop.wait(INTERVAL_S):
+        while not self._stop.wait(self.interval_s):
             key = f"{name}-{next(numbers)}"
             outcome, error = self._write(key)
             self.attempts.append(Attempt(time.monotonic(), outcome, error))
@@ -145,14 +146,17 @@ class ApiWriter(Writer):
         return {each["metadata"]["name"] for each in api(self.PATH)["items"]}
 
     def _write(self, key: str) -> tuple[Outcome, str]:
-        headers = {"Content-Type": "application/json", "Connection": "close"}
+        return self._request("POST", self.PATH, {"metadata": {"name": key}}, connection="close")
+
+    def _request(self, method: str, path: str, content: dict, connection: str = "keep-alive") -> tuple[Outcome, str]:
+        headers = {"Content-Type": "application/json", "Connection": connection}
         try:
-            self._connection.request("POST", self.PATH, json.dumps({"metadata": {"name": key}}), headers)
+            self._connection.request(method, path, json.dumps(content), headers)
             response = self._connection.getresponse()
             body = response.read()
         except (OSError, http.client.HTTPException) as error:
             return Outcome.FAILED, repr(error)
-        return (Outcome.WRITTEN, "") if response.status == 201 else (Outcome.FAILED, body.decode())
+        return (Outcome.WRITTEN, "") if response.status in (200, 201) else (Outcome.FAILED, body.decode())
 
     def _disconnect(self) -> None:
         self._connection.close()

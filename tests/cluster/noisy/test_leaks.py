@@ -1,0 +1,131 @@
+"""A controller leaks objects until it is refused. All other work must go on, which it does not with upstream etcd."""
+
+import json
+import re
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.cluster.bootstrap import api, create
+from tests.cluster.control_plane import operate
+from tests.cluster.nodes import MASTERS
+from tests.cluster.noisy.controllers import Flooder, Leaker, Resource
+from tests.cluster.shell import sh
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.compared
+
+IMAGE = "localhost/kubernetes/pause:3.10.1"
+NOSPACE = "database space exceeded"
+FLOODERS = 32
+
+REPORT = {"apiVersion": "example.com/v1", "kind": "Report"}
+PENDING_POD = {"spec": {"schedulerName": "none", "containers": [{"name": "pause", "image": IMAGE}]}}
+REPORTS = Resource("/apis/example.com/v1", "reports", "/registry/example.com/reports/", REPORT)
+EVENTS = Resource("/api/v1", "events", "/registry/events/", {})
+PODS = Resource("/api/v1", "pods", "/registry/pods/", PENDING_POD)
+
+
+def define_reports():
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    names = {"plural": "reports", "kind": "Report"}
+    create(
+        {
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": {"name": "reports.example.com"},
+            "spec": {"group": "example.com", "scope": "Namespaced", "names": names, "versions": [version]},
+        }
+    )
+    sh("kubectl wait --for=condition=Established crd reports.example.com")
+    for node in MASTERS:  # an API server fills its cache at the first request, and refuses lists until then
+        sh(f"until kubectl --server=https://{node.address}:6443 get reports; do sleep 1; done")
+
+
+@contextmanager
+def flood():
+    names = [f"flood{number}" for number in range(FLOODERS)]
+    create(*({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}} for name in names))
+    with ExitStack() as stack:
+        flooders = [stack.enter_context(Flooder(name)) for name in names]
+        yield flooders
+    times = sorted(time for each in flooders for time in each.acknowledged.values())
+    print(f"the flood made {len(times)} updates in {times[-1] - times[0]:.0f} s")
+
+
+@contextmanager
+def refused_leak(resource, kind):
+    """Leak until creates are refused, and keep trying during the block."""
+    expected = rf"{resource.prefix}(?!team)" if kind == "quorate" else NOSPACE
+    with Leaker(resource) as leaker:
+        until(lambda: re.search(expected, leaker.refusal()), 300, lambda: leaker.attempts[-1])
+        leaked = len(leaker.acknowledged)
+        print(f"refused after {leaked} {resource.plural}: {leaker.refusal()}")
+        yield
+    assert len(leaker.acknowledged) == leaked
+
+
+def leaders():
+    """Wait until the scheduler and the controller manager renew their leases, and return the holding processes."""
+
+    def holder(name):
+        path = f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}"
+        before = api(path)["spec"]["renewTime"]
+        until(lambda: api(path)["spec"]["renewTime"] != before, 120, f"{name} does not renew its lease")
+        return api(path)["spec"]["holderIdentity"]
+
+    return {holder("kube-scheduler"), holder("kube-controller-manager")}
+
+
+def succeeds(command):
+    printed = sh(f"{{ {command}; }} 2>&1 >/dev/null && echo succeeded || true")
+    print(command, printed[-500:], sep="\n")
+    return printed.endswith("succeeded\n")
+
+
+def clean_up(resource, kind):
+    """Delete the leak, and wait until creates resume. Return whether `kubectl delete` worked."""
+    deleted = succeeds(f"kubectl delete {resource.plural} --all-namespaces --selector=leaked --wait=false")
+    if kind == "upstream":
+        assert succeeds("sleep 15; ! kubectl create configmap probe")  # longer than the leaders' leases last
+        printed = operate(MASTERS[0], f"etcdctl del --prefix {resource.prefix}team -w json")
+        compact = f"etcdctl compact --physical {json.loads(printed)['header']['revision']}"
+        operate(MASTERS[0], f"export ETCDCTL_COMMAND_TIMEOUT=1m; {compact}; etcdctl defrag; etcdctl alarm disarm")
+    with Leaker(resource) as leaker:
+        leaker.wait()
+    print(f"creates resumed after {min(leaker.acknowledged.values()) - leaker.attempts[0].ended_s:.1f} s")
+    return deleted
+
+
+def saw_nospace(*writers):
+    return any(NOSPACE in each.error for writer in writers for each in writer.attempts)
+
+
+def test_leak_and_flood_stop_nothing_else(load, kind):
+    define_reports()
+    before, worked = leaders(), {}
+    with load.measure("noisy: leak custom resources, and flood ConfigMaps", kind) as result, flood() as flooders:
+        with refused_leak(REPORTS, kind):
+            worked["rollout"] = succeeds(
+                f"kubectl create deployment web --image={IMAGE} --replicas=3"
+                " && kubectl rollout status deployment web --timeout=3m"
+            )
+        assert clean_up(REPORTS, kind)
+    worked["leases"] = leaders() == before
+    worked["other writes"] = not result.failed and not saw_nospace(*load.members, *flooders)
+    assert worked == dict.fromkeys(worked, kind == "quorate")
+
+
+@pytest.mark.parametrize("resource", [EVENTS, PODS], ids=lambda each: each.plural)
+def test_api_server_restarts_while_creates_are_refused(load, kind, resource):
+    before, worked = leaders(), {}
+    # The scheduler and the controller manager use only their own node's API server.
+    node = next(node for node in MASTERS if not any(holder.startswith(node.name) for holder in before))
+    with load.measure(f"noisy: leak {resource.plural.title()}, and restart an API server", kind):
+        with refused_leak(resource, kind):
+            operate(node, "stop_pod kube-apiserver '^kube-apiserver '; start_member; wait_member")
+        # Kubernetes updates a Pod before it deletes it, which NOSPACE prevents.
+        assert clean_up(resource, kind) == (kind == "quorate" or resource is EVENTS)
+    worked["leases"] = leaders() == before
+    worked["other writes"] = not saw_nospace(load.user, *load.members)
+    assert worked == dict.fromkeys(worked, kind == "quorate")
