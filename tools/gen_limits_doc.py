@@ -280,6 +280,8 @@ def requests() -> list[str]:
         ("Database size", size(CONFIG.quota_bytes), "`--quota-backend-bytes`",
          "The NOSPACE alarm is raised; see [how to recover](../recover/nospace.md).",
          "`etcd_mvcc_db_total_size_in_bytes`"),
+        ("One connection's writes in each turn, while writes wait for admission", size(limits.QUANTUM_BYTES), "",
+         "A larger write [waits for several turns](../operate/noisy-clients.md#how-writes-are-admitted).", ""),
         ("Pending writes", f"{limits.PROPOSALS_MAX:,}", "", TOO_MANY, "`etcd_server_proposals_pending`"),
         ("Followers' writes that a leader holds during a leadership transfer or an apply backlog",
          "The budget `proposals`; under a memory limit, six times that", "",

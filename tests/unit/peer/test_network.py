@@ -391,6 +391,7 @@ def test_a_large_put_through_a_slow_follower_keeps_the_leader_connected(cluster:
 
 def burst(cluster: PeerCluster, requester: Server) -> list[Answer]:
     """Send two batches of puts to a follower. Together they exceed the follower's send queue to the leader."""
+    requester.raft.proposals.admission.window.size = 1 << 40  # as if it had grown, so the burst reaches the network
     value = bytes(1 << 20)
     first = [
         cluster.put(requester.config.name, b"k%d" % number, value)

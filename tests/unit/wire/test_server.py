@@ -934,9 +934,20 @@ def test_connection_window_is_withheld_only_while_its_own_writes_wait(client):
     limits.connection_window = 100_000
     peer = Peer(Server(limits))
     proposals = peer.server.stats.proposals
+    proposals.used = 2 * proposals.limit  # by other writes
     proposals.release(client, -proposals.limit - 1)
     peer.call(bytes(60_000))
     assert (peer.h2.outbound_flow_control_window < 50_000) == (client == peer.server.conn.peer)
     proposals.release(client, 1)
     peer.turn()
+    assert peer.h2.outbound_flow_control_window > 50_000
+
+
+def test_connection_window_is_granted_while_writes_wait_only_for_admission():
+    limits = Limits()
+    limits.connection_window = 100_000
+    peer = Peer(Server(limits))
+    proposals = peer.server.stats.proposals
+    proposals.release(peer.server.conn.peer, -2 * proposals.limit)
+    peer.call(bytes(60_000))
     assert peer.h2.outbound_flow_control_window > 50_000
