@@ -98,7 +98,8 @@ def quorate() -> Iterator[Cluster]:
 
 def test_dashboard_and_alerts_query_only_metrics_that_members_export(quorate: Cluster) -> None:
     scraped = merged(quorate.running())
-    expressions = dashboard() + alerts()
+    # These series exist only during a leak, in which tests/e2e/deploy/test_alerts.py checks them.
+    expressions = [each for each in dashboard() + alerts() if "quorate_prefix_growth_bytes" not in each]
     assert len(expressions) > 40
     for expression in expressions:
         absent = [
