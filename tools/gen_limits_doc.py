@@ -193,7 +193,8 @@ def pool() -> list[str]:
             ("Load", "What it needs from the pool", "If it does not fit"),
             ("A burst of writes",
              "About twice the size of the writes that wait. At most the size of `proposals` is replicated at a time. "
-             "While a client's waiting writes exceed that size, HTTP/2 flow control stops its connection from sending "
+             "While all writes exceed twice that size, and a client's waiting writes exceed it, "
+             "HTTP/2 flow control stops its connection from sending "
              "more. The wait counts toward the request timeout. Partly received requests must fit too, and Go clients "
              "send parts of all their concurrent requests in turn.",
              f"{TOO_MANY}, or a refusal that names `requests`"),

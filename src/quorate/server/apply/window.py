@@ -22,7 +22,7 @@ from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
 
-QUEUE_NS: Final = 20 * MILLISECOND  # enough for batches that keep the members busy
+QUEUE_NS: Final = 35 * MILLISECOND  # with less, the members of a flooded cluster are idle between batches
 LONE_QUEUE_NS: Final = 150 * MILLISECOND
 SHARED_NS: Final = 15 * SECOND  # another client is remembered for longer than a kubelet pauses between lease updates
 BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
