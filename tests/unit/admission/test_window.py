@@ -40,9 +40,10 @@ class Flood:
 
 @pytest.mark.parametrize("size", [100_000, 1_000_000])
 @pytest.mark.parametrize("delay_ms", [1, 10, 50, 400])
-def test_flood_keeps_the_full_rate_after_the_delay_has_risen(size, delay_ms):
+@pytest.mark.parametrize("after_s", [20, 30])
+def test_flood_keeps_the_full_rate_after_the_delay_has_risen(size, delay_ms, after_s):
     flood = Flood(size, 60_000_000)
-    flood.run(30, 1)
+    flood.run(after_s, 1)
     flood.run(15, delay_ms)
     rate, latency_ms = flood.run(20, delay_ms)
     assert rate > 0.97
@@ -63,3 +64,22 @@ def test_lone_writer_gets_a_larger_window_until_another_client_appears():
     flood.run(1, 1)
     assert flood.run(10, 1, shared=False)[1] < 50
     assert flood.run(10, 1, shared=False)[1] > 150
+
+
+def test_window_shrinks_as_soon_as_another_client_appears():
+    flood = Flood(100_000, 60_000_000)
+    flood.run(60, 1, shared=False)
+    before = flood.window.size
+    flood.window.note_other_client()
+    assert flood.window.size < before / 3
+
+
+def test_write_from_the_reserve_begins_no_round():
+    window = Window(SMALLEST)
+    first, second = window.admit(1), window.admit(1)
+    window.proposed(first, 0)
+    window.proposed(second, 0)
+    assert window.acknowledge(first)
+    window.end_round(SECOND)
+    window.proposed(window.position, SECOND)
+    assert not window.acknowledge(second)

@@ -6,8 +6,8 @@ the cluster applies within a target latency. As in TCP Vegas, it is resized once
     target = QUEUE_NS + BASE_FACTOR * base latency
     size   = bytes in flight * target / measured latency, but at most twice and at least half the previous size
 
-The base latency is that of a round with few bytes in flight, so a slow disk or a long link gets a larger window. If it
-rises, the window shrinks until a round measures it again. To notice that it has fallen, a rare round is kept small.
+The base latency is that of a round with few bytes in flight, so a slow disk or a long link gets a larger window. Under
+load, a round is kept small to measure it again: rarely, or as soon as all recent rounds have missed the target.
 
 Smaller batches cost throughput. So LONE_QUEUE_NS applies instead while nobody else is seen to wait for these entries.
 It is still a bound, because a follower does not see the other members' reads.
@@ -22,7 +22,7 @@ from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
 
-QUEUE_NS: Final = 35 * MILLISECOND  # with less, the members of a flooded cluster are idle between batches
+QUEUE_NS: Final = 30 * MILLISECOND  # with less, the members of a flooded cluster are idle between batches
 LONE_QUEUE_NS: Final = 150 * MILLISECOND
 SHARED_NS: Final = 15 * SECOND  # another client is remembered for longer than a kubelet pauses between lease updates
 BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
@@ -39,6 +39,7 @@ class Window:
         self.position = 0
         self.round_end = 0  # the position whose latency is being measured, or 0
         self._smallest = smallest
+        self._proposed = 0
         self._acknowledged = 0
         self._reserve = smallest
         self._rounds = 0
@@ -51,6 +52,7 @@ class Window:
         self._last_cost = 0
         self._is_shared = False  # in this round
         self._lone_from_ns = 0
+        self._queue_ns = LONE_QUEUE_NS
 
     def is_open(self) -> bool:
         """Return whether another proposal may be admitted, however large it is."""
@@ -67,6 +69,9 @@ class Window:
         """Note a linearizable read, or a write of another connection or member."""
         if self.position > self._acknowledged:
             self._is_shared = True
+            if self._queue_ns != QUEUE_NS:
+                lone_target_ns, self._queue_ns = self._target_ns(), QUEUE_NS
+                self.size = max(self.size * self._target_ns() // lone_target_ns, self._smallest)
 
     def use_reserve(self, cost: int) -> bool:
         """Take from the bytes that each round has in addition to the window. Return whether they sufficed."""
@@ -77,7 +82,10 @@ class Window:
 
     def proposed(self, position: int, now_ns: int) -> None:
         """Begin a round, unless one is in progress: Raft has accepted the proposals up to a position."""
-        if not self.round_end and position > self._acknowledged:
+        if position <= self._proposed:
+            return  # one from the reserve, or a repeated one: this position has had a head start
+        self._proposed = position
+        if not self.round_end:
             self.round_end, self._round_ns = position, now_ns
             self._round_bytes = position - self._acknowledged
             self._round_is_small = self._round_bytes - self._last_cost < self._smallest
@@ -96,11 +104,15 @@ class Window:
         self._recent_ns[self._rounds % RECENT_ROUNDS] = latency_ns
         if self._round_is_small:
             self._base_ns, self._slow_rounds = min(self._recent_ns), 0
+        elif min(self._recent_ns) > self._target_ns():
+            self._slow_rounds = PROBE_ROUNDS
         elif latency_ns > QUEUE_NS:
             self._slow_rounds += 1
         if self._is_shared:
             self._is_shared, self._lone_from_ns = False, now_ns + SHARED_NS
-        fitting = self._round_bytes * self._target_ns(now_ns) // latency_ns
+        elif now_ns >= self._lone_from_ns:
+            self._queue_ns = LONE_QUEUE_NS
+        fitting = self._round_bytes * self._target_ns() // latency_ns
         if fitting > self.size:
             self.size = min(fitting, 2 * self.size)
         elif fitting < self._round_bytes and not self._round_is_small:
@@ -108,7 +120,7 @@ class Window:
 
     def is_stalled(self, now_ns: int) -> bool:
         """Return whether everything in flight may be lost, so that only another proposal can reopen the window."""
-        return now_ns - self._round_ns > 2 * self._target_ns(now_ns)
+        return now_ns - self._round_ns > 2 * self._target_ns()
 
-    def _target_ns(self, now_ns: int) -> int:
-        return (QUEUE_NS if now_ns < self._lone_from_ns else LONE_QUEUE_NS) + BASE_FACTOR * self._base_ns
+    def _target_ns(self) -> int:
+        return self._queue_ns + BASE_FACTOR * self._base_ns
