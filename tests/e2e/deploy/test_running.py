@@ -113,7 +113,7 @@ class DeployedMember:
         done = subprocess.run(
             [upstream_binary("etcdctl"), *flags, *args], capture_output=True, text=True, timeout=30, check=False
         )
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == 0, done.stderr + self.log()
         return done.stdout
 
 
