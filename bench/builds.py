@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import sys
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -25,6 +26,11 @@ def argument_parser(name: str, description: str | None, rounds: int, scale: floa
     add("--rounds", type=positive, default=rounds, metavar="N", help=f"rounds of each row (default: {rounds})")
     add("--scale", type=factor, default=scale, help=f"multiplies the number of operations (default: {scale:g})")
     return parser
+
+
+def current_etcd() -> str:
+    """Return the etcd command of the build to measure."""
+    return os.environ.get("QUORATE_ETCD") or str(Path(sys.executable).with_name("etcd"))
 
 
 def etcd_command(text: str) -> Path:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import os
 import socket
 import subprocess
 import sys
@@ -25,7 +24,7 @@ from typing import Any, NamedTuple
 from bench.adverse.__main__ import POD_BYTES
 from bench.adverse.conditions import CONDITIONS, UnavailableError
 from bench.adverse.members import AdverseCluster, AdverseMember, prepared_cluster
-from bench.builds import etcd_command
+from bench.builds import current_etcd, etcd_command
 from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, exit_status, memory_of, start_all, workspace
 from tests.support.oracle import KIND_NAMES, upstream_binary
@@ -179,7 +178,7 @@ def measure_row(testbed: Testbed, row: str, executable: str, seconds: float) -> 
 
 def print_table(rows: Sequence[str], kinds: Sequence[str], seconds: float, old: Path | None = None) -> bool:
     """Measure each row with each kind of server, and return whether all could be measured."""
-    new = os.environ.get("QUORATE_ETCD") or str(Path(sys.executable).with_name("etcd"))
+    new = current_etcd()
     servers = {KIND_NAMES[kind]: new if kind == "quorate" else "" for kind in kinds}
     if old:
         servers["older Quorate"] = str(old)

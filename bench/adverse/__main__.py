@@ -27,6 +27,7 @@ from pathlib import Path
 from bench.adverse.conditions import CONDITIONS, UnavailableError, select
 from bench.adverse.measure import measure
 from bench.adverse.table import COLUMNS, UPSTREAM, markdown
+from bench.builds import current_etcd
 from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, workspace
 from bench.kubernetes.results import Results, Row, Sample, describe_machine
@@ -56,7 +57,7 @@ def parse_arguments() -> argparse.Namespace:
         args.conditions = select(args.conditions)
     except ValueError as error:
         parser.error(str(error))
-    builds = {"Quorate": os.environ.get("QUORATE_ETCD") or str(Path(sys.executable).with_name("etcd"))}
+    builds = {"Quorate": current_etcd()}
     builds |= {name: path for name, _, path in (build.partition("=") for build in args.build)}
     for name, path in builds.items():
         if name in ("", UPSTREAM) or not shutil.which(path):

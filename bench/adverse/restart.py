@@ -8,11 +8,9 @@ In a mixed cluster, that follower runs upstream etcd. QUORATE_ETCD selects the n
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 import time
 from dataclasses import replace
-from pathlib import Path
 
 import psutil
 
@@ -20,7 +18,7 @@ from bench.adverse.__main__ import POD_BYTES
 from bench.adverse.conditions import CONDITIONS, UnavailableError
 from bench.adverse.measure import POLL_INTERVAL_S, START_TIMEOUT_S, load
 from bench.adverse.members import AdverseCluster, AdverseMember, database, prepared_cluster
-from bench.builds import etcd_command
+from bench.builds import current_etcd, etcd_command
 from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, Testbed, pid_of, workspace
 from quorate.proto.rpc_pb2 import MoveLeaderRequest
@@ -84,7 +82,7 @@ def restart(cluster: AdverseCluster, seconds: int) -> list[str]:
 
 
 def measure_row(testbed: Testbed, row: str, args: argparse.Namespace) -> list[str]:
-    new = os.environ.get("QUORATE_ETCD") or str(Path(sys.executable).with_name("etcd"))
+    new = current_etcd()
     build = {"new": new, "old": str(args.old), "etcd": ""}[row.partition("-")[0]]
     executables = [build, "" if row.endswith("mixed") else build, build]
     with prepared_cluster(testbed, replace(CONDITION, pods=args.pods), executables) as cluster:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.mutation.fault import Edit, Fault, Seeds, Suite
+from tests.mutation.fault import Seeds, Suite, one_edit
 
 _COMPARISON: Final = "base/comparison.py"
 _COMPARER: Final = "server/autopilot/comparer.py"
@@ -28,181 +28,177 @@ def _processes(words: str) -> Suite:
     return Suite(f"tests/e2e/cluster/test_corruption.py -k {words}")
 
 
-def _fault(name: str, description: str, finder: Seeds | Suite, path: str, before: str, after: str) -> Fault:
-    return Fault(name, description, finder, (Edit(path, before, after),))
-
-
 COMPARISON: Final = (
     # -- Verdicts and their effects
-    _fault(
+    one_edit(
         "difference-not-confirmed", "One wrong hash stops a member.",
         _MODEL, _COMPARISON, "if evidence and pair in self._suspected}", "if evidence}",
     ),
-    _fault(
+    one_edit(
         "compared-across-compactions", "Hashes with different compact revisions are compared.",
         _MODEL, _COMPARISON, "one.covered != other.covered", "other.covered is None",
     ),
-    _fault(
+    one_edit(
         "revisions-not-compared", "Different revisions at one Raft index go unnoticed.",
         _MODEL, _COMPARISON, "if low.revision < high.revision and", "if False and",
     ),
-    _fault(
+    one_edit(
         "longer-fork-unnoticed", "A member that is ahead of its leader passes, because their common revisions agree.",
         _MODEL, _COMPARISON, "if one.ahead != other.ahead:", "if False:",
     ),
-    _fault(
+    one_edit(
         "outvoted-without-quorum", "A member stops serving because it differs from one other member.",
         _MODEL, _COMPARISON, "if len(evidence) >= quorum:", "if evidence:",
     ),
-    _fault(
+    one_edit(
         "not-compared-after-start", "A member that restarts with a flipped value is not compared.",
         Seeds(1, "--scenario disk-loss --members 3 --faults flip"),
         _STATUS, "= 0\n        self._unheard_ticks = 0  #", "= 1 << 62\n        self._unheard_ticks = 0  #",
     ),
-    _fault(
+    one_edit(
         "not-compared-daily", "Running members are never compared again.",
         _volumes("after_the_interval"),
         _STATUS, "(INTERVAL_NS if settled else RETRY_NS)", "(1 << 62)",
     ),
-    _fault(
+    one_edit(
         "dispute-forgotten", "A new leader does not learn of a difference that has outvoted nobody.",
         _volumes("outvoted_nobody"),
         _STATUS, "if self._disputed and not verdict.ticket:", "if False:",
     ),
-    _fault(
+    one_edit(
         "divergence-forgotten", "A diverged member serves again after a restart.",
         _volumes("keeps_its_data"),
         _STATUS, "if kind in (NEW, DIVERGED):", "if False:",
     ),
-    _fault(
+    one_edit(
         "diverged-member-leads", "A diverged member keeps its leadership.",
         _volumes("keeps_its_data"),
         _DRIVER, "            self._transfers.hand_over()\n", "            pass\n",
     ),
-    _fault(
+    one_edit(
         "diverged-member-overwritten", "A snapshot replaces the data of a diverged member.",
         _volumes("keeps_its_data"),
         _DRIVER, "self.agent.status.kind == DIVERGED or self.comparer.has_diverged(member_id)", "False",
     ),
-    _fault(
+    one_edit(
         "new-member-serves-in-dispute", "A new member serves while its possible sources differ.",
         _volumes("dispute_ends"),
         _STATUS, "elif self.kind == NEW and verdict.dispute:", "elif False:",
     ),
-    _fault(
+    one_edit(
         "promoted-in-dispute", "A learner is promoted on request while its possible sources differ.",
         _volumes("dispute_ends"),
         "server/core.py", "bool(self.autopilot.comparer.dispute(member_id))", "False",
     ),
     # -- Which members hash
-    _fault(
+    one_edit(
         "all-hash-at-once", "The members hash at the same time.",
         _test("only_a_quorum_hash"),
         _COMPARER, "attempt.ask()", "attempt.ask(9)",
     ),
-    _fault(
+    one_edit(
         "all-hash-after-restart", "One restart makes all members hash.",
         _test("only_a_quorum_hash"),
         _COMPARER, "return restarted and", "return False and",
     ),
-    _fault(
+    one_edit(
         "leader-hashes-first", "The leader hashes although a follower could.",
         _test("only_a_quorum_hash"),
         _COMPARER, "each == components.member_id))", "each != components.member_id))",
     ),
-    _fault(
+    one_edit(
         "quorum-after-two-restarts", "Members that restart together confirm each other.",
         _test("two_members_restart"),
         _COMPARER, "self._asking == [first]", "first in self._asking",
     ),
-    _fault(
+    one_edit(
         "quorum-after-snapshot", "A member may be compared only with the source of its snapshot.",
         _test("after_a_snapshot"),
         _COMPARER, " and reports[first].only_restarted", "",
     ),
-    _fault(
+    one_edit(
         "quorum-without-autopilot", "A member that cannot ask for a comparison may be left out.",
         _test("lacks_autopilot"),
         _COMPARER, " and reports[each].enabled", "",
     ),
-    _fault(
+    one_edit(
         "quorum-despite-difference", "A comparison ends at a quorum although it has seen a difference.",
         _test("difference_is_seen"),
         _COMPARER, "if any_differ(samples) or any(", "if False and any(",
     ),
-    _fault(
+    one_edit(
         "quorum-despite-divergence", "A comparison ends at a quorum although a member has diverged.",
         _test("diverged_member_is_down"),
         _COMPARER, "if self.requested or any(", "if False and any(",
     ),
-    _fault(
+    one_edit(
         "quorum-justifies-removal", "A damaged member is removed although some voters have not hashed.",
         _test("no_removal"),
         _COMPARER, "bool(self._checked) and ", "",
     ),
-    _fault(
+    one_edit(
         "verdict-without-hash", "A member that has not hashed gets a verdict, which postpones its daily hash.",
         _test("postpone"),
         _COMPARER, "for each in attempt.samples if each in reports}", "for each in reports}",
     ),
-    _fault(
+    one_edit(
         "interrupted-forever", "Frequent compactions prevent every comparison.",
         _test("compactions_are_faster"),
         _COMPARER, "self._interruptions += 1", "pass",
     ),
-    _fault(
+    one_edit(
         "large-upstream-hashes", "Autopilot stalls a large upstream member.",
         _processes("large_upstream"),
         "server/autopilot/hashing.py", "return is_quorate or", "return True or",
     ),
-    _fault(
+    one_edit(
         "hashing-for-no-removal", "Voters hash for a removal that they are too few to justify.",
         _test("too_few_voters"),
         _COMPARER, "< quorum <= len(voters)", "< 0",
     ),
     # -- Serving again
-    _fault(
+    one_edit(
         "no-recheck", "A diverged member stays out under a leader that does not compare.",
         _test("before_the_damage"),
         _STATUS, "(unheard or incomplete)", "incomplete",
     ),
-    _fault(
+    one_edit(
         "no-recheck-among-upstream", "A diverged member stays out if its leader cannot have a quorum hash.",
         _test("by_stored_hashes"),
         _STATUS, "(unheard or incomplete)", "unheard",
     ),
-    _fault(
+    one_edit(
         "stored-hashes-unused", "A diverged member stays out among large upstream members.",
         _test("by_stored_hashes"),
         _RECHECK, "len(store.hashes) > 1", "False",
     ),
-    _fault(
+    one_edit(
         "old-hash-ends-divergence", "Equal hashes of an old revision end a divergence.",
         _test("before_the_damage"),
         _RECHECK, "covered[0] >= self._needed_rev", "True",
     ),
-    _fault(
+    one_edit(
         "recheck-without-quorum", "A diverged member agrees with itself.",
         _test("before_the_damage"),
         _RECHECK, "len(voters) // 2 + 1", "1",
     ),
     # -- The initial check
-    _fault(
+    one_edit(
         "initial-check-needs-all", "One peer that differs stops a member that agrees with a quorum.",
         _STARTS,
         _INITIAL, "mismatches = 0\n            break", "break",
     ),
-    _fault(
+    one_edit(
         "initial-check-needs-none", "A member starts although it differs from all peers.",
         _STARTS,
         _INITIAL, "len(voters) // 2 + 1", "1",
     ),
-    _fault(
+    one_edit(
         "initial-check-trusts-diverged", "A diverged member stops the first healthy member that starts.",
         _processes("static_pod"),
         _INITIAL, "DIVERGED_HEADER in answer.headers", "False",
     ),
-    _fault(
+    one_edit(
         "initial-check-stalls-upstream", "The initial check stalls a large upstream member.",
         _processes("large_upstream"),
         _INITIAL, "answer.status == 405", "True",

@@ -104,6 +104,11 @@ class Fault:
             (copy / "quorate" / path).write_text(text)
 
 
+def one_edit(name: str, description: str, finder: Seeds | Suite, path: str, before: str, after: str) -> Fault:
+    """Return a mutation that replaces one text."""
+    return Fault(name, description, finder, (Edit(path, before, after),))
+
+
 def compiled_source(folder: Path) -> Path:
     """Copy the source and compile it to bytecode, so that each mutation recompiles only the files that it changes."""
     copy = folder / "original"
