@@ -37,7 +37,7 @@ class Window:
     def __init__(self, smallest: int) -> None:
         self.size = INITIAL_FACTOR * smallest
         self.position = 0
-        self.round_end = 0  # the position whose latency is being measured, or 0
+        self._round_end = 0  # the position whose latency is being measured, or 0
         self._smallest = smallest
         self._proposed = 0
         self._acknowledged = 0
@@ -85,20 +85,20 @@ class Window:
         if position <= self._proposed:
             return  # one from the reserve, or a repeated one: this position has had a head start
         self._proposed = position
-        if not self.round_end:
-            self.round_end, self._round_ns = position, now_ns
+        if not self._round_end:
+            self._round_end, self._round_ns = position, now_ns
             self._round_bytes = position - self._acknowledged
             self._round_is_small = self._round_bytes - self._last_cost < self._smallest
 
     def acknowledge(self, position: int) -> bool:
         """Free the window up to a position. If this returns True, call `end_round`."""
         self._acknowledged = max(self._acknowledged, position)
-        return 0 < self.round_end <= position
+        return 0 < self._round_end <= position
 
     def end_round(self, now_ns: int) -> None:
         """Resize the window, and refill the reserve."""
         latency_ns = max(now_ns - self._round_ns, 1)
-        self.round_end, self._reserve = 0, self._smallest
+        self._round_end, self._reserve = 0, self._smallest
         self._base_ns = min(self._base_ns, latency_ns)
         self._rounds += 1
         self._recent_ns[self._rounds % RECENT_ROUNDS] = latency_ns

@@ -13,6 +13,7 @@ from typing import Final
 from quorate.base.gotext import format_duration, quote
 from quorate.base.units import SECOND, human_bytes
 from quorate.mvcc.record_sample import RecordSample
+from quorate.mvcc.watch.group import prefix_end
 from quorate.proto.autopilot_peer_pb2 import GrowingPrefix, GrowthDecision
 from quorate.sched.scheduler import CLIENT
 from quorate.server.autopilot import policy
@@ -121,7 +122,7 @@ class Growth:
             each.client = clients.get(each.prefix, "")
 
     def _count(self, prefix: bytes) -> int:
-        return self._components.store.index.live.count(prefix, prefix and prefix[:-1] + b"0")  # "0" follows "/"
+        return self._components.store.index.live.count(prefix, prefix and prefix_end(prefix))
 
     def _warn(self, prefixes: list[GrowingPrefix], reported: list[GrowingPrefix]) -> None:
         for growing in prefixes:

@@ -59,6 +59,10 @@ class Usage:
     def size(self) -> int:
         return size_under(self.picks, b"")
 
+    @cached_property
+    def newest_first(self) -> list[Pick]:
+        return sorted(self.picks, key=lambda pick: -pick.created)
+
     def percent(self, size: int) -> float:
         """Return how much of the quota records of this size take."""
         return 100 * size * self.overhead / self.quota
@@ -140,7 +144,7 @@ class GrowthRule:
 
 def _newest(usage: Usage, percent: int) -> list[Pick]:
     """Return the most recently created keys that take this much of the quota."""
-    picks, size = sorted(usage.picks, key=lambda pick: -pick.created), 0
+    picks, size = usage.newest_first, 0
     for place, pick in enumerate(picks):
         if usage.percent(size) >= percent:
             return picks[:place]

@@ -107,8 +107,9 @@ class Proposer:
             done.fail(self._state.stop_error())
             return
         proposals, info = self._proposals, NOBODY
-        displaced = proposals.admission.displaced_by(done.peer(), len(raw)) if proposals.full() else None
-        if self._overloaded(kind, displaced is not None and not displaced):
+        full = proposals.full()
+        displaced = proposals.admission.displaced_by(done.peer(), len(raw)) if full else None
+        if self._overloaded(kind, full and not displaced):
             done.fail(errors.TOO_MANY_REQUESTS)
             return
         if self._auth.enabled and kind != kinds.AUTHENTICATE:
