@@ -189,19 +189,24 @@ def test_compose_settings_form_a_healthy_tls_cluster(tmp_path: Path, members: li
     assert subprocess.run(args, env=etcdctl_env, timeout=30, check=False).returncode == 0
 
 
+def start_as_systemd(members: list[DeployedMember], notify: Path) -> None:
+    """Start members, and wait for their notifications. /readyz alone can pass before the client ports are open."""
+    notify.unlink(missing_ok=True)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
+        notify_socket.bind(str(notify))
+        notify_socket.settimeout(_READY_S)
+        for member in members:
+            member.start(str(notify))
+        assert [notify_socket.recv(100) for _ in members] == [b"READY=1"] * len(members)
+    for member in members:
+        member.wait_ready()
+
+
 def test_members_with_systemd_settings_notify_readiness_and_lose_no_write_in_a_rolling_restart(
     tmp_path: Path, members: list[DeployedMember]
 ) -> None:
     members += from_unit(tmp_path)
-    notify = str(tmp_path / "notify")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
-        notify_socket.bind(notify)
-        notify_socket.settimeout(_READY_S)
-        for member in members:
-            member.start(notify)
-        assert [notify_socket.recv(100) for _ in members] == [b"READY=1"] * 3
-    for member in members:
-        member.wait_ready()
+    start_as_systemd(members, tmp_path / "notify")
 
     stopped = threading.Event()
     written: list[int] = []
@@ -237,8 +242,7 @@ def test_members_with_systemd_settings_notify_readiness_and_lose_no_write_in_a_r
             while len(written) < before + 30:
                 assert not failures
                 time.sleep(0.05)
-            member.start()
-            member.wait_ready()
+            start_as_systemd([member], tmp_path / "notify")
     finally:
         stopped.set()
         for thread in threads:
