@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from quorate.cli.etcdctl.main import run
+from quorate.cli.etcdctl.session import Session
 from quorate.cli.framework.command import Command
-from quorate.client import BlockingClient
+from quorate.client import BlockingClient, EtcdError, methods
 from tests.compat.members import running_single
 from tests.e2e.client.interrupts import SignalInjector
 from tests.support.ports import free_port
@@ -63,6 +64,24 @@ def test_interrupt_at_any_point_releases_lock(capsys: pytest.CaptureFixture[str]
             if statuses.count(0) == 10:
                 break
     assert statuses.count(1) > 10
+
+
+@pytest.mark.usefixtures("handlers")
+def test_request_to_join_that_arrives_after_the_interrupt_takes_no_lock(monkeypatch):
+    call, delayed = Session.call, []
+
+    def interrupt_join(session, method, request, *args, **keywords):
+        if method is methods.TXN:
+            delayed.append(request)
+            signal.raise_signal(signal.SIGINT)
+        return call(session, method, request, *args, **keywords)
+
+    monkeypatch.setattr(Session, "call", interrupt_join)
+    with running_single("upstream") as member, BlockingClient(member.endpoint) as client:
+        assert run([f"--endpoints={member.endpoint}", "lock", "late"]) == 1
+        [request] = delayed
+        with pytest.raises(EtcdError, match="lease not found"):
+            client.txn(request.compare, request.success, request.failure)
 
 
 @pytest.mark.usefixtures("handlers")

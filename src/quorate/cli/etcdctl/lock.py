@@ -14,6 +14,9 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from types import FrameType
+from typing import TypeVar
+
+from google.protobuf.message import Message
 
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
@@ -24,12 +27,16 @@ from quorate.cli.etcdctl.session_watch import Watch
 from quorate.cli.framework.process import STOP_SIGNALS, end_text, hold_signals, start_text
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods, ops
+from quorate.client.method import Method
 from quorate.client.policy import GRACE_S, backoff_s
 from quorate.client.queueing import before_request, join_request, joined_at
 from quorate.client.ranges import prefix_end
+from quorate.errors import LEASE_NOT_FOUND
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import Event
 from quorate.wire import grpc
+
+T = TypeVar("T")
 
 ELECT_TTL_S = 60
 POLL_INTERVAL_S = 0.1
@@ -113,19 +120,31 @@ class QueueEntry:
                 return events
 
     def leave(self, limit_s: float = LEAVE_TIMEOUT_S) -> bool:
-        """Delete this entry's key, with retries and failover. Return False if it was lost before. Raises CallError."""
-        request = pb.DeleteRangeRequest(key=self.key)
+        """Delete this entry's key. Return False if it was lost before. Raises CallError."""
+        answer, retried = self._insist(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), limit_s)
+        # An earlier attempt may have deleted the key, or its lease may have expired since the first one.
+        return answer.deleted > 0 or retried or self.renewal.left_s <= 0
+
+    def abandon(self) -> None:
+        """Revoke the lease, because a deletion could overtake a request to join that is in flight. Raises CallError."""
+        self.session.leave()  # a signal may have interrupted a call on this connection
+        try:
+            self._insist(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease), LEAVE_TIMEOUT_S)
+        except CallError as error:
+            if error.text != LEASE_NOT_FOUND.text:
+                raise
+
+    def _insist(self, method: Method[T], request: Message, limit_s: float) -> tuple[T, bool]:
+        """Call with retries and failover. Return the response, and whether it took a retry. Raises CallError."""
         until_s = time.monotonic() + limit_s
         attempt = 0
         while True:
             attempt_s = min(LEAVE_TIMEOUT_S if attempt else FIRST_LEAVE_S, until_s - time.monotonic())
             try:
-                deleted = self.session.call(methods.DELETE_RANGE, request, attempt_s, quiet=True).deleted
+                return self.session.call(method, request, attempt_s, quiet=True), attempt > 0
             except CallError as error:
                 if not error.is_transient or time.monotonic() + backoff_s(attempt) >= until_s:
                     raise
-            else:  # an earlier attempt may have deleted the key, or its lease may have expired since the first one
-                return deleted > 0 or attempt > 0 or self.renewal.left_s <= 0
             self.session.leave()
             time.sleep(backoff_s(attempt))
             attempt += 1
@@ -264,8 +283,7 @@ def _with_entry(make: Callable[[], QueueEntry], work: Callable[[QueueEntry], Non
         work(entry)
     except Stopped:
         if entry is not None:
-            entry.session.leave()  # the signal may have interrupted a call on this connection
-            entry.leave()
+            entry.abandon()
         raise ExitError(ERROR, "context canceled") from None
 
 
