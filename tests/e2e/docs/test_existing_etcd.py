@@ -27,6 +27,8 @@ def etcd():
         for kind in ("pods", "configmaps", "leases"):
             made.puts(made.members[0], [f"/registry/{kind}/default/{number}" for number in range(3)])
         made.wait_healthy()
+        # etcd sets it in the background, and the tools choose their requests by it.
+        until(lambda: all(made.raft_status(member).storageVersion == "3.7.0" for member in made.members))
         yield made
 
 
