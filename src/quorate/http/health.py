@@ -19,9 +19,13 @@ from quorate.interfaces import Completion, Log
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
-from quorate.server.shared.state import ENABLING_AUTH
+from quorate.server.shared.state import ENABLING_AUTH, STARTING
 
 ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
+_NOT_READY: Final = {
+    STARTING: "waiting until this member has announced itself to its cluster",
+    ENABLING_AUTH: "waiting until authentication is enabled",
+}
 _CALLER: Final = "etcdhttp/health.go"
 
 Callback = Callable[[str], None]
@@ -191,7 +195,7 @@ class Health:
         self.server.reads.range(request, _Read(then if serializable else partial(self._after_read, then)))
 
     def _after_read(self, then: Callback, error: str) -> None:
-        then(error or ("waiting until authentication is enabled" if self.server.state.phase == ENABLING_AUTH else ""))
+        then(error or _NOT_READY.get(self.server.state.phase, ""))
 
     def _data_corruption(self, then: Callback) -> None:
         then("alarm activated: CORRUPT" if self.server.alarms.list(CORRUPT) else "")
