@@ -100,6 +100,17 @@ def test_lost_proposals_do_not_keep_the_window_closed(node):
     assert writes[-1].response
 
 
+def test_lost_proposals_do_not_hold_the_budget_once_a_later_one_is_applied():
+    node = Node(config=ServerConfig(memory_bytes=16 << 20)).start()
+    lost = Write(node, "loud", node.server.budgets.proposals.limit)
+    node.server.raft.proposals.queue = []
+    behind = Write(node, "loud", 30_000)
+    Write(node, "quiet", 500)
+    node.loop.advance(SECOND)
+    assert not lost.done
+    assert behind.response
+
+
 def test_alarm_does_not_wait(node):
     for number in range(100):
         flood(node, f"client-{number}", 1, 20_000 if number < 30 else 0)

@@ -53,7 +53,8 @@ class Admission:
         self._last_client = ""
 
     def _has_capacity(self, probe: bool) -> bool:
-        admitted = self._budget.used - self._waiting_bytes
+        # The budget still counts lost proposals, and the window those that have failed.
+        admitted = min(self._budget.used - self._waiting_bytes, self.window.in_flight())
         return admitted == 0 or (admitted < self._budget.limit and (probe or self.window.is_open()))
 
     def enter(self, pending: Pending) -> bool:

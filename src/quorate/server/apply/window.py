@@ -57,7 +57,10 @@ class Window:
     def is_open(self) -> bool:
         """Return whether another proposal may be admitted, however large it is."""
         size = self.size if self._slow_rounds < PROBE_ROUNDS else self._smallest
-        return self.position - self._acknowledged < size
+        return self.in_flight() < size
+
+    def in_flight(self) -> int:
+        return self.position - self._acknowledged
 
     def admit(self, cost: int) -> int:
         """Return the position of a new proposal."""
