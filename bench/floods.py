@@ -16,9 +16,11 @@ import socket
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from statistics import median
 from typing import Any, NamedTuple
 
 from bench.adverse.__main__ import POD_BYTES
@@ -142,18 +144,47 @@ def run_clients(cluster: AdverseCluster, flood: Flood, setup: Setup, seconds: fl
         return noisy.send("stop"), quiet.send("stop") if quiet else {}, memory_mb
 
 
-def cell(figures: Figures, kinds: Sequence[str], *names: str) -> str:
-    return " / ".join(f"{figures[kind][name]:,.0f}" if kind in figures else "-" for kind in kinds for name in names)
+class Run(NamedTuple):
+    """One round of one row and server."""
+
+    noisy: Figures
+    quiet: Figures
+    memory_mb: float
+    elections: int
 
 
-def failures(figures: Figures) -> str:
-    """Return the number of failed requests for each kind and error."""
-    errors = [f"{count} ({kind}: {text})" for kind, each in figures.items() for text, count in each["errors"].items()]
-    return ", ".join(errors) or "0"
+def cell(rounds: Sequence[Figures], kinds: Sequence[str], *names: str) -> str:
+    """Return the medians of the rounds."""
+    columns = [[each[kind][name] for each in rounds if kind in each] for kind in kinds for name in names]
+    return " / ".join(f"{median(values):,.0f}" if values else "-" for values in columns)
 
 
-def measure_row(testbed: Testbed, row: str, executable: str, seconds: float) -> list[str]:
-    """Run a row on a new cluster, and return its cells."""
+def failures(rounds: Sequence[Figures]) -> str:
+    """Return the total of failed requests for each kind and error."""
+    total: Counter[str] = Counter()
+    for figures in rounds:
+        for kind, each in figures.items():
+            total.update({f"{kind}: {text}": count for text, count in each["errors"].items()})
+    return ", ".join(f"{count} ({error})" for error, count in total.items()) or "0"
+
+
+def cells(runs: Sequence[Run]) -> list[str]:
+    noisy, quiet, memory_mb, elections = zip(*runs, strict=True)
+    return [
+        cell(quiet, ["write"], "p50_ms", "p99_ms"),
+        cell(quiet, ["read"], "p50_ms", "p99_ms"),
+        failures(quiet),
+        cell(noisy, ["put"], "rate"),
+        cell(noisy, ["put"], "p99_ms"),
+        cell(noisy, ["read", "keepalive", "event"], "p99_ms"),
+        failures(noisy),
+        f"{max(memory_mb):,.0f}",
+        str(sum(elections)),
+    ]
+
+
+def measure_row(testbed: Testbed, row: str, executable: str, seconds: float) -> Run:
+    """Run a row on a new cluster."""
     flood, setup = row.split("/")
     condition = replace(CONDITIONS[SETUPS[setup].condition], pods=PODS)
     with prepared_cluster(testbed, condition, [executable] * 3) as cluster:
@@ -162,21 +193,12 @@ def measure_row(testbed: Testbed, row: str, executable: str, seconds: float) -> 
         start_all(cluster.members)
         cluster.members[0].require_compiled()
         term = cluster.term()
-        noisy, quiet, memory_mb = run_clients(cluster, FLOODS[flood], SETUPS[setup], seconds)
-        return [
-            cell(quiet, ["write"], "p50_ms", "p99_ms"),
-            cell(quiet, ["read"], "p50_ms", "p99_ms"),
-            failures(quiet),
-            cell(noisy, ["put"], "rate"),
-            cell(noisy, ["put"], "p99_ms"),
-            cell(noisy, ["read", "keepalive", "event"], "p99_ms"),
-            failures(noisy),
-            f"{memory_mb:,.0f}",
-            str(cluster.term() - term),
-        ]
+        return Run(*run_clients(cluster, FLOODS[flood], SETUPS[setup], seconds), cluster.term() - term)
 
 
-def print_table(rows: Sequence[str], kinds: Sequence[str], seconds: float, old: Path | None = None) -> bool:
+def print_table(
+    rows: Sequence[str], kinds: Sequence[str], seconds: float, old: Path | None = None, rounds: int = 1
+) -> bool:
     """Measure each row with each kind of server, and return whether all could be measured."""
     new = current_etcd()
     servers = {KIND_NAMES[kind]: new if kind == "quorate" else "" for kind in kinds}
@@ -187,13 +209,16 @@ def print_table(rows: Sequence[str], kinds: Sequence[str], seconds: float, old: 
         testbed = Testbed(folder, POD_BYTES, sum(POD_BYTES) // 2)
         print(HEADER)
         for row in rows:
-            for name, executable in servers.items():
-                try:
-                    cells = measure_row(testbed, row, executable, seconds)
-                    print(f"| {row} | {name} | {' | '.join(cells)} |", flush=True)
-                except (BenchmarkError, UnavailableError, RuntimeError, AssertionError, OSError) as error:
-                    print(f"{row}, {name}: {error}", file=sys.stderr)
-                    complete = False
+            runs: dict[str, list[Run]] = {name: [] for name in servers}
+            for number in range(rounds):
+                for name in reversed(servers) if number % 2 else servers:
+                    try:
+                        runs[name].append(measure_row(testbed, row, servers[name], seconds))
+                    except (BenchmarkError, UnavailableError, RuntimeError, AssertionError, OSError) as error:
+                        print(f"{row}, {name}: {error}", file=sys.stderr)
+                        complete = False
+            for name in filter(runs.get, runs):
+                print(f"| {row} | {name} | {' | '.join(cells(runs[name]))} |", flush=True)
     return complete
 
 
@@ -211,13 +236,14 @@ def main() -> int:
     add("--kind", action="append", choices=["quorate", "upstream"], help="the server to measure (default: both)")
     add("--old", type=etcd_command, metavar="ETCD", help="also measure the Quorate build with this etcd command")
     add("--seconds", type=positive, default=5, metavar="N", help="duration of each row (default: 5)")
+    add("--rounds", type=positive, default=1, metavar="N", help="alternate the servers N times, and print medians")
     args = parser.parse_intermixed_args()
     try:
         rows = select(args.names)
     except ValueError as error:
         parser.error(str(error))
     kinds = args.kind or ["quorate", "upstream"]
-    return exit_status(lambda: print_table(rows, kinds, args.seconds, args.old), BenchmarkError)
+    return exit_status(lambda: print_table(rows, kinds, args.seconds, args.old, args.rounds), BenchmarkError)
 
 
 if __name__ == "__main__":
