@@ -19,6 +19,7 @@ from quorate.http.metrics import CONTENT_TYPE, Exposition, Labels
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.membership.member import hex_id
 from quorate.sched.scheduler import DONE, MORE, Job
+from quorate.server.autopilot.create_gate import client_host
 from quorate.server.core import Server
 from quorate.server.shared import entry as kinds
 from quorate.server.shared.state import NAMES
@@ -364,7 +365,7 @@ def _prefix_growth(out: Exposition, server: Server) -> None:
         prefix = f"(hidden {number})" if server.auth.enabled else quote(each.prefix)[1:-1]
         labels = (("prefix", prefix), ("state", "limited" if each.limited else "growing"))
         out.add("quorate_prefix_growth_bytes", each.size, labels)
-        host = "" if server.auth.enabled else each.client.partition(" ")[0].rpartition(":")[0]
+        host = "" if server.auth.enabled else client_host(each)
         rate = each.grown // max(1, each.grown_seconds)
         out.add("quorate_prefix_growth_bytes_per_second", rate, (("client", host), ("prefix", prefix)))
 

@@ -197,3 +197,8 @@ def _vote(growing: GrowingPrefix, done: Completion) -> None:
     if not growing.client_lead:
         growing.client = client
     growing.client_lead = min(CLIENT_LEAD_MAX, growing.client_lead + (1 if client == growing.client else -1))
+
+
+def client_host(growing: GrowingPrefix) -> str:
+    """Return the host of the client that `_vote` has chosen."""
+    return growing.client.partition(" ")[0].rpartition(":")[0]

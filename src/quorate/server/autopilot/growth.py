@@ -83,7 +83,8 @@ class Growth:
         """While a prefix is limited, hide the free space of members that have been defragmented once and have room.
 
         The database then stays nearly full and is compacted often, which would cause one defragmentation after another.
-        New writes reuse the free pages anyway.
+        New writes reuse the free pages anyway. The reports are edited, so that `policy` does not wait with a compaction
+        for a defragmentation that will not come.
         """
         if not self.is_limiting():
             self._defragmented.clear()
