@@ -9,8 +9,11 @@ from tests.cluster.helm.clients import Clients
 from tests.cluster.helm.release import FAST, PASSWORD, SECURE, manual
 from tests.cluster.nodes import WORKSTATION, Node
 from tests.e2e.backup import s3
+from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
+PAGE = "recover/helm-recovery.md"
+(RECOVER,) = manual("Recover from quorum loss")
 STOP, START = manual("Work on stopped members")
 MOVE_ASIDE, RESTORE = manual("Restore")
 
@@ -71,7 +74,8 @@ def test_restore_of_an_earlier_revision(store, release):
             earlier = clients.acknowledged()
             revision = json.loads(release.etcdctl("put key good -w json"))["header"]["revision"]
             release.etcdctl("put key bad")
-            release.run(STOP + MOVE_ASIDE + RESTORE + START, REVISION=str(revision))
+            printed = release.run(f"exec 2>&1\n{STOP}{MOVE_ASIDE}{RESTORE}{START}", REVISION=str(revision))
+        assert_sample(printed, "Restore", PAGE)
         lost = clients.missing_in(0)
         assert lost.isdisjoint(earlier)
         clients.check(lost=lost)
@@ -89,8 +93,9 @@ def test_recovery_after_two_of_three_volumes_are_lost(release):
         time.sleep(80)  # longer than the liveness probe allows; conftest.py checks that no container restarts
         assert release.pods.readiness() == [False] * 3
         with Clients(release, PASSWORD) as during:
-            release.run(STOP + manual("Recover from quorum loss")[0] + START)
+            printed = release.run(f"exec 2>&1\n{STOP}{RECOVER}{START}")
             during.check()
+    assert_sample(printed, "Recover from quorum loss", PAGE)
     assert before.missing_in(0) == set()
 
 

@@ -10,6 +10,7 @@ from tests.cluster.kubeadm.backups import install_credentials
 from tests.cluster.nodes import MASTERS
 from tests.cluster.shell import sh
 from tests.e2e.deploy.page import commands
+from tests.e2e.docs.samples import assert_sample
 from tests.support.waiting import until
 
 
@@ -81,7 +82,8 @@ def test_replace_the_data_of_a_member(load, kind):
         operate(node, "sed -i /--initial-cluster-state=/d $STOPPED/etcd.yaml")  # as kubeadm upgrade does
         assert "new, empty cluster" in operate(node, "start_member", fails=True)
         assert "master1 is stopped" in operate(node, script, fails=True)  # nobody confirms the plan
-        operate(node, script.replace("replace", "replace --yes"))
+        printed = operate(node, "exec 2>&1\n" + script.replace("replace", "replace --yes"))
+    assert_sample(printed, "Replace a member's data", RECOVERY)
     assert replaced_since(before) == ["master1"]
 
 
@@ -93,7 +95,8 @@ def test_power_cut_of_all_nodes(load, kind):
             node.power_off()
         for node in MASTERS:
             node.start()
-        on_all(*commands("After a power cut", RECOVERY))
+        printed = on_all(*commands("After a power cut", RECOVERY))
+    assert_sample(printed[0], "After a power cut", RECOVERY)
     assert replaced_since(before) == []
 
 
