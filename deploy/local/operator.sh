@@ -18,6 +18,8 @@ export ETCDCTL_CERT=$LAB/pki/etcd1/client.pem ETCDCTL_KEY=$LAB/pki/etcd1/client-
 
 # Selects the member (etcd1 to etcd9) that the next commands act on. It takes the place of logging in to its machine.
 on() {
+    # A wrong name is selected too, so that the next commands do not act on the previous member.
+    [[ $1 == etcd[1-9] ]] || echo "unknown member '$1'; choose from etcd1 to etcd9" >&2
     NAME=$1
     CLIENT_URL=https://127.0.0.1:2379${NAME#etcd}
     PEER_URL=https://127.0.0.1:2380${NAME#etcd}

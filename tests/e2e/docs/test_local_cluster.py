@@ -18,6 +18,7 @@ def test_local_cluster_backs_up_to_the_archive_that_its_shell_names(unstarted):
     lab.run(START)
     assert_sample(lab.run(HEALTH), "Three members on one machine", PAGE)
     assert lab.run('ARCHIVE=mine; on etcd2; echo "$ARCHIVE"') == "mine\n"
+    assert "unknown member 'etcd22'" in lab.run("on etcd22; stop_member; on etcd1; member_is_running")
     lab.run(ENABLE_AUTH)
     lab.run("quorate backup keygen backup.key")  # as after an interrupted first attempt
     assert "quorate is not on PATH" in lab.attempt("PATH=/nonexistent; . ./operator.sh")[1]

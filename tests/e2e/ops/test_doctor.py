@@ -60,7 +60,7 @@ from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, tls_cluster
 from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
-from tests.support.oracle import QUORATE_ETCDCTL, Member, run
+from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, run
 from tests.support.ports import free_port
 from tests.support.waiting import pause, until
 
@@ -1021,6 +1021,8 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
             texts = [archive.extractfile(name).read().decode() for name in archive.getnames()]  # type: ignore[union-attr]
         assert any("etcd_server_has_leader 1" in text for text in texts)
         assert not any("secret value" in text for text in texts)
+        mistaken = run(*QUORATE, "doctor", f"--endpoints=https://{first.endpoint}", "--command-timeout=1s")
+        assert "does not use TLS" in mistaken.stderr
         for member in made.running():
             member.kill()
         dead = doctor(first, "--dial-timeout=200ms", "--command-timeout=200ms")
