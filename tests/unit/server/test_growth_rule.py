@@ -130,6 +130,35 @@ def test_the_prefix_that_grew_before_a_leak_is_not_limited(full: int, rate: int)
     assert model.limited() == [LEAK]
 
 
+@pytest.mark.parametrize("leak", ["/app/tmp/", "/jobs/"])
+@pytest.mark.parametrize("rate", [1, 4])
+@pytest.mark.parametrize("full", [72, 76, 81])
+def test_a_late_leak_is_reported_first_and_spares_its_sibling(full, rate, leak):
+    model = Model(30)
+    model.fill("/app/data/", until=full)
+    model.wait(60)
+    while model.percent() < 100 and not model.limited():
+        reported = [each.prefix.decode() for each in model.decision]
+        for _ in range(rate):
+            model.create(leak)
+        model.wait()
+    assert model.limited() == reported == [leak]
+    model.delete(leak)
+    model.wait(6)
+    assert model.limited() == []
+
+
+@pytest.mark.parametrize("rate", [1, 4, 8])
+@pytest.mark.parametrize("keys", [1, 9, 13, 25, 40])
+def test_a_leak_that_moves_from_child_to_child_ends_with_a_limit_on_the_parent(keys, rate):
+    model = Model(30)
+    for number in range(400):
+        model.create(f"/jobs/{number // keys}/")
+        model.wait(number % rate == 0)
+    assert model.limited() == ["/jobs/"]
+    assert model.percent() <= 95
+
+
 def test_loading_equal_prefixes_one_after_another_limits_none() -> None:
     model = Model()
     for number in range(1, 11):

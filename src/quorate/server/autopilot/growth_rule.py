@@ -83,7 +83,8 @@ class GrowthRule:
         if self._lowest is None or live < WARN_PERCENT or usage.size < self._lowest.size:
             self._lowest = usage
         self._lift(usage)
-        suspect = self._suspect(usage, self._lowest) if live >= WARN_PERCENT else None
+        examined = FURTHER_PERCENT if self._limits else NEWEST_PERCENT
+        suspect = self._suspect(usage, self._lowest, examined) if live >= WARN_PERCENT else None
         if suspect is not None and self._is_due(usage, rate):
             suspect.limited = True
             self._limits = {name: each for name, each in self._limits.items() if not name.startswith(suspect.prefix)}
@@ -91,6 +92,10 @@ class GrowthRule:
             self._lowest = usage
         elif suspect is not None and (usage.percent(suspect.grown) >= 1 or live >= LIFT_PERCENT):
             return [*self._limits.values(), suspect]
+        elif not self._limits and LIFT_PERCENT <= live < LAST_PERCENT:
+            # A leak that began late would otherwise be reported only when it is limited.
+            suspect = self._suspect(usage, self._lowest, FURTHER_PERCENT)
+            return [] if suspect is None else [suspect]
         return list(self._limits.values())
 
     def _rate(self, usage: Usage) -> float:
@@ -119,10 +124,10 @@ class GrowthRule:
             return live + rate * FURTHER_LEAD_S >= LAST_PERCENT
         return live + rate * LEAD_S >= LAST_PERCENT or (live >= LIMIT_PERCENT and not usage.defragmenting)
 
-    def _suspect(self, usage: Usage, lowest: Usage) -> GrowingPrefix | None:
+    def _suspect(self, usage: Usage, lowest: Usage, percent: int) -> GrowingPrefix | None:
         """Return the prefix that causes most of the growth, if it may be limited and is not yet."""
-        newest = _newest(usage, FURTHER_PERCENT if self._limits else NEWEST_PERCENT)
-        prefix = _deepest(newest)
+        newest = _newest(usage, percent)
+        prefix = _deepest(newest, b"", MOST)
         if prefix.startswith(tuple(self._limits)) or _is_protected(prefix, newest, usage.count):
             return None
         latest = _newest(usage, LATEST_PERCENT)
@@ -134,12 +139,19 @@ class GrowthRule:
                 parent = parent[: parent.rfind(b"/", 0, -1) + 1]
             if not _is_protected(parent, newest, usage.count):
                 prefix = parent
-        size = size_under(usage.picks, prefix)
-        grown, all_grown = size - size_under(lowest.picks, prefix), usage.size - lowest.size
-        if usage.percent(all_grown) >= FURTHER_PERCENT and grown < (1 - MOST) * all_grown:
+        growing, all_grown = _growth(prefix, usage, lowest), usage.size - lowest.size
+        if usage.percent(all_grown) >= FURTHER_PERCENT and growing.grown < (1 - MOST) * all_grown:
             return None  # the values of older keys are growing
-        seconds = (usage.now_ns - lowest.now_ns) // SECOND
-        return GrowingPrefix(prefix=prefix, size=size, grown=max(0, grown), grown_seconds=seconds)
+        child = _deepest(latest, prefix, NEARLY_ALL)  # its siblings may have stopped growing
+        if self._limits or usage.count(child) < STRAY_KEYS or _is_protected(child, newest, usage.count):
+            return growing
+        return _growth(child, usage, lowest)
+
+
+def _growth(prefix: bytes, usage: Usage, before: Usage) -> GrowingPrefix:
+    size = size_under(usage.picks, prefix)
+    grown = max(0, size - size_under(before.picks, prefix))
+    return GrowingPrefix(prefix=prefix, size=size, grown=grown, grown_seconds=(usage.now_ns - before.now_ns) // SECOND)
 
 
 def _newest(usage: Usage, percent: int) -> list[Pick]:
@@ -162,9 +174,9 @@ def _children(picks: list[Pick], prefix: bytes) -> Counter[bytes]:
     return sizes
 
 
-def _deepest(picks: list[Pick]) -> bytes:
-    """Return the deepest prefix that has MOST of the bytes. It may be b""."""
-    prefix, needed = b"", MOST * size_under(picks, b"")
+def _deepest(picks: list[Pick], prefix: bytes, share: float) -> bytes:
+    """Return the deepest prefix that has this share of the bytes under `prefix`. It may be `prefix` itself."""
+    needed = share * size_under(picks, prefix)
     while (largest := _children(picks, prefix).most_common(1)) and largest[0][1] >= needed:
         prefix = largest[0][0]
     return prefix

@@ -215,8 +215,9 @@ CLEAN_UP_LEAK = Procedure(
           $ quorate du /LEAKING/PREFIX/
         - Stop or fix the client, or it will fill the prefix again. Under Kubernetes, the client is the API server, and
           the prefix names the resource. An object's `managedFields` name the controller that created it.
-        - Delete the keys that you do not need. Under Kubernetes, use `kubectl delete` instead. It rewrites Pods and
-          objects with finalizers before it deletes them, so delete at most 2% of the quota every 10 seconds at first.
+        - Delete the keys that you do not need. The prefix may hold others too; then give a longer prefix, or a range.
+          Under Kubernetes, use `kubectl delete` instead. It rewrites Pods and objects with finalizers before it deletes
+          them, so delete at most 2% of the quota every 10 seconds at first.
           $ etcdctl del --prefix /LEAKING/PREFIX/
         - Run doctor again to check that the finding is gone. The limit is lifted within 10 seconds once half of the
           prefix is deleted, or live data takes less than 80% of the quota. Without autopilot, run `quorate maintain` to
