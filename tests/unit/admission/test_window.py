@@ -19,7 +19,7 @@ class Flood:
         self.in_flight = deque()
         self.rng = random.Random(1)
 
-    def run(self, seconds, delay_ms, shared=True):
+    def run(self, seconds, delay_ms, shared=True, forwarded=False):
         """Return the share of the possible rate, and the highest latency in ms."""
         window, end_ns, latencies = self.window, self.now_ns + seconds * SECOND, []
         while self.now_ns < end_ns:
@@ -27,7 +27,7 @@ class Flood:
                 self.busy_until_ns = max(self.busy_until_ns, self.now_ns) + self.entry_ns
                 delay_ns = int(delay_ms * MILLISECOND * self.rng.uniform(0.8, 1.2))
                 self.in_flight.append((window.admit(self.size), self.now_ns, self.busy_until_ns + delay_ns))
-            window.proposed(window.position, self.now_ns)
+            window.proposed(window.position, self.now_ns, forwarded)
             if shared:
                 window.note_other_client()
             position, began_ns, applied_ns = self.in_flight.popleft()
@@ -55,6 +55,14 @@ def test_latency_falls_again_after_the_disk_has_recovered():
     assert flood.run(30, 100)[1] > 300
     flood.run(150, 1)
     assert flood.run(10, 1)[1] < 100
+
+
+def test_follower_gets_a_larger_window_until_it_leads():
+    flood = Flood(100_000, 60_000_000)
+    flood.run(60, 1, forwarded=True)
+    assert 60 < flood.run(5, 1, forwarded=True)[1] < 80
+    flood.run(1, 1)
+    assert flood.run(5, 1)[1] < 50
 
 
 def test_lone_writer_gets_a_larger_window_until_another_client_appears():

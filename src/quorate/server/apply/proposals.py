@@ -97,7 +97,7 @@ class Proposals:
             for pending in wanted:
                 pending.term = term
         if wanted:
-            self._window.proposed(wanted[-1].position, self._loop.monotonic_ns())
+            self._window.proposed(wanted[-1].position, self._loop.monotonic_ns(), node.raft.lead != node.raft.id)
         if canceled:  # do this last, because it can add to the queue
             self._stats.proposals_failed_total += len(canceled)
             self.fail(canceled, NEVER_PROPOSED)

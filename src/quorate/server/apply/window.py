@@ -23,6 +23,7 @@ from typing import Final
 from quorate.base.units import MILLISECOND, SECOND
 
 QUEUE_NS: Final = 30 * MILLISECOND  # with less, the members of a flooded cluster are idle between batches
+FORWARDED_QUEUE_NS: Final = 2 * QUEUE_NS  # on a follower, whose batches pass through the leader first
 LONE_QUEUE_NS: Final = 150 * MILLISECOND
 SHARED_NS: Final = 15 * SECOND  # another client is remembered for longer than a kubelet pauses between lease updates
 BASE_FACTOR: Final = 3  # under load, an entry also waits for the fsyncs that are in progress
@@ -40,6 +41,7 @@ class Window:
         self._round_end = 0  # the position whose latency is being measured, or 0
         self._smallest = smallest
         self._proposed = 0
+        self._forwards = False
         self._acknowledged = 0
         self._reserve = smallest
         self._rounds = 0
@@ -83,11 +85,11 @@ class Window:
         self._reserve -= cost
         return True
 
-    def proposed(self, position: int, now_ns: int) -> None:
+    def proposed(self, position: int, now_ns: int, forwarded: bool = False) -> None:
         """Begin a round, unless one is in progress: Raft has accepted the proposals up to a position."""
         if position <= self._proposed:
             return  # one from the reserve, or a repeated one: this position has had a head start
-        self._proposed = position
+        self._proposed, self._forwards = position, forwarded
         if not self._round_end:
             self._round_end, self._round_ns = position, now_ns
             self._round_bytes = position - self._acknowledged
@@ -126,4 +128,4 @@ class Window:
         return now_ns - self._round_ns > 2 * self._target_ns()
 
     def _target_ns(self) -> int:
-        return self._queue_ns + BASE_FACTOR * self._base_ns
+        return max(self._queue_ns, FORWARDED_QUEUE_NS if self._forwards else 0) + BASE_FACTOR * self._base_ns
