@@ -1022,7 +1022,7 @@ def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path
         assert any("etcd_server_has_leader 1" in text for text in texts)
         assert not any("secret value" in text for text in texts)
         mistaken = run(*QUORATE, "doctor", f"--endpoints=https://{first.endpoint}", "--command-timeout=1s")
-        assert "does not use TLS" in mistaken.stderr
+        assert "responds without TLS" in mistaken.stderr
         for member in made.running():
             member.kill()
         dead = doctor(first, "--dial-timeout=200ms", "--command-timeout=200ms")

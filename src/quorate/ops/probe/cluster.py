@@ -142,9 +142,9 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
         return EtcdError(UNAVAILABLE, f"no member serves{reasons}\nSee `quorate doctor --explain members-waiting`.")
     responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
     by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
-    for endpoint, response in by_endpoint.items():
-        if access.target(endpoint).tls and b" 200 " in (response or b""):
-            return EtcdError(UNAVAILABLE, f"{endpoint} does not use TLS; if that is intended, use http:// instead")
+    for each in given:
+        if access.target(each.endpoint).tls and b" 200 " in (by_endpoint[each.endpoint] or b""):
+            return EtcdError(UNAVAILABLE, f"{each.error}, but {each.endpoint} responds without TLS; try http://")
     running = [each.endpoint for each in given if by_endpoint[each.endpoint] or NOT_READY.text in each.error]
     if waiting := [endpoint for endpoint, response in by_endpoint.items() if response is None]:
         text = f"connections to {', '.join(waiting)} are accepted but get no response, as when a member waits for"
