@@ -121,7 +121,7 @@ class QueueEntry:
 
     def leave(self, limit_s: float = LEAVE_TIMEOUT_S) -> bool:
         """Delete this entry's key. Return False if it was lost before. Raises CallError."""
-        answer, retried = self._insist(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), limit_s)
+        answer, retried = self._retry(methods.DELETE_RANGE, pb.DeleteRangeRequest(key=self.key), limit_s)
         # An earlier attempt may have deleted the key, or its lease may have expired since the first one.
         return answer.deleted > 0 or retried or self.renewal.left_s <= 0
 
@@ -129,12 +129,12 @@ class QueueEntry:
         """Revoke the lease, because a deletion could overtake a request to join that is in flight. Raises CallError."""
         self.session.leave()  # a signal may have interrupted a call on this connection
         try:
-            self._insist(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease), LEAVE_TIMEOUT_S)
+            self._retry(methods.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.lease), LEAVE_TIMEOUT_S)
         except CallError as error:
             if error.text != LEASE_NOT_FOUND.text:
                 raise
 
-    def _insist(self, method: Method[T], request: Message, limit_s: float) -> tuple[T, bool]:
+    def _retry(self, method: Method[T], request: Message, limit_s: float) -> tuple[T, bool]:
         """Call with retries and failover. Return the response, and whether it took a retry. Raises CallError."""
         until_s = time.monotonic() + limit_s
         attempt = 0
