@@ -7,7 +7,7 @@ import pytest
 from quorate.auto_membership.calls import ask_all
 from quorate.auto_membership.report import EMPTY, PeerReport
 from quorate.auto_membership.state import load_state, save_state
-from quorate.base.units import HOUR
+from quorate.base.units import HOUR, MILLISECOND
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.machine import Machine
 from quorate.sim.disk_loss.plan import LossPlan
@@ -188,6 +188,17 @@ def test_member_update_by_hand_is_not_undone_before_the_member_has_moved():
         machine.start()
     sleep(run, 15)
     assert leader.server.cluster.members[member_id].peer_urls == urls
+
+
+@pytest.mark.parametrize("updated", range(3))
+def test_member_update_by_hand_is_not_undone_between_two_rounds(updated):
+    run, *machines = whole_cluster()
+    leader, machine = machines[0], machines[updated]
+    member_id = machine.volume.member_id
+    for urls in [["http://later:2380"], [machine.url]] * 10:
+        leader.loop.call(lambda urls=urls: leader.server.members.update(member_id, urls, lambda _: None))
+        run.clock.run_until(run.clock.now_ns + 2050 * MILLISECOND)  # each update meets another part of the rounds
+        assert registered(leader)[machine.name] == urls
 
 
 def test_entry_that_an_update_by_hand_has_overtaken_does_not_count_in_a_later_move():

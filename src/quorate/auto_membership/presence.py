@@ -14,7 +14,7 @@ from typing import Final
 from quorate.auto_membership import addresses
 from quorate.auto_membership.admission import Admission
 from quorate.auto_membership.calls import Contacts, ask_all, serve_report
-from quorate.auto_membership.decisions import Reports, parse_listed
+from quorate.auto_membership.decisions import Listed, Reports, parse_listed
 from quorate.auto_membership.report import RUNNING, PeerReport
 from quorate.auto_membership.state import StateFile
 from quorate.base.units import MILLISECOND, SECOND
@@ -87,6 +87,7 @@ class Presence(HttpHandler):
         self._movers = Contacts(server.loop)
         self._checked: list[str] = []  # the registered URLs at the latest check
         self._due_ns = 0
+        self._replayed = False
         self._updating = False
 
     def start(self) -> None:
@@ -103,6 +104,7 @@ class Presence(HttpHandler):
         if server.applier.applied_index < index:
             server.loop.later(REPLAY_POLL_NS, partial(self._begin_after, index))
             return
+        self._replayed = True
         if self._file is not None:
             self._follow(self._decide_moves(self._file, {}))
         if self._registered() == self._own.peer_urls:
@@ -137,7 +139,14 @@ class Presence(HttpHandler):
         )
 
     def _report(self) -> PeerReport:
+        if self._file is not None and self._replayed:
+            # Not once per round: after `member update`, outdated entries would look like a move back.
+            self._own.initial_cluster = format_initial_cluster(dict(self._settings(self._file)[0]))
         return replace(self._own, history=self._server.history.id, moving=self._is_moving())
+
+    def _settings(self, file: StateFile) -> tuple[Listed, Listed]:
+        members = self._server.cluster.member_list()
+        return addresses.current_settings(members, self._listed, parse_listed(file.state.initial_cluster))
 
     def _registered(self) -> list[str]:
         own = self._server.cluster.member(self._server.member_id)
@@ -201,9 +210,7 @@ class Presence(HttpHandler):
     # -- Moves
 
     def _decide_moves(self, file: StateFile, reports: Reports) -> dict[int, list[str]]:
-        members = self._server.cluster.member_list()
-        current, matched = addresses.current_settings(members, self._listed, parse_listed(file.state.initial_cluster))
-        self._own.initial_cluster = format_initial_cluster(dict(current))
+        members, matched = self._server.cluster.member_list(), self._settings(file)[1]
         moves = addresses.decide_moves(self._report(), members, file.state.outdated, reports)
         self._own.rolling = moves.rolling and self._is_moving()
         file.remember(initial_cluster=format_initial_cluster(dict(matched)), outdated=moves.abandoned)
