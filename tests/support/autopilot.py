@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 import uuid
 from collections.abc import Iterable
 from contextlib import suppress
@@ -32,7 +33,8 @@ async def fetch_autopilot(clients: Iterable[Client]) -> AutopilotReport:
 
 def leak_until(member: Member, prefix: bytes, state: str) -> None:
     """Create keys on a member with LEAK_FLAGS until the prefix is "growing" or "limited"."""
-    most = LEAK_QUOTA * (0.805 if state == "growing" else 0.91)  # enough, however late the member looks
+    # From here on, one key per second: a member that looks late still sees growth, and does not skip a state.
+    slow_from, next_s = LEAK_QUOTA * (0.76 if state == "growing" else 0.91), 0.0
     with BlockingClient(member.endpoint) as client:
         client.put("other", "v")
 
@@ -40,7 +42,9 @@ def leak_until(member: Member, prefix: bytes, state: str) -> None:
             client.put(prefix + uuid.uuid4().hex.encode(), "v" * 40_000)
 
         def reached() -> bool:
-            if client.status().dbSizeInUse < most:
+            nonlocal next_s
+            if client.status().dbSizeInUse < slow_from or time.monotonic() >= next_s:
+                next_s = time.monotonic() + 1
                 with suppress(EtcdError):
                     create()
             return f'state="{state}"'.encode() in member.get("/metrics")
