@@ -96,6 +96,11 @@ def test_copy_with_a_long_wal_becomes_a_separate_cluster_with_force_new_cluster(
         Path(copy.data_dir, "member/snap/quarantine").write_text("copy\nfound by an earlier start\n")
         original.start()
         flags = copy.flags
+        copy.flags = [*flags, "--force-new-cluster"]
+        wait_for_exit(copy.start(wait=False))  # here, it would tell the third member that it has been removed
+        assert "at another member's peer URL" in copy.log()
+        assert Path(copy.data_dir, "member/snap/quarantine").exists()
+        copy.peer_port = free_port()
         for extra in (["--force-new-cluster"], []):
             copy.flags = [*flags, *extra]
             assert members.call(copy.start(), "KV/Range", RangeRequest(key=b"data")).count == 1

@@ -71,6 +71,7 @@ from quorate.server.boot.old_db import old_database_error, replay_start
 from quorate.server.boot.restored_db import refuse_old_wal
 from quorate.server.boot.stored_state import check_loads, read_state
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, raise_commit, read_metadata
+from quorate.server.history.quarantine import COPY, CopyError, Quarantine
 from quorate.server.shared.alarm import Alarms
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.config import ServerConfig
@@ -460,8 +461,7 @@ class Bootstrap:
         what = f"the WAL ends at index {last}, but the database ({self.db_path}) has applied entries up to {index}"
         if index - last > FILLED_ENTRIES_MAX:
             raise LocalDamageError(path, -1, f"{what}; too many entries are missing")
-        stored = Cluster(self.log)
-        stored.load(self.backend)
+        stored = _stored_cluster(self.backend, self.log)
         if not self.options.force_new_cluster and {member.id for member in stored.voters()} - {local_id}:
             raise LocalDamageError(path, -1, f"{what}; the missing entries changed the membership")
         check_loads(self.backend.tx)  # before the WAL is changed to match it
@@ -492,12 +492,19 @@ class Bootstrap:
                 f"a new cluster from its data, run: etcdutl snapshot restore {self.db_path} "
                 "--skip-hash-check --data-dir NEW"
             )
+        quarantine = Quarantine(self.disk, self.config.snap_dir)
+        is_copy = quarantine.read()[0] == COPY
+        if is_copy and self._has_address_of_peer(local_id):
+            found = "at another member's peer URL, --force-new-cluster would make the running members exit"
+            raise CopyError(quarantine.copy_advice(found))
         check_loads(self.backend.tx)  # before any entry is dropped
         # A snapshot from the old leader, left uninstalled by a crash, would become valid once the log reached it.
         remove_beyond(self.disk, self.config.snap_dir, commit)
         added = force_new_cluster_entries(named_members(snapshot, entries), local_id, state.term, commit)
         self.wal.save(None, added)
         self.wal.sync()
+        if is_copy:
+            quarantine.write("", "")  # not earlier, or a failed start would let it act as the original again
         contents.entries = entries + added
         contents.hard_state = HardState(state.term, state.vote, commit + len(added))
         fields: dict[str, object] = {
@@ -508,6 +515,10 @@ class Bootstrap:
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
         self.log.warn(_CALLER, "remove --force-new-cluster now; every start with it removes all other members")
+
+    def _has_address_of_peer(self, local_id: int) -> bool:
+        peers = [member for member in _stored_cluster(self.backend, self.log).member_list() if member.id != local_id]
+        return any(url in self.options.peer_urls for peer in peers for url in peer.peer_urls)
 
     def _load_cluster(self, membership: Membership, local_id: int, cluster_id: int) -> Cluster:
         """Return the cluster as of the db's consistent index."""
@@ -574,10 +585,15 @@ class Bootstrap:
         )
 
 
-def _configuration(backend: Backend, log: Log) -> ConfState:
-    """Return Raft's configuration as of the database's consistent index."""
+def _stored_cluster(backend: Backend, log: Log) -> Cluster:
     cluster = Cluster(log)
     cluster.load(backend)
+    return cluster
+
+
+def _configuration(backend: Backend, log: Log) -> ConfState:
+    """Return Raft's configuration as of the database's consistent index."""
+    cluster = _stored_cluster(backend, log)
     voters = [member.id for member in cluster.voters()]
     if not voters:
         raise LocalDamageError(backend.path, -1, "bucket members: no voting member")

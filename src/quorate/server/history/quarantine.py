@@ -45,17 +45,15 @@ class Quarantine:
         """Return a finding of the kind COPY, with what a person can do."""
         return (
             f"its data directory is a copy: {found}. To join as a new member, stop it and empty the directory. To use "
-            "the data in a separate cluster, start it with --force-new-cluster and only itself in --initial-cluster. "
-            f"If this one should be the member, stop the other for good, and delete {self.path}"
+            "the data in a separate cluster, start it at a new address, with --force-new-cluster and only itself in "
+            f"--initial-cluster. If this one should be the member, stop the other for good, and delete {self.path}"
         )
 
     def check_copy(self, force_new_cluster: bool) -> None:
-        """Raise CopyError if the finding is COPY. --force-new-cluster leaves no peer to harm, and removes it."""
+        """Raise CopyError if the finding is COPY. --force-new-cluster leaves no peer to harm."""
         kind, found = self.read()
-        if kind == COPY:
-            if not force_new_cluster:
-                raise CopyError(self.copy_advice(found))
-            self.write("", "")
+        if kind == COPY and not force_new_cluster:
+            raise CopyError(self.copy_advice(found))
 
     def write(self, kind: str, reason: str) -> None:
         """Replace the finding atomically and durably, or remove it if `kind` is ""."""
