@@ -428,7 +428,7 @@ def test_learner_promotion_is_advised_only_if_it_does_not_endanger_quorum() -> N
     state = healthy()
     add_learner(state)
     command = f"ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 quorate member replace {state.listed()[3].name}"
-    promote = f"Run `{command}`, which checks its peer URL and promotes it."
+    promote = f"Run `{command}`, which checks its peer URL and promotes it. Do not promote a standby."
     assert advices(state) == {"learners": promote}
     state.members[3].status.raftAppliedIndex = 8000
     assert advices(state)["learners"].startswith("Check that it responds and has caught up")

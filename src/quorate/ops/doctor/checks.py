@@ -333,7 +333,7 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
             "Do not promote it yet, because it is not connected to all members. Check that they can reach it at "
             f"{','.join(learner.peerURLs)}. If that URL is wrong, run `{command} --peer-urls=CORRECT_URL`."
         )
-    promote = f"Run `{command}`, which checks its peer URL and promotes it."
+    promote = f"Run `{command}`, which checks its peer URL and promotes it. Do not promote a standby."
     if running <= (voters + 1) // 2:
         return f"Promote it only if a third member will follow, because two voters tolerate no failure. {promote}"
     last = max([member.status.raftIndex for member in state.answering()], default=0)

@@ -382,6 +382,7 @@ RUNBOOKS = {
               $ quorate top
         """,
         fix="""
+            - If the learner is a standby in another region, leave it as it is.
             - Start any voter that is down. A promotion can raise the quorum size.
             - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
               no failure.
