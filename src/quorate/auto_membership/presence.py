@@ -139,10 +139,13 @@ class Presence(HttpHandler):
         )
 
     def _report(self) -> PeerReport:
-        if self._file is not None and self._replayed:
-            # Not once per round: after `member update`, outdated entries would look like a move back.
-            self._own.initial_cluster = format_initial_cluster(dict(self._settings(self._file)[0]))
-        return replace(self._own, history=self._server.history.id, moving=self._is_moving())
+        """Derive the report anew: after `member update`, outdated settings would look like a move back."""
+        own = self._own
+        listed = self._settings(self._file)[0] if self._file is not None and self._replayed else {}
+        # It is moving if both of its settings give it URLs that the member list lacks.
+        moving = sorted(listed.get(own.name, [])) == own.peer_urls and self._registered() not in ([], own.peer_urls)
+        initial_cluster = format_initial_cluster(dict(listed))
+        return replace(own, history=self._server.history.id, initial_cluster=initial_cluster, moving=moving)
 
     def _settings(self, file: StateFile) -> tuple[Listed, Listed]:
         members = self._server.cluster.member_list()
@@ -151,11 +154,6 @@ class Presence(HttpHandler):
     def _registered(self) -> list[str]:
         own = self._server.cluster.member(self._server.member_id)
         return [] if own is None else sorted(own.peer_urls)
-
-    def _is_moving(self) -> bool:
-        """Return whether both of its settings give it URLs that the member list lacks."""
-        listed = parse_listed(self._own.initial_cluster).get(self._own.name, [])
-        return sorted(listed) == self._own.peer_urls and self._registered() not in ([], self._own.peer_urls)
 
     def _abandoned(self) -> list[Member]:
         return [] if self._file is None else self._file.state.outdated
@@ -210,9 +208,9 @@ class Presence(HttpHandler):
     # -- Moves
 
     def _decide_moves(self, file: StateFile, reports: Reports) -> dict[int, list[str]]:
-        members, matched = self._server.cluster.member_list(), self._settings(file)[1]
-        moves = addresses.decide_moves(self._report(), members, file.state.outdated, reports)
-        self._own.rolling = moves.rolling and self._is_moving()
+        own, members, matched = self._report(), self._server.cluster.member_list(), self._settings(file)[1]
+        moves = addresses.decide_moves(own, members, file.state.outdated, reports)
+        self._own.rolling = moves.rolling and own.moving
         file.remember(initial_cluster=format_initial_cluster(dict(matched)), outdated=moves.abandoned)
         return moves.urls
 

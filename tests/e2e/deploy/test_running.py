@@ -190,7 +190,7 @@ def test_compose_settings_form_a_healthy_tls_cluster(tmp_path: Path, members: li
 
 
 def start_as_systemd(members: list[DeployedMember], notify: Path) -> None:
-    """Start members, and wait for their notifications. /readyz alone can pass before the client ports are open."""
+    """Start members, and wait for their notifications."""
     notify.unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify_socket:
         notify_socket.bind(str(notify))

@@ -33,7 +33,7 @@ from quorate.ops.probe.compare import (
 from quorate.ops.probe.history import ask_history
 from quorate.ops.probe.members import Clients, ask_together, measure, refuses_login
 from quorate.ops.probe.metrics import SYNCS
-from quorate.ops.probe.ports import hangs, probe_tls_port, request_plaintext
+from quorate.ops.probe.ports import hangs, is_http_ok, probe_tls_port, request_plaintext
 from quorate.ops.probe.quorum import QUORUM_ADVICE, find_down
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, undefined_alarms
@@ -143,7 +143,7 @@ async def _no_response_error(access: Access, given: list[MemberState]) -> EtcdEr
     responses = await asyncio.gather(*[request_plaintext(access.target(each.endpoint)) for each in given])
     by_endpoint = {each.endpoint: response for each, response in zip(given, responses, strict=True)}
     for each in given:
-        if access.target(each.endpoint).tls and b" 200 " in (by_endpoint[each.endpoint] or b""):
+        if access.target(each.endpoint).tls and is_http_ok(by_endpoint[each.endpoint]):
             return EtcdError(UNAVAILABLE, f"{each.error}, but {each.endpoint} responds without TLS; try http://")
     running = [each.endpoint for each in given if by_endpoint[each.endpoint] or NOT_READY.text in each.error]
     if waiting := [endpoint for endpoint, response in by_endpoint.items() if response is None]:

@@ -77,6 +77,11 @@ async def request_plaintext(target: Target) -> bytes | None:
             writer.transport.abort()
 
 
+def is_http_ok(response: bytes | None) -> bool:
+    """Return whether the result of `request_plaintext` shows that the port serves without TLS."""
+    return b" 200 " in (response or b"")
+
+
 async def hangs(target: Target) -> bool:
     """Return whether the target accepts a connection but sends nothing, not even an error about a plaintext request."""
     return await request_plaintext(target) is None
@@ -85,7 +90,7 @@ async def hangs(target: Target) -> bool:
 async def probe_tls_port(target: Target) -> PortProbe:
     """Connect to a TLS port without a client certificate. The member may log a rejected connection."""
     probe = await _probe_handshake(target)
-    return probe if probe.certificate else PortProbe(plaintext=b" 200 " in (await request_plaintext(target) or b""))
+    return probe if probe.certificate else PortProbe(plaintext=is_http_ok(await request_plaintext(target)))
 
 
 async def _probe_handshake(target: Target) -> PortProbe:

@@ -69,7 +69,7 @@ class Proposals:
         """Return whether new writes must be refused. Without a leader, nothing else would limit them."""
         return len(self._pending) >= PROPOSALS_MAX or self.budget.exhausted()
 
-    def offer(self, node: RawNode, marked: bool) -> bool:
+    def offer(self, node: RawNode, forwards: bool, marked: bool) -> bool:
         """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer.
 
         `marked` says that this member is the leader, or that the leader obeys marks.
@@ -97,7 +97,7 @@ class Proposals:
             for pending in wanted:
                 pending.term = term
         if wanted:
-            self._window.proposed(wanted[-1].position, self._loop.monotonic_ns(), node.raft.lead != node.raft.id)
+            self._window.proposed(wanted[-1].position, self._loop.monotonic_ns(), forwards)
         if canceled:  # do this last, because it can add to the queue
             self._stats.proposals_failed_total += len(canceled)
             self.fail(canceled, NEVER_PROPOSED)

@@ -72,7 +72,7 @@ class Window:
 
     def note_other_client(self) -> None:
         """Note a linearizable read, or a write of another connection or member."""
-        if self.position > self._acknowledged:
+        if self.in_flight() > 0:
             self._is_shared = True
             if self._queue_ns != QUEUE_NS:
                 lone_target_ns, self._queue_ns = self._target_ns(), QUEUE_NS

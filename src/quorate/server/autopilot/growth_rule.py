@@ -3,6 +3,7 @@
     live data, of the quota    a prefix that holds most of the newest keys' bytes
     -------------------------  ------------------------------------------------------------------------------
     WARN_PERCENT               is reported if it is growing, and from LIFT_PERCENT on in any case
+    LIFT_PERCENT               is also reported if it holds most of only the newest FURTHER_PERCENT
     LIMIT_PERCENT              is limited; from EARLY_PERCENT on if LAST_PERCENT is less than LEAD_S away
     LAST_PERCENT               is limited too, if the data has grown in spite of a limit
     below LIFT_PERCENT         is no longer limited; nor is a prefix that has lost half of its data
@@ -36,6 +37,7 @@ LATEST_PERCENT: Final = 2  # a prefix that has few of these keys has stopped gro
 MOST: Final = 2 / 3
 NEARLY_ALL: Final = 0.9
 STRAY_KEYS: Final = 10  # fewer keys outside a root, such as Kubernetes' compact_rev_key, do not make it less of one
+CHILD_KEYS_MIN: Final = 10  # a child with fewer keys is not limited in place of its parent
 LEAD_S: Final = 10  # enough for an election and the new leader's scan
 FURTHER_LEAD_S: Final = 2
 RATE_NS: Final = 5 * SECOND  # the growth rate is averaged over this time
@@ -143,7 +145,7 @@ class GrowthRule:
         if usage.percent(all_grown) >= FURTHER_PERCENT and growing.grown < (1 - MOST) * all_grown:
             return None  # the values of older keys are growing
         child = _deepest(latest, prefix, NEARLY_ALL)  # its siblings may have stopped growing
-        if self._limits or usage.count(child) < STRAY_KEYS or _is_protected(child, newest, usage.count):
+        if self._limits or usage.count(child) < CHILD_KEYS_MIN or _is_protected(child, newest, usage.count):
             return growing
         return _growth(child, usage, lowest)
 

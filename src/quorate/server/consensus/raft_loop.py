@@ -287,7 +287,7 @@ class RaftLoop(SnapshotEvents):
         if self._proposing_paused:
             return
         marked = not forwards or self._transport.obeys_marks(leader)
-        self._dropped = not proposals.offer(self._node, marked)
+        self._dropped = not proposals.offer(self._node, forwards, marked)
 
     # -- One Ready
 
