@@ -206,6 +206,7 @@ def test_restart_warns_of_a_stale_peer_url_and_of_force_new_cluster(member: Memb
     member.start()
     member.stop()
     assert all(text in member.log_tail(1 << 20) for text in warnings)
+    assert f"`ETCDCTL_ENDPOINTS={member.url} etcdctl member update" in member.log()
 
 
 def test_database_without_wal_fails_startup(member: Member, tmp_path: Path) -> None:

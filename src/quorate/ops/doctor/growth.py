@@ -15,7 +15,10 @@ def prefix_growth(state: ClusterState) -> Found:
     if warning := state.prefix_warning:
         yield ERROR if warning.kind == PREFIX_LIMITED else WARNING, warning.text, _ADVICE
     elif states:
-        advice = f"To see the prefix, run doctor with the root role, or read the leader's server log. {_ADVICE}"
+        advice = (
+            "To see the prefix, read the server logs, or run doctor with the root role while the leader has "
+            f"--limit-prefix-growth. {_ADVICE}"
+        )
         if "limited" in states:
             yield ERROR, "new keys under a prefix are refused", advice
         else:

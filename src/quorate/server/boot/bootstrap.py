@@ -179,7 +179,9 @@ class Bootstrap:
             touch_directory(self.disk, config.wal_dir, self.log, "cannot write to WAL directory")
         _check_storage_version(self.backend, self.log)
         cluster = self._restart(index) if known else self._first_start(index)
-        warn_of_stale_peer_urls(cluster, self.options.peer_urls, self.options.initial_cluster, self.log)
+        # A sole member may be a copy. Its original's cluster has the same IDs, and must not get the update.
+        endpoints = ",".join(config.client_urls) if self.options.force_new_cluster or len(cluster.members) == 1 else ""
+        warn_of_stale_peer_urls(cluster, self.options.peer_urls, self.options.initial_cluster, self.log, endpoints)
         components = self._components(cluster)
         release_snap_dbs(self.disk, config.snap_dir, self.storage.snapshot().index + 1, self.log, starting=True)
         if known:
@@ -514,7 +516,7 @@ class Bootstrap:
             "commit-index": contents.hard_state.commit,
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
-        self.log.warn(_CALLER, "remove --force-new-cluster now; every start with it removes all other members")
+        self.log.warn(_CALLER, "remove --force-new-cluster now; another start with it can remove all other members")
 
     def _has_address_of_peer(self, local_id: int) -> bool:
         peers = [member for member in _stored_cluster(self.backend, self.log).member_list() if member.id != local_id]

@@ -24,6 +24,7 @@ def recover_command(data_dir: str, wal_dir: str) -> str:
 def advice(data_dir: str, wal_dir: str) -> str:
     """Return what to do about damaged files."""
     return (
-        "if the cluster has quorum without this member, replace it (`quorate member replace`); otherwise "
-        f"`{recover_command(data_dir, wal_dir)}` saves what its files still hold"
+        "if the cluster has quorum without this member, replace it (`quorate member replace`); otherwise recover from "
+        "all survivors (`quorate doctor --explain members-down`), because another may have later writes; if this is "
+        f"the only one, `{recover_command(data_dir, wal_dir)}` saves what its files still hold"
     )

@@ -57,10 +57,13 @@ def parking_url(member_id: int, like: str) -> str:
     return f"{like.partition('://')[0]}://{hex_id(member_id)}.invalid:2380"
 
 
-def warn_of_stale_peer_urls(cluster: Cluster, advertised: list[str], listed: dict[str, list[str]], log: Log) -> None:
+def warn_of_stale_peer_urls(
+    cluster: Cluster, advertised: list[str], listed: dict[str, list[str]], log: Log, endpoints: str = ""
+) -> None:
     """Log a warning if the member list has other peer URLs for this member than it advertises.
 
     A restart may omit the flag, so its default is ignored. Hosts are not resolved, because that could delay the start.
+    With `endpoints`, the advised commands go there, whatever the operator's environment says.
     """
     own = cluster.member(cluster.local_id)
     if own is None or advertised in ([], _DEFAULT_PEER_URLS) or not difference(own.peer_urls, advertised, no_address):
@@ -71,7 +74,8 @@ def warn_of_stale_peer_urls(cluster: Cluster, advertised: list[str], listed: dic
             urls = listed.get(other.name, advertised)
             moved_to = urls if set(urls).isdisjoint(advertised) else own.peer_urls
             updates = [(other.id, [parking_url(other.id, advertised[0])]), *updates, (other.id, moved_to)]
-    commands = ", then ".join(f"`etcdctl member update {each:x} --peer-urls={','.join(to)}`" for each, to in updates)
+    etcdctl = f"ETCDCTL_ENDPOINTS={endpoints} etcdctl" if endpoints else "etcdctl"
+    commands = ", then ".join(f"`{etcdctl} member update {each:x} --peer-urls={','.join(to)}`" for each, to in updates)
     fields: dict[str, object] = {
         "registered-peer-urls": own.peer_urls,
         "initial-advertise-peer-urls": advertised,

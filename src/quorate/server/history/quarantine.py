@@ -46,7 +46,8 @@ class Quarantine:
         return (
             f"its data directory is a copy: {found}. To join as a new member, stop it and empty the directory. To use "
             "the data in a separate cluster, start it at a new address, with --force-new-cluster and only itself in "
-            f"--initial-cluster. If this one should be the member, stop the other for good, and delete {self.path}"
+            "--initial-cluster. This one can take the other's place only if it has every write that the other has "
+            f"acknowledged: then stop the other for good, and delete {self.path}"
         )
 
     def check_copy(self, force_new_cluster: bool) -> None:
