@@ -104,6 +104,8 @@ def main() -> int:
     if unknown:
         parser.error(f"unknown mutation: {', '.join(sorted(unknown))}")
     faults = [fault for fault in FAULTS if not options.names or fault.name in options.names]
+    for fault in faults:
+        fault.edited()  # an outdated edit must fail now; in the pool, it would discard the later results
     missed = 0
     with tempfile.TemporaryDirectory(prefix="quorate-original-") as folder, ThreadPoolExecutor(options.jobs) as pool:
         source = compiled_source(Path(folder))

@@ -119,7 +119,7 @@ VOLUMES: Final = (
     one_edit(
         "forced-copy-stays-marked", "A copy that was forced to form a cluster stays out at its next start.",
         _address_test("forced_copy"),
-        "server/history/quarantine.py", 'self.write("", "")', "pass",
+        "server/boot/bootstrap.py", 'quarantine.write("", "")', "pass",
     ),
     one_edit(
         "marked-copy-ignores-flag", "A copy that was marked despite --force-new-cluster can never use the flag.",
@@ -135,7 +135,7 @@ VOLUMES: Final = (
     one_edit(
         "update-by-hand-undone", "The leader reverts a `member update` that precedes the move.",
         _address_test("by_hand"),
-        _PRESENCE, "sorted(listed) == self._own.peer_urls and ", "",
+        _PRESENCE, "sorted(listed.get(own.name, [])) == own.peer_urls and ", "",
     ),
     one_edit(
         "move-without-quorum", "One member's settings suffice to change an address.",
