@@ -110,7 +110,7 @@ def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(k
         assert made.leader() is not old
         one_step(made, Request(old_id))
         assert old.peer_url not in listed(contact)
-        assert "no member has the ID" in quorate(contact, *REPLACE, old_id, status=1).stderr
+        assert "no member has the ID" in quorate(contact, *REPLACE, old_id.zfill(16), status=1).stderr
         assert "give --peer-urls" in quorate(contact, *REPLACE, old.name, status=1).stderr
         old.stop()
         one_step(made, by_name)

@@ -90,6 +90,7 @@ def test_learner_that_is_joining_automatically_is_kept() -> None:
         ("up up down", "m3", (url(2),), "is the peer URL of m2"),
         ("up up down", "m3", ("http://m3:2379",), "is a client URL of m3"),
         ("up up up", id_of(9), (url(9),), "no member has the ID"),
+        ("up up up", "7cd44dc5069b4", (url(9),), "no member has the ID"),
         ("up up unstarted", id_of(3), (), "its name is unknown"),
         ("up", "a,b", (url(9),), "cannot be used in --initial-cluster"),
     ],

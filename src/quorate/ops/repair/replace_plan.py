@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from quorate.base.promotion_mark import wants_promotion
 from quorate.ops.repair.view import Node, RepairError, View, labels, reasons
 
-_ID = re.compile(r"[0-9a-f]{14,16}")  # shorter ones are rare, and containers have host names of 12 such digits
+_ID = re.compile(r"[0-9a-f]{13,16}")  # shorter ones are rare, and containers have host names of 12 such digits
 _NAME = re.compile(r"[^\s,=&;+%]+")  # --initial-cluster is parsed as a URL query
 
 
