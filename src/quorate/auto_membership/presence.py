@@ -139,7 +139,7 @@ class Presence(HttpHandler):
         )
 
     def _report(self) -> PeerReport:
-        """Derive the report anew: after `member update`, outdated settings would look like a move back."""
+        """Build it at every call: after `member update`, outdated settings would look like a move back."""
         own = self._own
         listed = self._settings(self._file)[0] if self._file is not None and self._replayed else {}
         # It is moving if both of its settings give it URLs that the member list lacks.

@@ -51,7 +51,7 @@ class Quarantine:
         )
 
     def check_copy(self, force_new_cluster: bool) -> None:
-        """Raise CopyError if the finding is COPY. --force-new-cluster leaves no peer to harm."""
+        """Raise CopyError if the finding is COPY. With --force-new-cluster, the bootstrap decides instead."""
         kind, found = self.read()
         if kind == COPY and not force_new_cluster:
             raise CopyError(self.copy_advice(found))
