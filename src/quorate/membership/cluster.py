@@ -84,6 +84,13 @@ class Cluster:
         return cluster
 
     @staticmethod
+    def from_backend(log: Log, backend: Backend) -> Cluster:
+        """Return the cluster that a database holds. Raises CorruptError."""
+        cluster = Cluster(log)
+        cluster.load(backend)
+        return cluster
+
+    @staticmethod
     def from_membership(log: Log, membership: Membership, max_learners: int = 1) -> Cluster:
         """Return a cluster without a backend, initialized from a snapshot's membership."""
         cluster = Cluster(log, max_learners)
@@ -185,14 +192,14 @@ class Cluster:
         if change_type == UPDATE_NODE:
             if known is None:
                 return errors.MEMBER_NOT_FOUND
-            return errors.PEER_URL_EXIST if self._urls_taken(member.peer_urls, node_id) else None
+            return errors.PEER_URL_EXIST if self.urls_taken(member.peer_urls, node_id) else None
         if promote:
             if known is None:
                 return errors.MEMBER_NOT_FOUND
             return None if known.is_learner else errors.MEMBER_NOT_LEARNER
         if known is not None:
             return errors.MEMBER_EXIST
-        if self._urls_taken(member.peer_urls, 0):
+        if self.urls_taken(member.peer_urls, 0):
             return errors.PEER_URL_EXIST
         if change_type == ADD_LEARNER_NODE and member.is_learner:
             learners = sum(one.is_learner for one in self.members.values()) + 1
@@ -225,7 +232,8 @@ class Cluster:
             )
         return member, promote
 
-    def _urls_taken(self, urls: list[str], but: int) -> bool:
+    def urls_taken(self, urls: list[str], but: int) -> bool:
+        """Return whether a member other than `but` has one of these peer URLs."""
         taken = {url for member in self.members.values() if member.id != but for url in member.peer_urls}
         return not taken.isdisjoint(urls)
 

@@ -463,7 +463,7 @@ class Bootstrap:
         what = f"the WAL ends at index {last}, but the database ({self.db_path}) has applied entries up to {index}"
         if index - last > FILLED_ENTRIES_MAX:
             raise LocalDamageError(path, -1, f"{what}; too many entries are missing")
-        stored = _stored_cluster(self.backend, self.log)
+        stored = Cluster.from_backend(self.log, self.backend)
         if not self.options.force_new_cluster and {member.id for member in stored.voters()} - {local_id}:
             raise LocalDamageError(path, -1, f"{what}; the missing entries changed the membership")
         check_loads(self.backend.tx)  # before the WAL is changed to match it
@@ -496,7 +496,7 @@ class Bootstrap:
             )
         quarantine = Quarantine(self.disk, self.config.snap_dir)
         is_copy = quarantine.read()[0] == COPY
-        if is_copy and self._has_address_of_peer(local_id):
+        if is_copy and Cluster.from_backend(self.log, self.backend).urls_taken(self.options.peer_urls, local_id):
             found = "at another member's peer URL, --force-new-cluster would make the running members exit"
             raise CopyError(quarantine.copy_advice(found))
         check_loads(self.backend.tx)  # before any entry is dropped
@@ -517,10 +517,6 @@ class Bootstrap:
         }
         self.log.info(_CALLER, "forcing restart member", **fields)
         self.log.warn(_CALLER, "remove --force-new-cluster now; another start with it can remove all other members")
-
-    def _has_address_of_peer(self, local_id: int) -> bool:
-        peers = [member for member in _stored_cluster(self.backend, self.log).member_list() if member.id != local_id]
-        return any(url in self.options.peer_urls for peer in peers for url in peer.peer_urls)
 
     def _load_cluster(self, membership: Membership, local_id: int, cluster_id: int) -> Cluster:
         """Return the cluster as of the db's consistent index."""
@@ -587,15 +583,9 @@ class Bootstrap:
         )
 
 
-def _stored_cluster(backend: Backend, log: Log) -> Cluster:
-    cluster = Cluster(log)
-    cluster.load(backend)
-    return cluster
-
-
 def _configuration(backend: Backend, log: Log) -> ConfState:
     """Return Raft's configuration as of the database's consistent index."""
-    cluster = _stored_cluster(backend, log)
+    cluster = Cluster.from_backend(log, backend)
     voters = [member.id for member in cluster.voters()]
     if not voters:
         raise LocalDamageError(backend.path, -1, "bucket members: no voting member")

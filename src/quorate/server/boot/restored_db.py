@@ -46,8 +46,7 @@ def refuse_old_wal(backend: Backend, index: int, records: list[WalSnapshot], wal
     """Raise OldWalError if the database is freshly restored and the WAL with these records is not its own."""
     if len(backend.range(schema.MEMBERS, b"", b"\xff")) != index:
         return
-    cluster = Cluster(NullLog())
-    cluster.load(backend)
+    cluster = Cluster.from_backend(NullLog(), backend)
     has_data = any(backend.range(name, b"", b"\xff", 1) for name in DATA_BUCKETS)
     if has_data and is_old_wal(cluster.member_list(), index, records):
         raise OldWalError(
