@@ -121,7 +121,7 @@ def _interactive(context: Context, given: list[str]) -> None:
     watches: list[tuple[Watch, list[str]]] = []
     while True:
         try:
-            line: bytes | None = lines.get(timeout=None if not watches else 0.0001)
+            line: bytes | None = lines.get(block=not watches)
         except Empty:
             line = None
         if line is not None:

@@ -58,7 +58,8 @@ class _Inbox:
 
     def __init__(self, create_timeout: float | None = None) -> None:
         self.create_timeout = create_timeout
-        self.responses: queue.SimpleQueue[WatchResponse | Exception | None] = queue.SimpleQueue()
+        # Not a SimpleQueue: in Python 3.11, its `get` blocks forever if the timeout ends before it begins to wait.
+        self.responses: queue.Queue[WatchResponse | Exception | None] = queue.Queue()
 
     def __call__(self, response: WatchResponse | Exception) -> None:
         self.responses.put(response)
