@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from contextlib import ExitStack, contextmanager
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from tests.cluster.bootstrap import api, create
 from tests.cluster.control_plane import operate
 from tests.cluster.nodes import MASTERS
-from tests.cluster.noisy.controllers import Flooder, Leaker, Resource
+from tests.cluster.noisy.controllers import NAMESPACES, OBJECT_BYTES, QUOTA, Flooder, Leaker, Resource
 from tests.cluster.shell import sh
 from tests.support.waiting import until
 
@@ -83,9 +84,26 @@ def succeeds(command):
     return printed.endswith("succeeded\n")
 
 
+def delete_leak(resource):
+    """Follow docs/recover/leak.md. Pods go in batches, because the quota must hold 10 s of their rewrites."""
+    if resource is not PODS:
+        return succeeds(f"kubectl delete {resource.plural} --all-namespaces --selector=leaked --wait=false")
+    count = QUOTA * 2 // 100 // OBJECT_BYTES
+    for namespace in NAMESPACES:
+        names = sh(f"kubectl -n {namespace} get pods --selector=leaked -o name").split()
+        assert names
+        while names:
+            batch, names = names[:count], names[count:]
+            if not succeeds(f"kubectl -n {namespace} delete --wait=false {' '.join(batch)}"):
+                return False
+            count += len(batch)
+            time.sleep(10)
+    return True
+
+
 def clean_up(resource, kind):
     """Delete the leak, and wait until creates resume. Return whether `kubectl delete` worked."""
-    deleted = succeeds(f"kubectl delete {resource.plural} --all-namespaces --selector=leaked --wait=false")
+    deleted = delete_leak(resource)
     if kind == "upstream":
         assert succeeds("sleep 15; ! kubectl create configmap probe")  # longer than the leaders' leases last
         printed = operate(MASTERS[0], f"etcdctl del --prefix {resource.prefix}team -w json")

@@ -217,7 +217,8 @@ CLEAN_UP_LEAK = Procedure(
           the prefix names the resource. An object's `managedFields` name the controller that created it.
         - Delete the keys that you do not need. The prefix may hold others too; then give a longer prefix, or a range.
           Under Kubernetes, use `kubectl delete` instead. It rewrites Pods and objects with finalizers before it deletes
-          them, so delete at most 2% of the quota every 10 seconds at first.
+          them, which can cause NOSPACE. Delete those in batches, 10 seconds apart: first 2% of the quota, and then
+          twice as much each time.
           $ etcdctl del --prefix /LEAKING/PREFIX/
         - Run doctor again to check that the finding is gone. The limit is lifted within 10 seconds once half of the
           prefix is deleted, or live data takes less than 80% of the quota. Without autopilot, run `quorate maintain` to
