@@ -30,6 +30,7 @@ from tests.support.waiting import until
 LIMIT = 1.05
 SLOWDOWN = 30  # of a program under callgrind, and therefore of the members' clocks
 PODS = 2_000
+KEEPALIVE_FACTOR = 10  # a renewal is so cheap that background work would decide a short round
 ELECTION_FLAG = "--election-timeout=500"  # the shortest; a member's half second lasts 15 s
 
 
@@ -91,8 +92,9 @@ def count(
         control(members, "--instr=on")
         for load in loads:
             counts = []
+            scale = args.scale * (KEEPALIVE_FACTOR if load.workload == "keepalive" else 1)
             for _ in range(args.rounds):
-                operations = max(1, round(load.count * args.scale))
+                operations = max(1, round(load.count * scale))
                 generator.prepare(load.workload, load.via(members).endpoint, load.in_flight, operations)
                 if load.workload == "compact":  # its preparation writes the history
                     wait_for_commit()
