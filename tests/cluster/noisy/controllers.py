@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from tests.cluster.load import ApiWriter
 from tests.cluster.results import Outcome
 
-QUOTA = 128 << 20
 OBJECT_BYTES = 250_000  # annotations can hold 256 KiB
 NAMESPACES = [f"team{number}" for number in range(4)]  # in a single one, only that namespace would be refused
 
@@ -23,9 +22,10 @@ class Leaker(ApiWriter):
 
     interval_s = 0.02
 
-    def __init__(self, resource: Resource) -> None:
+    def __init__(self, resource: Resource, quota: int) -> None:
         super().__init__()
         self._resource = resource
+        self._quota = quota
 
     def refusal(self) -> str:
         """Return the last error if the last ten requests have failed, or ""."""
@@ -33,8 +33,8 @@ class Leaker(ApiWriter):
         return errors[-1] if len(errors) == 10 else ""
 
     def _write(self, key: str) -> tuple[Outcome, str]:
-        if len(self.attempts) * OBJECT_BYTES > QUOTA / 2:
-            self.interval_s = 100 * OBJECT_BYTES / QUOTA
+        if len(self.attempts) * OBJECT_BYTES > self._quota / 2:
+            self.interval_s = 100 * OBJECT_BYTES / self._quota
         resource, namespace = self._resource, NAMESPACES[len(self.attempts) % len(NAMESPACES)]
         metadata = {"name": key, "labels": {"leaked": ""}, "annotations": {"data": "x" * OBJECT_BYTES}}
         body = {"metadata": metadata, **resource.fields}

@@ -4,17 +4,16 @@ import json
 import re
 import time
 from contextlib import ExitStack, contextmanager
+from itertools import groupby
 
 import pytest
 
 from tests.cluster.bootstrap import api, create
 from tests.cluster.control_plane import operate
 from tests.cluster.nodes import MASTERS
-from tests.cluster.noisy.controllers import NAMESPACES, OBJECT_BYTES, QUOTA, Flooder, Leaker, Resource
+from tests.cluster.noisy.controllers import OBJECT_BYTES, Flooder, Leaker, Resource
 from tests.cluster.shell import sh
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.compared
 
 IMAGE = "localhost/kubernetes/pause:3.10.1"
 NOSPACE = "database space exceeded"
@@ -55,10 +54,10 @@ def flood():
 
 
 @contextmanager
-def refused_leak(resource, kind):
+def refused_leak(resource, kind, quota):
     """Leak until creates are refused, and keep trying during the block."""
     expected = rf"{resource.prefix}(?!team)" if kind == "quorate" else NOSPACE
-    with Leaker(resource) as leaker:
+    with Leaker(resource, quota) as leaker:
         until(lambda: re.search(expected, leaker.refusal()), 300, lambda: leaker.attempts[-1])
         leaked = len(leaker.acknowledged)
         print(f"refused after {leaked} {resource.plural}: {leaker.refusal()}")
@@ -84,66 +83,82 @@ def succeeds(command):
     return printed.endswith("succeeded\n")
 
 
-def delete_leak(resource):
-    """Follow docs/recover/leak.md. Pods go in batches, because the quota must hold 10 s of their rewrites."""
-    if resource is not PODS:
-        return succeeds(f"kubectl delete {resource.plural} --all-namespaces --selector=leaked --wait=false")
-    count = QUOTA * 2 // 100 // OBJECT_BYTES
-    for namespace in NAMESPACES:
-        names = sh(f"kubectl -n {namespace} get pods --selector=leaked -o name").split()
-        assert names
-        while names:
-            batch, names = names[:count], names[count:]
-            if not succeeds(f"kubectl -n {namespace} delete --wait=false {' '.join(batch)}"):
+def delete_at_once(resource):
+    return succeeds(f"kubectl delete {resource.plural} --all-namespaces --selector=leaked --wait=false")
+
+
+def delete_pods_in_batches(quota):
+    """Follow docs/recover/leak.md, so that a small quota holds 10 s of rewrites."""
+    listing = sh("kubectl get pods --all-namespaces --selector=leaked --no-headers")
+    pods, count = [line.split()[:2] for line in listing.splitlines()], quota * 2 // 100 // OBJECT_BYTES
+    assert pods
+    while pods:
+        for namespace, batch in groupby(pods[:count], key=lambda pod: pod[0]):
+            if not succeeds(f"kubectl -n {namespace} delete pods --wait=false {' '.join(name for _, name in batch)}"):
                 return False
-            count += len(batch)
-            time.sleep(10)
+        pods, count = pods[count:], 2 * count
+        time.sleep(10)
     return True
 
 
-def clean_up(resource, kind):
-    """Delete the leak, and wait until creates resume. Return whether `kubectl delete` worked."""
-    deleted = delete_leak(resource)
+def resume_creates(resource, kind, quota):
+    """Wait until creates resume after `kubectl delete`. Upstream needs an operator for that."""
     if kind == "upstream":
         assert succeeds("sleep 15; ! kubectl create configmap probe")  # longer than the leaders' leases last
         printed = operate(MASTERS[0], f"etcdctl del --prefix {resource.prefix}team -w json")
         compact = f"etcdctl compact --physical {json.loads(printed)['header']['revision']}"
         operate(MASTERS[0], f"export ETCDCTL_COMMAND_TIMEOUT=1m; {compact}; etcdctl defrag; etcdctl alarm disarm")
-    with Leaker(resource) as leaker:
+    with Leaker(resource, quota) as leaker:
         leaker.wait()
     print(f"creates resumed after {min(leaker.acknowledged.values()) - leaker.attempts[0].ended_s:.1f} s")
-    return deleted
 
 
 def saw_nospace(*writers):
     return any(NOSPACE in each.error for writer in writers for each in writer.attempts)
 
 
-def test_leak_and_flood_stop_nothing_else(load, kind):
+@pytest.mark.compared
+def test_leak_and_flood_stop_nothing_else(load, kind, quota):
     define_reports()
     before, worked = leaders(), {}
     with load.measure("noisy: leak custom resources, and flood ConfigMaps", kind) as result, flood() as flooders:
-        with refused_leak(REPORTS, kind):
+        with refused_leak(REPORTS, kind, quota):
             worked["rollout"] = succeeds(
                 f"kubectl create deployment web --image={IMAGE} --replicas=3"
                 " && kubectl rollout status deployment web --timeout=3m"
             )
-        assert clean_up(REPORTS, kind)
+        assert delete_at_once(REPORTS)
+        resume_creates(REPORTS, kind, quota)
     worked["leases"] = leaders() == before
     worked["other writes"] = not result.failed and not saw_nospace(*load.members, *flooders)
     assert worked == dict.fromkeys(worked, kind == "quorate")
 
 
+@pytest.mark.compared
 @pytest.mark.parametrize("resource", [EVENTS, PODS], ids=lambda each: each.plural)
-def test_api_server_restarts_while_creates_are_refused(load, kind, resource):
+def test_api_server_restarts_while_creates_are_refused(load, kind, quota, resource):
     before, worked = leaders(), {}
     # The scheduler and the controller manager use only their own node's API server.
     node = next(node for node in MASTERS if not any(holder.startswith(node.name) for holder in before))
     with load.measure(f"noisy: leak {resource.plural.title()}, and restart an API server", kind):
-        with refused_leak(resource, kind):
+        with refused_leak(resource, kind, quota):
             operate(node, "stop_pod kube-apiserver '^kube-apiserver '; start_member; wait_member")
+        deleted = delete_pods_in_batches(quota) if resource is PODS else delete_at_once(resource)
         # Kubernetes updates a Pod before it deletes it, which NOSPACE prevents.
-        assert clean_up(resource, kind) == (kind == "quorate" or resource is EVENTS)
+        assert deleted == (kind == "quorate" or resource is EVENTS)
+        resume_creates(resource, kind, quota)
     worked["leases"] = leaders() == before
     worked["other writes"] = not saw_nospace(load.user, *load.members)
     assert worked == dict.fromkeys(worked, kind == "quorate")
+
+
+@pytest.mark.parametrize("quota", [512 << 20], ids=["512MiB"], indirect=True)
+def test_larger_quota_holds_the_deletion_of_all_pods_at_once(load, kind, quota):
+    before = leaders()
+    with load.measure("noisy: leak Pods, and delete all at once", kind):
+        with refused_leak(PODS, kind, quota):
+            pass
+        assert delete_at_once(PODS)
+        resume_creates(PODS, kind, quota)
+    assert leaders() == before
+    assert not saw_nospace(load.user, *load.members)
