@@ -15,13 +15,17 @@ MEMORY_GIB = 8
 INOTIFY_INSTANCES = 512
 
 
+def memory_gib() -> float:
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+
+
 def unsupported_reason() -> str:
     """Return why this host cannot run the cluster, or ""."""
     if sys.platform != "linux" or os.geteuid() != 0:
         return "it needs root on Linux"
     if missing := [name for name in PROGRAMS if not shutil.which(name)]:
         return f"these programs are missing: {', '.join(missing)}; see docs/develop/testing.md"
-    if len(os.sched_getaffinity(0)) < 2 or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") < MEMORY_GIB << 30:
+    if len(os.sched_getaffinity(0)) < 2 or memory_gib() < MEMORY_GIB:
         return f"it needs 2 cores and {MEMORY_GIB} GiB of memory"
     if int(Path("/proc/sys/fs/inotify/max_user_instances").read_text()) < INOTIFY_INSTANCES:
         return f"the sysctl fs.inotify.max_user_instances is below {INOTIFY_INSTANCES}"

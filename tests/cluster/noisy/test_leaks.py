@@ -10,6 +10,7 @@ import pytest
 
 from tests.cluster.bootstrap import api, create
 from tests.cluster.control_plane import operate
+from tests.cluster.host import memory_gib
 from tests.cluster.nodes import MASTERS
 from tests.cluster.noisy.controllers import OBJECT_BYTES, Flooder, Leaker, Resource
 from tests.cluster.shell import sh
@@ -152,6 +153,7 @@ def test_api_server_restarts_while_creates_are_refused(load, kind, quota, resour
     assert worked == dict.fromkeys(worked, kind == "quorate")
 
 
+@pytest.mark.skipif(memory_gib() < 15, reason="the cluster needs 15 GiB of memory with this many Pods")
 @pytest.mark.parametrize("quota", [512 << 20], ids=["512MiB"], indirect=True)
 def test_larger_quota_holds_the_deletion_of_all_pods_at_once(load, kind, quota):
     before = leaders()
