@@ -1,8 +1,8 @@
-"""Resolves peer host names so that one slow name cannot delay the others.
+"""Resolves peers' host names and addresses so that one slow lookup cannot delay the others.
 
-The event loop's own lookups share a few threads. If the name server does not respond for one member's name, retries
-would occupy all of those threads, and no other member could be resolved. So each name gets its own thread, and
-concurrent callers for the same name share one lookup.
+The event loop's own lookups share a few threads. If the name server does not respond for one member, retries would
+occupy all of those threads, and no other member could be dialed or accepted. So each lookup gets its own thread, and
+concurrent callers with the same query share it.
 
 `leads_to` checks a peer's address against the names in its certificate.
 """
@@ -12,24 +12,25 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Final
 
 from quorate.base.addresses import parse_address
 from quorate.base.dns import LookupFailedError, Names, lookup_failed
 
+Query = Callable[[str], list[str]]
 Outcome = list[str] | Exception
 _HOST_NOT_FOUND: Final = 1  # values of h_errno
 _TRY_AGAIN: Final = 2
 
 
 class Lookups:
-    """The lookups in flight, by host name."""
+    """The lookups in flight."""
 
     def __init__(self, aio: asyncio.AbstractEventLoop) -> None:
         self._aio = aio
-        self._pending: dict[str, asyncio.Future[Outcome]] = {}
+        self._pending: dict[tuple[Query, str], asyncio.Future[Outcome]] = {}
 
     async def addresses(self, host: str) -> list[str]:
         """Return a host's addresses.
@@ -42,48 +43,63 @@ class Lookups:
             pass
         else:
             return [host]
-        result = self._pending.get(host)
+        try:
+            return await self.run(_forward, host)
+        except OSError as error:
+            raise lookup_failed(host, error) from None
+
+    async def run(self, query: Query, host: str) -> list[str]:
+        """Return `query(host)`, which may block. Raises its error, or RuntimeError if no thread can be started."""
+        result = self._pending.get((query, host))
         if result is None:
-            threading.Thread(target=self._look_up, args=(host,), name="names", daemon=True).start()
-            result = self._pending[host] = self._aio.create_future()  # only after the thread has started
+            threading.Thread(target=self._look_up, args=(query, host), name="names", daemon=True).start()
+            result = self._pending[query, host] = self._aio.create_future()  # only after the thread has started
         outcome = await asyncio.shield(result)
         if isinstance(outcome, Exception):
             raise outcome
         return outcome
 
-    def _look_up(self, host: str) -> None:
+    def _look_up(self, query: Query, host: str) -> None:
         outcome: Outcome
         try:
-            found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-            outcome = [str(each[4][0]) for each in found]
-        except OSError as error:
-            outcome = lookup_failed(host, error)
+            outcome = query(host)
         except Exception as error:  # any error must reach the callers, or they would wait forever
             outcome = error
         try:
-            self._aio.call_soon_threadsafe(self._resolve, host, outcome)
+            self._aio.call_soon_threadsafe(self._resolve, query, host, outcome)
         except RuntimeError:
             pass  # the loop has been closed
 
-    def _resolve(self, host: str, outcome: Outcome) -> None:
-        self._pending.pop(host).set_result(outcome)
+    def _resolve(self, query: Query, host: str, outcome: Outcome) -> None:
+        self._pending.pop((query, host)).set_result(outcome)
 
 
-async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) -> tuple[bool, str]:
+def _forward(name: str) -> list[str]:
+    return [str(each[4][0]) for each in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+
+
+def _reverse_first(address: str) -> list[str]:
+    name, aliases, _ = socket.gethostbyaddr(address)
+    return [name, *aliases]
+
+
+def _reverse_all(address: str) -> list[str]:
+    return Names().reverse(address)
+
+
+async def leads_to(lookups: Lookups, host: str, names: list[str]) -> tuple[bool, str]:
     """Return whether an address belongs to one of these names, by its PTR records or by the names' own addresses.
 
     Also returns the error of the last lookup that failed. Source: etcd's isHostInDNS.
     """
     problem = ""
-    resolver = Names()
     more_records = True
     try:
-        name, aliases, _ = await aio.run_in_executor(None, socket.gethostbyaddr, host)
-        if name_matches_reverse(names, [name, *aliases]):
+        if name_matches_reverse(names, await lookups.run(_reverse_first, host)):
             return True, ""
     except OSError as error:
         problem = f"lookup {host}: {error.strerror or error}"
-        more_records = bool(resolver.nameserver) or error.errno not in (_HOST_NOT_FOUND, _TRY_AGAIN)
+        more_records = bool(Names().nameserver) or error.errno not in (_HOST_NOT_FOUND, _TRY_AGAIN)
     address = parse_address(host)
     if address is None:
         return False, problem
@@ -91,15 +107,15 @@ async def leads_to(aio: asyncio.AbstractEventLoop, host: str, names: list[str]) 
         if name.startswith("*."):
             continue
         try:
-            found = await aio.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+            found = await lookups.run(_forward, name)
         except (OSError, UnicodeError) as error:
             problem = f"lookup {name}: {getattr(error, 'strerror', None) or error}"
             continue
-        if any(parse_address(str(each[4][0])) == address for each in found):
+        if any(parse_address(each) == address for each in found):
             return True, ""
     if more_records:  # the C library returns only the first of several PTR records
         try:
-            if name_matches_reverse(names, await aio.run_in_executor(None, resolver.reverse, host)):
+            if name_matches_reverse(names, await lookups.run(_reverse_all, host)):
                 return True, ""
         except LookupFailedError as error:
             problem = problem or str(error)

@@ -15,7 +15,7 @@ from quorate.base.urls import parse_url
 from quorate.console import serve
 from quorate.proxy.tcp import listen_tcp
 from quorate.runtime.bind import ListenError, address_of, address_text, listen
-from quorate.runtime.lookups import leads_to
+from quorate.runtime.lookups import Lookups, leads_to
 from tests.support.fakes.dns_server import dns_server
 from tests.support.oracle import Member
 
@@ -99,7 +99,7 @@ def test_member_on_wildcard_address_serves_ipv4_and_ipv6(kind: str) -> None:
 
 def belongs(host: str, *dns_names: str) -> bool:
     async def check() -> bool:
-        return (await leads_to(asyncio.get_running_loop(), host, list(dns_names)))[0]
+        return (await leads_to(Lookups(asyncio.get_running_loop()), host, list(dns_names)))[0]
 
     return asyncio.run(check())
 

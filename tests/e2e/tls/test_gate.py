@@ -10,6 +10,7 @@ import re
 import shutil
 import socket
 import ssl
+import threading
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -20,6 +21,7 @@ from cryptography.hazmat.bindings.openssl.binding import Binding
 from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 
+from quorate.base.dns import Names
 from quorate.runtime.tls import contexts, pipe, records
 from quorate.runtime.tls.info import TlsInfo
 from tests.e2e.tls.certs import Authority, Pair
@@ -266,6 +268,52 @@ def test_request_sent_during_reverse_dns_lookup_is_served(
     server, client = authority.issue("server"), authority.issue("c", hosts=["*.example.org"])
     with embedded(tmp_path, None, info(server, authority)) as member:
         assert https_get(member.peer_port, "/version", client_context(authority, client))[0] == 200
+
+
+@pytest.mark.parametrize("function", ["gethostbyaddr", "getaddrinfo"])
+def test_hanging_dns_lookup_for_one_peer_does_not_block_another(authority, tmp_path, monkeypatch, function):
+    def look_up(host, *args, **kwargs):
+        if host not in ("127.0.0.2", "slow.test"):
+            return real(host, *args, **kwargs)
+        hanging.append(host)
+        release.wait(60)
+        raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+
+    def with_fixed_names(host, *args, **kwargs):
+        return getaddrinfo(host.replace("slow.test", "127.0.0.2"), *args, **kwargs)
+
+    getaddrinfo, release, hanging = socket.getaddrinfo, threading.Event(), []
+    monkeypatch.setattr(socket, "getaddrinfo", with_fixed_names)
+    monkeypatch.setattr(socket, "gethostbyaddr", lambda host: ("other.test", [], [host]))
+    monkeypatch.setattr(Names, "reverse", lambda *_: [])
+    real = getattr(socket, function)
+    monkeypatch.setattr(socket, function, look_up)
+    slow, good = (client_context(authority, authority.issue(name, hosts=[name])) for name in ("slow.test", "localhost"))
+    with (
+        embedded(tmp_path, None, info(authority.issue("server"), authority)) as member,
+        contextlib.ExitStack() as stack,
+    ):
+        stack.callback(release.set)
+        for _ in range(40):  # more than the threads of asyncio's default executor
+            sock = socket.create_connection(("127.0.0.1", member.peer_port), 20, ("127.0.0.2", 0))
+            stack.enter_context(slow.wrap_socket(sock, server_hostname="localhost"))
+        assert served(member.peer_port, good)
+        assert len(until(lambda: hanging)) == 1
+
+
+def test_peer_is_rejected_while_no_thread_can_look_up_its_name(authority, tmp_path, monkeypatch):
+    def fail(_thread):
+        raise RuntimeError("can't start new thread")
+
+    context = client_context(authority, authority.issue("peer", hosts=["localhost"]))
+    with embedded(tmp_path, None, info(authority.issue("server"), authority)) as member:
+        assert served(member.peer_port, context)
+        with monkeypatch.context() as patched:
+            start = threading.Thread.start
+            patched.setattr(threading.Thread, "start", lambda each: (fail if each.name == "names" else start)(each))
+            assert not served(member.peer_port, context)
+        assert member.rejected(1)[0]["error"].endswith("(can't start new thread)")
+        assert served(member.peer_port, context)
 
 
 def test_unfinished_handshakes_time_out(authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

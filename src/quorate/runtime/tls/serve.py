@@ -19,7 +19,7 @@ from quorate.base import tls_errors
 from quorate.base.gotext import quote, quote_all
 from quorate.interfaces import Log
 from quorate.runtime.bind import address_text, host_text
-from quorate.runtime.lookups import leads_to
+from quorate.runtime.lookups import Lookups, leads_to
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.tls.hello import KEPT_BYTES, server_name_of
 from quorate.runtime.tls.pipe import TlsPipe
@@ -65,6 +65,7 @@ class TlsGate:
         self._rejected = rejected
         self._handshakes: deque[ServerPipe] = deque()
         self._scheduled = False
+        self._lookups = Lookups(loop.aio)
         self._tasks: set[asyncio.Task[tuple[bool, str]]] = set()
 
     def close(self) -> None:
@@ -107,7 +108,7 @@ class TlsGate:
             pipe.refuse(identity.not_for(host))
         else:
             pipe.pause_reading()
-            task = self.loop.aio.create_task(leads_to(self.loop.aio, host, identity.dns_names))
+            task = self.loop.aio.create_task(leads_to(self._lookups, host, identity.dns_names))
             self._tasks.add(task)
             task.add_done_callback(lambda _: self._check_names(pipe, identity, host, task))
 
@@ -117,7 +118,10 @@ class TlsGate:
         self._tasks.discard(task)
         if task.cancelled() or pipe not in self.waiting:
             return
-        found, problem = task.result()
+        try:
+            found, problem = task.result()
+        except RuntimeError as error:  # no thread could be started
+            found, problem = False, str(error)
         if not found:
             text = f"tls: {quote(host)} does not match any of DNSNames {quote_all(identity.dns_names)}"
             pipe.refuse(f"{text} ({problem})" if problem else text)
