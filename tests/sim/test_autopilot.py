@@ -11,6 +11,7 @@ from quorate.errors import NO_SPACE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.server.autopilot.poll import Round
+from quorate.storage.defrag import Defragmentation
 from tests.sim.cluster import QUOTA, VALUE, Cluster
 
 
@@ -130,6 +131,27 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
             kept.append(store.current_rev - store.compact_rev)
     assert cluster.actions("compact")
     assert min(kept) * len(VALUE) > QUOTA // 4
+
+
+def slow_down_copies(monkeypatch, seconds):
+    """Let each defragmentation hold its first view for this long, as on a host without spare CPU time."""
+    proceed = Defragmentation._continue_copy
+
+    def delayed(self):
+        self._loop.later(max(0, self._started_ns + seconds * SECOND - self._loop.monotonic_ns()), lambda: proceed(self))
+
+    monkeypatch.setattr(Defragmentation, "_continue_copy", delayed)
+
+
+@pytest.mark.parametrize("seconds", [0, 30, 120])
+def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
+    slow_down_copies(monkeypatch, seconds)
+    cluster = Cluster(4 * QUOTA)
+    for number in range(1100):
+        assert cluster.put(f"/app/{number % 10}").error is None
+        cluster.run(0.2)
+    assert cluster.actions("compact")
+    assert cluster.actions("defragment")
 
 
 def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:

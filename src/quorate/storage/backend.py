@@ -114,6 +114,11 @@ class Backend(BatchedDb):
             self._defrag.start()
         self._defrag.callbacks.append(done)
 
+    def give_up_defrag(self, why: str) -> None:
+        """End the caller's defragmentation with an error, unless it is nearly done or another caller waits for it."""
+        if self._defrag is not None and len(self._defrag.callbacks) == 2:  # `_defragmented`, and one caller's
+            self._defrag.give_up(why)
+
     def _defragmented(self, error: Exception | None) -> None:
         defrag, self._defrag = self._defrag, None
         if error is None and defrag is not None:

@@ -126,6 +126,11 @@ class Defragmentation:
         if not self._busy:
             self._drop(OSError(why))
 
+    def give_up(self, why: str) -> None:
+        """Abort, and keep the original file. The last pass goes on, because it may already have renamed the copy."""
+        if not self._last and not self._cancelled:
+            self.cancel(why)
+
     def _work(self, job: Callable[[], object], done: Callable[[], None]) -> None:
         """Run a job in the storage thread, then call `done` unless the job failed or the run was canceled."""
         self._busy = True

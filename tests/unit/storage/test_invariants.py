@@ -103,6 +103,24 @@ def test_failed_assertion_in_a_defragmentation_job_stops_the_member() -> None:
     assert "a commit is written once" in str(loop.fatal_error)
 
 
+@pytest.mark.parametrize("callers", [1, 2])
+@pytest.mark.parametrize("job", ["_begin_copy", "_compact", "_open_copy", "_write", "_sync_copy", "_rename"])
+def test_giving_up_a_defragmentation_loses_no_later_commit(job, callers):
+    disk, loop, outcome = SimDisk(), FakeLoop(), []
+    backend = defragment_until(job, disk, loop, outcome)
+    if callers == 2:
+        backend.defragment(outcome.append)
+    backend.give_up_defrag("not now")
+    loop.run_until(lambda: outcome)
+    finishes = callers == 2 or job in ("_sync_copy", "_rename")
+    assert [each and str(each) for each in outcome] == [None if finishes else "not now"] * callers
+    backend.append_revision(rev(2), b"a later commit")
+    committed(backend, loop)
+    loop.settle()
+    assert disk.list_dir("d") == ["db"]
+    assert b"a later commit" in disk.read("d/db")
+
+
 def test_damaged_copy_only_aborts_the_defragmentation() -> None:
     disk, loop = SimDisk(), FakeLoop()
     outcome: list[Exception | None] = []

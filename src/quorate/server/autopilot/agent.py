@@ -47,6 +47,8 @@ class Agent:
         self._committed = 0
         self._defragmented = 0
         self._committing = False
+        self._size_before = 0  # when the latest defragmentation began
+        self._deleted_before = 0
         self._puts = 0  # the store's counter at the previous tick
         self._disk_free = self._free_space()  # measured again after each poll, in the storage thread
         self._measuring = False
@@ -70,9 +72,9 @@ class Agent:
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
         if commanded and components.config.autopilot and not components.backend.defragmenting:
             self.defragmenting = True
-            components.backend.defragment(
-                partial(self._finished, poll.ticket, components.store.compactor.bytes_deleted)
-            )
+            self._size_before = components.backend.size()
+            self._deleted_before = components.store.compactor.bytes_deleted
+            components.backend.defragment(partial(self._finished, poll.ticket))
         self._nonce, self._nonce_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._nonce
@@ -91,11 +93,11 @@ class Agent:
         self._measuring = False
         self._disk_free = free or 0
 
-    def _finished(self, nonce: int, deleted: int, error: Exception | None) -> None:
+    def _finished(self, nonce: int, error: Exception | None) -> None:
         self.defragmenting = False
         self._finished_nonce = nonce
         if error is None:
-            self._error, self._defragmented = "", deleted
+            self._error, self._defragmented = "", self._deleted_before
         else:
             self._error = reason_of(error) if isinstance(error, OSError) else repr(error)
 
@@ -147,6 +149,19 @@ class Agent:
         puts, self._puts = store.counts.puts - self._puts, store.counts.puts
         near = quota > 0 and 100 * self._components.backend.size_of_data() >= quota * policy.TARGET_PERCENT
         store.compactor.owed = store.compactor.owed + policy.PACE * puts if near and store.compactor.busy() else 0
+
+    def yield_to_compaction(self) -> None:
+        """Stop an automatic defragmentation if a nearly full file grows although a compaction has freed pages.
+
+        The copy pins those pages, so a slow one would cause NOSPACE. Once that is raised, only the copy can end it.
+        """
+        components, quota = self._components, self._quota.limit_bytes
+        if not self.defragmenting or components.alarms.no_space:
+            return
+        size = components.backend.size()
+        filling = size > self._size_before and quota * policy.FULL_PERCENT // 100 <= size < quota
+        if filling and components.store.compactor.bytes_deleted > self._deleted_before:
+            components.backend.give_up_defrag(policy.YIELDED)
 
     def _note_commit(self, deleted: int) -> None:
         self._committing, self._committed = False, deleted

@@ -56,6 +56,8 @@ class RollingDefrag:
             self._journal.end(action, "unknown", "the member was removed or replaced")
         elif report is None or (report.defragmenting and report.finished_ticket != before.ticket):
             return
+        elif report.finished_ticket == before.ticket and report.error == policy.YIELDED:
+            self._journal.end(action, "failed", report.error)  # without a backoff, which could prolong a later NOSPACE
         elif report.finished_ticket != before.ticket or report.error:
             lost = "the member restarted or did not get the command"
             self._journal.end(action, "failed", report.error if report.finished_ticket == before.ticket else lost)

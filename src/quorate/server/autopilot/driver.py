@@ -155,6 +155,7 @@ class Autopilot:
         self._old_rev.note(now_ns, self._components.store.current_rev)
         self._recent_rev.note(now_ns, self._components.store.current_rev)
         self.agent.pace_compaction()
+        self.agent.yield_to_compaction()
         self.agent.meter.tick()
         self.agent.status.tick(self._raft.leader != 0 and self.agent.accepts_polls(self._raft.term))
         if self.agent.status.kind == DIVERGED:

@@ -32,10 +32,11 @@ GROWING_S: Final = 60  # prepare a compaction if the quota would be reached with
 BLOCKED_S: Final = 600  # how long a member without room waits for a defragmentation that cannot start
 LASTING_S: Final = 3600  # a member that is fragmented again must stay so for this long
 PACE: Final = 4  # above TARGET_PERCENT, a compaction scans this many records for each new put
-DEFRAG_BYTES_PER_S: Final = 50_000_000  # a low estimate
+DEFRAG_BYTES_PER_S: Final = 50_000_000  # a busy member can be far slower; see `Agent.yield_to_compaction`
 
 FRAGMENTED: Final = "fragmented"
 QUOTA: Final = "quota"
+YIELDED: Final = "stopped, so that writes can reuse the space that a compaction frees"  # a defragmentation's error
 
 
 def share(report: MemberReport, percent: int) -> int:
