@@ -23,9 +23,8 @@ USERS = """
 CONFIG_MAP = r"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\x1f\n\x0e\n\x03web\x1a\x07default\x12\r\n\x05color\x12\x04blue"
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory):
-    """A cluster with the users and keys that the samples show."""
+def sample_cluster(tmp_path_factory):
+    """Yield a cluster with the users and keys that the samples show."""
     made = Lab(tmp_path_factory.mktemp("home"))
     try:
         made.run(CREATE)
@@ -37,6 +36,10 @@ def lab(tmp_path_factory):
         yield made
     finally:
         made.kill_all()
+
+
+lab = pytest.fixture(sample_cluster, scope="module", name="lab")
+own_lab = pytest.fixture(sample_cluster, name="own_lab")  # for a test whose output depends on all keys
 
 
 def put_megabytes(keys):
@@ -85,9 +88,9 @@ def test_top_shows_the_documented_summary_and_columns(lab):
         terminal.until(lambda: set(table.splitlines()[0].split()) <= set(terminal.lines[3].split()))
 
 
-def test_du_shows_the_prefixes_and_the_key_that_fill_the_database(lab):
-    assert_prints_sample(lab, "quorate du", KEYS)
-    assert_prints_sample(lab, "quorate du", KEYS, 1)
+def test_du_shows_the_prefixes_and_the_key_that_fill_the_database(own_lab):
+    assert_prints_sample(own_lab, "quorate du", KEYS)
+    assert_prints_sample(own_lab, "quorate du", KEYS, 1)
 
 
 def test_history_and_blame_show_what_happened_to_a_key(lab):
