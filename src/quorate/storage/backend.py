@@ -112,6 +112,9 @@ class Backend(BatchedDb):
         if self._defrag is None:
             self._defrag = Defragmentation(self, self._loop, self._disk, self._log, self._defragmented)
             self._defrag.start()
+        elif self._defrag.given_up:  # its last job has not ended yet
+            self._defrag.callbacks.append(lambda error: done(error) if self._closing else self.defragment(done))
+            return
         self._defrag.callbacks.append(done)
 
     def give_up_defrag(self, why: str) -> None:

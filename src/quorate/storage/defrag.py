@@ -84,6 +84,7 @@ class Defragmentation:
         self._busy: bool = False  # a job is running in the storage thread
         self._commit: Commit | None = None
         self._cancelled: str = ""  # the reason
+        self.given_up: bool = False
         self._done: Callable[[], None] = self._opened
         # The current pass.
         self._pass: int = 0
@@ -129,6 +130,7 @@ class Defragmentation:
     def give_up(self, why: str) -> None:
         """Abort, and keep the original file. The last pass goes on, because it may already have renamed the copy."""
         if not self._last and not self._cancelled:
+            self.given_up = True
             self.cancel(why)
 
     def _work(self, job: Callable[[], object], done: Callable[[], None]) -> None:

@@ -5,6 +5,7 @@ import pytest
 from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.db import Db
+from quorate.storage.defrag import CLOSED
 from quorate.storage.schema import KEY
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
@@ -119,6 +120,21 @@ def test_giving_up_a_defragmentation_loses_no_later_commit(job, callers):
     loop.settle()
     assert disk.list_dir("d") == ["db"]
     assert b"a later commit" in disk.read("d/db")
+
+
+@pytest.mark.parametrize("closes", [False, True])
+@pytest.mark.parametrize("job", ["_begin_copy", "_compact", "_open_copy", "_write"])
+def test_defragmentation_that_is_requested_while_another_is_given_up_starts_anew(job, closes):
+    disk, loop, outcome = SimDisk(), FakeLoop(), []
+    backend = defragment_until(job, disk, loop, [])
+    backend.give_up_defrag("not now")
+    backend.defragment(outcome.append)
+    if closes:
+        backend.close()
+    loop.run_until(lambda: outcome)
+    loop.settle()
+    assert [each and str(each) for each in outcome] == [CLOSED if closes else None]
+    assert disk.list_dir("d") == ["db"]
 
 
 def test_damaged_copy_only_aborts_the_defragmentation() -> None:
