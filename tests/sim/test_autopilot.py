@@ -10,6 +10,7 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import NO_SPACE
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_peer_pb2 import Poll
+from quorate.server.autopilot import policy
 from quorate.server.autopilot.poll import Round
 from quorate.storage.defrag import Defragmentation
 from tests.sim.cluster import QUOTA, VALUE, Cluster
@@ -152,6 +153,35 @@ def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
         cluster.run(0.2)
     assert cluster.actions("compact")
     assert cluster.actions("defragment")
+
+
+@pytest.mark.parametrize("alarm", [False, True])
+def test_defragmentation_yields_to_a_compaction_unless_nospace_is_raised(monkeypatch, alarm):
+    slow_down_copies(monkeypatch, 60)
+    cluster = Cluster()
+    cluster.fragment()
+    cluster.run(3)
+    ((member_id, _),) = cluster.actions("defragment")
+    (backend,) = (node.member()[0].backend for node in cluster.followers if node.member_id == member_id)
+    monkeypatch.setattr(policy, "may_compact", lambda *_: False)
+    while backend.size() < QUOTA * 0.96:
+        revision = cluster.put("key").rev
+        cluster.run(0.1)
+    assert backend.defragmenting
+    if alarm:
+        cluster.alarm(member_id)
+    cluster.call(pb.CompactionRequest(revision=revision))
+    cluster.run(60)
+    assert cluster.actions("defragment")[0] == (member_id, "done" if alarm else "failed")
+
+
+def test_stopped_defragmentation_is_retried_without_a_backoff(monkeypatch):
+    slow_down_copies(monkeypatch, 60)
+    monkeypatch.setattr(policy, "defrag_must_yield", lambda *_: True)
+    cluster = Cluster()
+    cluster.fragment()
+    cluster.run(30)  # A backoff allows three attempts in this time.
+    assert cluster.actions("defragment").count((cluster.leader.member_id, "failed")) > 3
 
 
 def test_quota_warning_names_the_prefix_and_live_keys_are_kept() -> None:

@@ -151,17 +151,12 @@ class Agent:
         store.compactor.owed = store.compactor.owed + policy.PACE * puts if near and store.compactor.busy() else 0
 
     def yield_to_compaction(self) -> None:
-        """Stop an automatic defragmentation if a nearly full file grows although a compaction has freed pages.
-
-        The copy pins those pages, so a slow one would cause NOSPACE. Once that is raised, only the copy can end it.
-        """
+        """Stop an automatic defragmentation that is about to cause NOSPACE."""
         components, quota = self._components, self._quota.limit_bytes
-        if not self.defragmenting or components.alarms.no_space:
-            return
-        size = components.backend.size()
-        filling = size > self._size_before and quota * policy.FULL_PERCENT // 100 <= size < quota
-        if filling and components.store.compactor.bytes_deleted > self._deleted_before:
-            components.backend.give_up_defrag(policy.YIELDED)
+        if self.defragmenting:
+            freed, alarm = components.store.compactor.bytes_deleted - self._deleted_before, components.alarms.no_space
+            if policy.defrag_must_yield(components.backend.size(), self._size_before, freed, quota, alarm):
+                components.backend.give_up_defrag(policy.YIELDED)
 
     def _note_commit(self, deleted: int) -> None:
         self._committing, self._committed = False, deleted

@@ -32,11 +32,12 @@ GROWING_S: Final = 60  # prepare a compaction if the quota would be reached with
 BLOCKED_S: Final = 600  # how long a member without room waits for a defragmentation that cannot start
 LASTING_S: Final = 3600  # a member that is fragmented again must stay so for this long
 PACE: Final = 4  # above TARGET_PERCENT, a compaction scans this many records for each new put
-DEFRAG_BYTES_PER_S: Final = 50_000_000  # a busy member can be far slower; see `Agent.yield_to_compaction`
+DEFRAG_BYTES_PER_S: Final = 50_000_000  # a busy member can be far slower; see `defrag_must_yield`
 
 FRAGMENTED: Final = "fragmented"
 QUOTA: Final = "quota"
-YIELDED: Final = "stopped, so that writes can reuse the space that a compaction frees"  # a defragmentation's error
+# The error of a stopped defragmentation. Keep the text, because leaders of other versions compare it.
+YIELDED: Final = "stopped, so that writes can reuse the space that a compaction frees"
 
 
 def share(report: MemberReport, percent: int) -> int:
@@ -93,6 +94,14 @@ def may_compact(report: MemberReport, growth: float, alarm: bool, blocked_s: flo
 def _is_urgent(report: MemberReport, growth: float) -> bool:
     """Return whether a compaction after a defragmentation would come too late."""
     return fills_within(report, growth, URGENT_S + report.in_use / DEFRAG_BYTES_PER_S)
+
+
+def defrag_must_yield(size: int, size_before: int, freed: int, quota: int, alarm: bool) -> bool:
+    """Return whether a nearly full file grows during a defragmentation, although a compaction has `freed` bytes.
+
+    The copy pins those pages, so a slow one would cause NOSPACE. Once that is raised, only the copy can end it.
+    """
+    return not alarm and freed > 0 and size > size_before and quota * FULL_PERCENT // 100 <= size < quota
 
 
 def has_wrong_quota(report: MemberReport, learner: bool, smaller: bool) -> bool:
