@@ -6,7 +6,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
-LAST_RELEASE := 6c148f4f
+LAST_RELEASE := b428a36a
 NEWEST := 3.14
 NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
 
