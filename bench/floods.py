@@ -5,7 +5,7 @@ quiet one starts a transaction of 500 bytes and a linearizable get, with a timeo
 flood's connection: gets, keepalives, and a watch, which is timed from the quiet client's write to its event.
 
 A row is FLOOD/SETUP, such as 1m/follower. Name rows, or floods and setups to combine. The default is every flood with
-the first four setups. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's compiled build.
+the first five setups. Needs Linux, Go and `make upstream`. QUORATE_ETCD selects Quorate's compiled build.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Flood(NamedTuple):
 
 @dataclass(frozen=True)
 class Setup:
-    """Where the clients connect: to "leader", to "follower", or to "proxy", which is in front of the leader."""
+    """Where the clients connect: to "leader", "follower", "all" in turn, or a "proxy" in front of the leader."""
 
     title: str
     flood: str = "leader"
@@ -69,6 +69,7 @@ SETUPS = {
     "follower": Setup("both clients on a follower", "follower", "follower"),
     "apart": Setup("the flood on the leader, the quiet client on a follower", quiet="follower"),
     "apart-follower": Setup("the flood on a follower, the quiet client on the leader", "follower"),
+    "all": Setup("the flood on all members in turn, the quiet client on a follower", "all", "follower"),
     "own": Setup("own requests, on the leader", own_requests=True),
     "own-follower": Setup("own requests, on a follower", "follower", own_requests=True),
     "own-proxy": Setup("own requests, through the server's grpc-proxy", "proxy", own_requests=True),
@@ -81,7 +82,7 @@ SETUPS = {
     "link": Setup("no quiet client, and a 50 ms round trip between members", quiet=None, condition="latency-50ms"),
     "link-follower": Setup("the same on a follower", "follower", None, condition="latency-50ms"),
 }
-DEFAULT_SETUPS = list(SETUPS)[:4]
+DEFAULT_SETUPS = list(SETUPS)[:5]
 
 
 def select(names: Sequence[str]) -> list[str]:
@@ -125,6 +126,7 @@ def run_clients(cluster: AdverseCluster, flood: Flood, setup: Setup, seconds: fl
     testbed, leader = cluster.testbed, cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
     endpoints = {"leader": leader.endpoint, "follower": follower.endpoint}
+    endpoints["all"] = ",".join(member.endpoint for member in cluster.members)
     with contextlib.ExitStack() as stack:
         if setup.flood == "proxy":
             endpoints["proxy"] = stack.enter_context(grpc_proxy(testbed, leader))

@@ -79,6 +79,10 @@ class Completion:
         """Return whether the caller no longer waits for the outcome."""
         return False
 
+    def deadline_ns(self) -> int:
+        """Return when the caller will stop waiting, on the monotonic clock, or 0 if that is unknown."""
+        return 0
+
     # Progress, for `quorate slow`. By default it is not recorded.
 
     def waits(self, now_ns: int) -> None:

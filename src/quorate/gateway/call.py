@@ -120,6 +120,7 @@ class GatewayCall(ServerCall):
         self.on_end = None
         self.on_drain = None
         self.timer: Timer | None = None
+        self.timeout_ns = 0  # of that timer
         self.on_over: Callable[[], None] | None = None
         """Called when the call ends, so that the request reader can release its state."""
 
@@ -145,6 +146,10 @@ class GatewayCall(ServerCall):
         reply.on_drain = self._drained
 
     # Called by the service
+
+    def deadline_ns(self) -> int:
+        """Return when the request's Grpc-Timeout ends."""
+        return self._created_ns + self.timeout_ns if self.timeout_ns else 0
 
     def is_canceled(self) -> bool:
         """Return whether a write must no longer be proposed.

@@ -123,6 +123,7 @@ class Gateway:
         call.traffic = request.traffic
         call.gateway_cert = request.common_name
         if timeout_ns is not None:
+            call.timeout_ns = timeout_ns
             call.timer = self._loop.later(timeout_ns, call.guarded(call.expired))
         _Reading(self, route, call, request, streamed)
 

@@ -31,7 +31,7 @@ from quorate.proto.rpc_pb2 import (
 )
 from quorate.proxy.cache import Cache, name_of
 from quorate.proxy.namespace import Namespace
-from quorate.proxy.upstream import Upstream, fields_of, once, token_of
+from quorate.proxy.upstream import Upstream, fields_of, once, token_of, unary_fields_of
 from quorate.wire.headers import Field
 from quorate.wire.rpc import Router, ServerCall
 
@@ -167,7 +167,7 @@ class KvProxy:
             raw = request.SerializeToString()
         self.cache.invalidate(key, end)
         try:
-            answer = await self._upstream.unary(path, fields_of(call), raw, False)
+            answer = await self._upstream.unary(path, unary_fields_of(call), raw, False)
         finally:
             self.cache.invalidate(key, end)
         if not within:
@@ -185,7 +185,7 @@ class KvProxy:
             raw = outer.SerializeToString()
         read = all(op.WhichOneof("request") == "request_range" for op in (*request.success, *request.failure))
         try:
-            answer = await self._upstream.unary(TXN, fields_of(call), raw, read)
+            answer = await self._upstream.unary(TXN, unary_fields_of(call), raw, read)
         except BaseException:  # the cluster may have applied it, or may still
             self._forget(request.success)
             self._forget(request.failure)
@@ -211,6 +211,6 @@ class KvProxy:
                 self._forget(op.request_txn.failure)
 
     async def _compact(self, call: ServerCall, raw: bytes) -> bytes:
-        answer = await self._upstream.unary(COMPACT, fields_of(call), raw, False)
+        answer = await self._upstream.unary(COMPACT, unary_fields_of(call), raw, False)
         self.cache.clear()
         return answer

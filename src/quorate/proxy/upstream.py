@@ -21,7 +21,7 @@ from quorate.client.link import Link, Stream, one_answer
 from quorate.client.policy import FAIL_OVER, NO_RESPONSE, Retry, Silence, backoff_s
 from quorate.errors import RpcError
 from quorate.interfaces import Log
-from quorate.wire.headers import Field
+from quorate.wire.headers import TIMEOUT, Field
 from quorate.wire.rpc import ServerCall, StreamHandler, UnaryHandler
 
 Work = Callable[[ServerCall, bytes], Coroutine[object, object, bytes]]
@@ -69,6 +69,12 @@ def fields_of(call: ServerCall) -> list[Field]:
     """Return the metadata of a call that is forwarded to the cluster."""
     found = [(name, call.metadata(name)) for name in FORWARDED_METADATA]
     return [(name, value) for name, value in found if value is not None]
+
+
+def unary_fields_of(call: ServerCall) -> list[Field]:
+    """Like `fields_of`, with the call's timeout, which limits how long a member lets a write wait for admission."""
+    timeout = call.metadata(TIMEOUT)
+    return fields_of(call) if timeout is None else [*fields_of(call), (TIMEOUT, timeout)]
 
 
 def requires_leader(fields: list[Field]) -> bool:
@@ -311,7 +317,7 @@ class Upstream:
 
     def forward(self, path: bytes, read: bool) -> UnaryHandler:
         """Return a unary handler that forwards the call to the cluster."""
-        return self.serve(lambda call, raw: self.unary(path, fields_of(call), raw, read, read))
+        return self.serve(lambda call, raw: self.unary(path, unary_fields_of(call), raw, read, read))
 
     def forward_stream(
         self, path: bytes, enter: Callable[[bytes], bytes] = _same, leave: Callable[[bytes], bytes] = _same

@@ -62,6 +62,8 @@ COMPRESSED_RESPONSE_BYTES: Final = 32 * MIB  # a longer response is not compress
 # Writes.
 DEFER_NS: Final = 4 * MILLISECOND  # a busy leader waits this long for one quorum to confirm a read
 QUANTUM_BYTES: Final = 16 * KIB  # of one connection are admitted in its turn: a few ordinary Kubernetes objects
+ADMISSION_WAIT_NS: Final = 2 * SECOND  # after this, a write is admitted although the window is full,
+ADMISSION_DEADLINE_DIVISOR: Final = 4  # or after this part of the time until its deadline
 PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
 APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
 PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate

@@ -118,7 +118,9 @@ class Server(RaftEvents):
         )
         slow = SlowLog(components.loop, components.log, config.warning_apply_ns, components.stats)
         responses = Responses(components, slow)
-        proposals = Proposals(self.loop, ids, components.ticks, components.budgets.proposals, components.stats)
+        proposals = Proposals(
+            self.loop, ids, components.ticks, components.budgets.proposals, components.stats, config.fair_admission
+        )
         auth_applier = self.auth_applier = AuthApplier(self.auth, self.tokens, machine.current_header)
         self.applier = Applier(components, machine, self.auth, auth_applier, proposals, slow, responses.deliver)
         self.history = HistoryGuard(components)
@@ -172,6 +174,7 @@ class Server(RaftEvents):
         applier.membership.on_version = self.versions.changed
         self.members.is_disputed = lambda member_id: bool(self.autopilot.comparer.dispute(member_id))
         self.snapshots.events = self.raft
+        self.raft.proposals.admission.overdue.on_due = self.raft.admit_overdue
         self.backend.before_commit = self._before_commit
         self.budgets.pool.reclaim = partial(self.loop.soon, self.snapshots.return_memory)
         self.loop.scheduler.syncing = durable_log.syncing

@@ -45,6 +45,7 @@ class Rpc:
         self.headers: dict[bytes, bytes] = {}
         self.common_name: str | None = None  # of the client's certificate
         self.slow = False
+        self.deadline_ns = 0
         self.error: RpcError | None = None
         self.response: bytes | None = None
         self.on_message: Callable[[bytes], None] | None = None
@@ -55,6 +56,7 @@ class Rpc:
     def start(self, node: Node, request: bytes | None, timeout_ns: int = 0) -> None:
         """Call a node; without `request` it is a stream, whose messages come by `send`."""
         if timeout_ns:
+            self.deadline_ns = self.world.clock.now_ns + timeout_ns
             self._deadline = self.world.clock.later(timeout_ns, self.cancel)
         if not node.alive or not self.world.network.linked(self.client, node.name):
             self.world.clock.later(_NOTICE_NS // 20, lambda: self.end(REFUSED))
@@ -215,6 +217,12 @@ class ServerEnd(ServerCall):
         super().admitted(now_ns)
         self._write = self._write or self._record_write()
         self._write.left = math.inf if now_ns == NEVER_NS else next(self.rpc.world.history.steps)
+        if now_ns == NEVER_NS:
+            self._write.deadline_ns, self._write.arrived_ns = self.rpc.deadline_ns, self.waiting_ns
+        self._write.left_ns = now_ns
+
+    def deadline_ns(self) -> int:
+        return self.rpc.deadline_ns
 
     def metadata(self, name: bytes) -> bytes | None:
         return self.rpc.headers.get(name)

@@ -55,6 +55,9 @@ class Write:
     arrived: int
     left: float  # when it was admitted or failed; infinite while it waits
     succeeded: bool = False
+    arrived_ns: int = 0  # these three are set only if it has waited
+    left_ns: int = 0
+    deadline_ns: int = 0
 
     @property
     def waited(self) -> bool:

@@ -268,6 +268,10 @@ class Http2Call(ServerCall):
         stream = self._stream
         stream.method.note_end(self, code, self.request, response, stream.conn.clock() - self.arrived_ns)
 
+    def deadline_ns(self) -> int:
+        """Return when the call's grpc-timeout ends."""
+        return self._stream.deadline_ns
+
     def metadata(self, name: bytes) -> bytes | None:
         """Return the first value of a request header."""
         return self._stream.head.value(name)

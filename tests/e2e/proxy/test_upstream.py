@@ -93,6 +93,22 @@ def test_proxy_fails_over_when_unanswered_call_is_cancelled(monkeypatch: pytest.
         with_upstream(work, silent)
 
 
+def test_member_gets_the_deadline_of_a_write() -> None:
+    remaining_s = []
+
+    def put(_, context):
+        remaining_s.append(context.time_remaining())
+        yield b""
+
+    async def work(upstream: Upstream) -> None:
+        call = cast(ServerCall, Call(**{"grpc-timeout": b"1H"}))
+        await KvProxy(upstream, Namespace(b""), False)._put(call, PutRequest(key=b"k").SerializeToString())
+
+    with member({PUT: put}) as endpoint:
+        with_upstream(work, endpoint)
+    assert remaining_s == [pytest.approx(3600, abs=60)]
+
+
 def test_cancelled_transaction_invalidates_cache() -> None:
     hanging = HangingHandler()
 

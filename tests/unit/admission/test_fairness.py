@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.base.units import SECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import TOO_MANY_REQUESTS
 from quorate.proto.rpc_pb2 import PutRequest, PutResponse
 from quorate.sched.thresholds import thresholds
@@ -12,9 +12,10 @@ from tests.support.node import Answer, Node
 
 
 class Write(Answer):
-    def __init__(self, node, client, size):
+    def __init__(self, node, client, size, timeout_ns=0):
         super().__init__()
         self.client, self.waited, self.canceled = client, False, False
+        self.expires_ns = timeout_ns and node.loop.monotonic_ns() + timeout_ns
         request = PutRequest(key=client.encode(), value=bytes(size))
         node.server.proposer.submit(PUT, request, request.SerializeToString(), self)
 
@@ -23,6 +24,9 @@ class Write(Answer):
 
     def admitted(self, _now_ns):
         self.waited = True
+
+    def deadline_ns(self):
+        return self.expires_ns
 
     def is_canceled(self):
         return self.canceled
@@ -92,12 +96,51 @@ def test_write_that_is_canceled_while_it_waits_is_not_applied(node):
     assert node.get(b"impatient") is None
 
 
-def test_lost_proposals_do_not_keep_the_window_closed(node):
-    writes = flood(node, "loud")
+def close_window(node):
+    """Fill the window with a proposal that is lost."""
+    Write(node, "lost", 500_000)
     node.server.raft.proposals.queue = []
+
+
+@pytest.mark.parametrize(("timeout_ms", "wait_ms"), [(0, 2_000), (60_000, 2_000), (5_000, 1_250), (120, 30)])
+def test_closed_window_delays_a_write_by_two_seconds_or_a_quarter_of_its_deadline(node, timeout_ms, wait_ms):
+    close_window(node)
+    write = Write(node, "client", 30_000, timeout_ms * MILLISECOND)
+    node.loop.advance((wait_ms - 20) * MILLISECOND)
+    assert not write.done
+    node.loop.advance(20 * MILLISECOND)
+    assert write.response
+
+
+def test_overdue_write_follows_the_earlier_ones_of_its_connection_except_canceled_ones(node):
+    close_window(node)
+    others, own = flood(node, "other"), [*flood(node, "proxy", 20), Write(node, "proxy", 10, SECOND)]
+    own.pop(3).canceled = True
+    node.loop.advance(SECOND // 4)
+    assert [each.revision for each in own] == list(range(2, 22))
+    assert others[0].revision == 22
+
+
+@pytest.mark.parametrize("fair", [True, False])
+def test_overdue_write_still_waits_for_the_memory_budget(fair):
+    node = Node(config=ServerConfig(memory_bytes=16 << 20, fair_admission=fair)).start()
+    close_window(node)
     node.loop.advance(SECOND)
-    assert not writes[0].done
-    assert writes[-1].response
+    write = Write(node, "client", 30_000)
+    node.loop.advance(4 * SECOND)
+    assert not write.done
+    node.loop.advance(3 * SECOND)  # the lost proposal times out
+    assert write.response
+
+
+@pytest.mark.parametrize("memory", [0, 16 << 20])
+def test_without_fair_admission_writes_are_applied_in_the_order_of_arrival(monkeypatch, memory):
+    monkeypatch.setattr(thresholds(), "admission_bytes", 4_000)
+    node = Node(config=ServerConfig(memory_bytes=memory, fair_admission=False)).start()
+    writes = [*flood(node, "loud"), Write(node, "quiet", 500, SECOND), *flood(node, "other", 3)]
+    finish(node)
+    assert [each.revision for each in writes] == list(range(2, 106))
+    assert any(each.waited for each in writes) == bool(memory)
 
 
 def test_lost_proposals_do_not_hold_the_budget_once_a_later_one_is_applied():

@@ -241,6 +241,7 @@ def test_expired_deadline_fails_the_call_and_notifies_the_service():
     peer = Peer()
     server = peer.server
     stream = peer.call(b"", "/test.Echo/Hang", grpc_timeout="100m")
+    assert server.service.hanging[0][0].deadline_ns() == server.clock.now_ns + 100_000_000
     server.clock.now_ns += 99_000_000
     server.conn.tick(server.clock.now_ns)
     peer.turn()

@@ -4,7 +4,10 @@ While the `Window` is full, proposals wait in a queue for each connection, and t
 robin. A connection that has nothing waiting may spend its quantum at once, from the window's reserve. So, as in
 FQ-CoDel, a quiet connection does not wait at all. The wait counts toward a proposal's timeout.
 
-The budget for proposals bounds the window too. Under a memory limit it is small, and proposals wait in memory that is
+The window is only an estimate, so its harm is bounded: a proposal that is `overdue` is admitted although the window is
+full, after the earlier ones of its connection. With --fair-admission=false, every proposal is overdue when it arrives.
+
+The budget for proposals always holds. Under a memory limit it is small, and proposals wait in memory that is
 borrowed from the pool. Only then is their connection slowed (`wire.server.grant_connection`), which delays its reads.
 """
 
@@ -15,8 +18,9 @@ from typing import Final
 
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
-from quorate.sched.limits import COUNTED_REQUEST_BYTES, QUANTUM_BYTES, WAITING_WRITE_BYTES
+from quorate.sched.limits import ADMISSION_WAIT_NS, COUNTED_REQUEST_BYTES, QUANTUM_BYTES, WAITING_WRITE_BYTES
 from quorate.sched.thresholds import thresholds
+from quorate.server.apply.overdue import Overdue
 from quorate.server.apply.pending import Pending
 from quorate.server.apply.window import Window
 from quorate.server.kv.key_write import KeyWrite
@@ -35,27 +39,36 @@ class _Flow:
         self.cost = 0  # of all of them
         self.deficit = QUANTUM_BYTES
 
+    def first(self) -> Pending:
+        return next(iter(self.waiting))
+
 
 def _cost(pending: Pending) -> int:
     return len(pending.data) + ENTRY_COST
 
 
+def _proposed_cost(pending: Pending) -> int:
+    return 0 if pending.done.is_canceled() else _cost(pending)  # such a write is never proposed
+
+
 class Admission:
     """Charges the budget only for waiting proposals. The member's own requests count as one connection."""
 
-    def __init__(self, loop: Loop, budget: Budget) -> None:
+    def __init__(self, loop: Loop, budget: Budget, fair: bool) -> None:
         self.window = Window(thresholds().admission_bytes)
         self.contended = False  # there are flows
+        self.overdue = Overdue(loop, ADMISSION_WAIT_NS if fair else 0)
+        self._fair = fair
         self._loop = loop
         self._budget = budget
         self._flows: OrderedDict[str, _Flow] = OrderedDict()  # in the order of their turns
         self._waiting_bytes = 0  # their part of `budget.used`
         self._last_client = ""
 
-    def _has_capacity(self, probe: bool) -> bool:
+    def _has_capacity(self, overdue: bool) -> bool:
         # The budget still counts lost proposals, and the window those that have failed.
         admitted = min(self._budget.used - self._waiting_bytes, self.window.in_flight())
-        return admitted == 0 or (admitted < self._budget.limit and (probe or self.window.is_open()))
+        return admitted == 0 or (admitted < self._budget.limit and (overdue or self.window.is_open()))
 
     def enter(self, pending: Pending) -> bool:
         """Return whether a new proposal is admitted at once. Otherwise it waits for `admit_next` or `remove`."""
@@ -63,14 +76,14 @@ class Admission:
         if client != self._last_client:
             self._last_client = client
             self.window.note_other_client()
-        if not self.contended and self._has_capacity(False):
+        if not self.contended and self._has_capacity(not self._fair):
             pending.position = self.window.admit(cost)
             return True
         flow = self._flows.get(client)
         if flow is None:
             flow = self._flows[client] = _Flow(client)
             self.contended = True
-        if flow.cost == 0 and cost <= flow.deficit and self.window.use_reserve(cost):
+        if flow.cost == 0 and cost <= flow.deficit and self._fair and self.window.use_reserve(cost):
             flow.deficit -= cost
             pending.position = self.window.position
             return True
@@ -84,31 +97,39 @@ class Admission:
         flow.cost += cost
         self._waiting_bytes += size
         self._budget.release(client, -size)
+        self.overdue.add(pending)
         pending.waits = True
         pending.done.admitted(NEVER_NS)
         return False
 
-    def admit_next(self, probe: bool) -> Pending | None:
-        """Return the proposal whose turn it is, if there is capacity. A `probe` need not fit in the window."""
-        while self.contended and self._has_capacity(probe):
+    def admit_next(self) -> Pending | None:
+        """Return an overdue proposal, or the one whose turn it is, if there is capacity."""
+        overdue = self.overdue.first()
+        if overdue is not None and self._has_capacity(True):
+            self.window.note_overdue()
+            return self._admit(self._flows[overdue.done.peer()].first())
+        while self.contended and self._has_capacity(not self._fair):
             flow = self._flows[next(iter(self._flows))]
             if flow.cost == 0:
                 del self._flows[flow.client]
                 self.contended = len(self._flows) > 0
                 continue
-            pending = next(iter(flow.waiting))
-            cost = 0 if pending.done.is_canceled() else _cost(pending)  # such a write is never proposed
-            if cost > flow.deficit:
-                flow.deficit += QUANTUM_BYTES
-                self._flows.move_to_end(flow.client)
-                continue
-            flow.deficit -= cost
-            self.remove(pending)
-            pending.position = self.window.admit(cost)
-            if pending.request is None and cost:
-                pending.request = parse_entry(pending.data, 0).request
-            return pending
+            pending = flow.first()
+            cost = _proposed_cost(pending)
+            if cost <= flow.deficit:
+                flow.deficit -= cost
+                return self._admit(pending)
+            flow.deficit += QUANTUM_BYTES
+            self._flows.move_to_end(flow.client)
         return None
+
+    def _admit(self, pending: Pending) -> Pending:
+        cost = _proposed_cost(pending)
+        self.remove(pending)
+        pending.position = self.window.admit(cost)
+        if pending.request is None and cost:
+            pending.request = parse_entry(pending.data, 0).request
+        return pending
 
     def remove(self, pending: Pending) -> None:
         """End a proposal's wait."""
@@ -117,6 +138,7 @@ class Admission:
         flow.cost -= _cost(pending)
         self._waiting_bytes -= size
         self._budget.release(flow.client, size)
+        self.overdue.remove(pending)
         pending.waits = False
         pending.done.admitted(self._loop.monotonic_ns())
 

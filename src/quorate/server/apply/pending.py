@@ -31,4 +31,5 @@ class Pending:
         self.origin: Origin | None = None  # with `unix_ms`, set if the member has an audit log
         self.unix_ms = 0
         self.waits = False  # for admission
+        self.due_ns = 0  # when that wait must end
         self.position = 0  # in the window; 0 if it has bypassed that

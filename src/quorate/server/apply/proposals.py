@@ -34,7 +34,7 @@ from quorate.raft.node import RawNode
 from quorate.sched.budget import Budget
 from quorate.sched.limits import PROPOSALS_MAX
 from quorate.sched.thresholds import thresholds
-from quorate.server.apply.admission import Admission
+from quorate.server.apply.admission import ENTRY_COST, Admission
 from quorate.server.apply.pending import Pending
 from quorate.server.audit.origin import Origin, Origins
 from quorate.server.shared.entry import ALARM, RequestIds, entry_data
@@ -48,7 +48,9 @@ NEVER_PROPOSED: Final = RpcError(DEADLINE_EXCEEDED, "context deadline exceeded")
 class Proposals:
     """All proposals of this member."""
 
-    def __init__(self, loop: Loop, ids: RequestIds, ticks: Ticks, budget: Budget, stats: ServerStats) -> None:
+    def __init__(
+        self, loop: Loop, ids: RequestIds, ticks: Ticks, budget: Budget, stats: ServerStats, fair: bool = True
+    ) -> None:
         self.budget = budget  # holds the entries of all pending proposals
         self._loop = loop
         self._ids = ids
@@ -56,7 +58,7 @@ class Proposals:
         self._ticks = ticks
         self._suffix_bytes = ids.suffix_bytes
         self._pending: dict[bytes, Pending] = {}
-        self.admission = Admission(loop, budget)
+        self.admission = Admission(loop, budget, fair)
         self._window = self.admission.window
         self.queue: list[bytes] = []
         self.leading: list[bytes] = []
@@ -187,11 +189,10 @@ class Proposals:
         self.budget.used += len(pending.data)
         self.queue.append(pending.data)
 
-    def _admit(self, probe: bool = False) -> None:
-        """Queue waiting proposals while the window has capacity."""
-        while pending := self.admission.admit_next(probe):
+    def admit(self) -> None:
+        """Queue the waiting proposals that are overdue, or for which the window has capacity."""
+        while pending := self.admission.admit_next():
             self._enqueue(pending)
-            probe = False
 
     def _remove(self, pending: Pending) -> None:
         del self._pending[pending.data[-self._suffix_bytes :]]
@@ -204,7 +205,7 @@ class Proposals:
         """Fail proposals that are in neither `queue` nor `leading`."""
         for pending in pendings:
             self._remove(pending)
-        self._admit()
+        self.admit()
         for pending in pendings:
             pending.done.resolve(error)
 
@@ -224,18 +225,18 @@ class Proposals:
         suffix = data[-self._suffix_bytes :]
         pending = self._pending.get(suffix)
         if pending is None or pending.waits or pending.data != data:
-            self._window.note_other_client()
+            self._window.note_foreign(len(data) + ENTRY_COST)
             return None
         del self._pending[suffix]
         self.budget.used -= len(data)
         if self._window.acknowledge(pending.position):
             self._window.end_round(self._loop.monotonic_ns())
         if self.admission.contended:
-            self._admit()
+            self.admit()
         return pending
 
     def tick(self, max_ticks: int, reason: Callable[[int], RpcError]) -> None:
-        """Fail proposals older than `max_ticks`, and probe a stalled window. `reason` maps a start tick to an error."""
+        """Fail proposals older than `max_ticks`. `reason` maps a start tick to an error."""
         old: list[Pending] = []
         for pending in self._pending.values():
             if self._ticks.now - pending.tick < max_ticks:
@@ -244,7 +245,7 @@ class Proposals:
         failed = self._expire(old, reason) if old else []
         if self.admission.contended:
             self.admission.forget_idle()
-            self._admit(not self.queue and self._window.is_stalled(self._loop.monotonic_ns()))
+            self.admit()
         # Do this last, because a callback may propose again immediately.
         for pending, error in failed:
             pending.done.resolve(error)

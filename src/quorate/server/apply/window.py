@@ -9,6 +9,11 @@ the cluster applies within a target latency. As in TCP Vegas, it is resized once
 The base latency is that of a round with few bytes in flight, so a slow disk or a long link gets a larger window. Under
 load, a round is kept small to measure it again: rarely, or as soon as all recent rounds have missed the target.
 
+- If such a round has waited for other members' entries, its latency is scaled down to that of few bytes. Otherwise
+  flooded members would take each other's queues for the base latency, and their windows would grow without limit.
+- Overdue proposals keep a round from being small. If the latency then stays far above any member's target, it becomes
+  the base latency: either the disks are slower now, or the flood is too deep to be kept out of the log.
+
 Smaller batches cost throughput. So LONE_QUEUE_NS applies instead while nobody else is seen to wait for these entries.
 It is still a bound, because a follower does not see the other members' reads.
 
@@ -52,7 +57,9 @@ class Window:
         self._round_bytes = 0
         self._round_is_small = False
         self._last_cost = 0
-        self._is_shared = False  # in this round
+        self._foreign_bytes = 0  # in this round, like the next two
+        self._has_overdue = False
+        self._is_shared = False
         self._lone_from_ns = 0
         self._queue_ns = LONE_QUEUE_NS
 
@@ -78,6 +85,15 @@ class Window:
                 lone_target_ns, self._queue_ns = self._target_ns(), QUEUE_NS
                 self.size = max(self.size * self._target_ns() // lone_target_ns, self._smallest)
 
+    def note_foreign(self, cost: int) -> None:
+        """Note that an entry of another member was applied. As in a small round, a single entry counts as few bytes."""
+        self._foreign_bytes += min(cost, self._smallest)
+        self.note_other_client()
+
+    def note_overdue(self) -> None:
+        """Note that a proposal is admitted regardless of the window."""
+        self._has_overdue = True
+
     def use_reserve(self, cost: int) -> bool:
         """Take from the bytes that each round has in addition to the window. Return whether they sufficed."""
         if cost > self._reserve:
@@ -92,7 +108,7 @@ class Window:
         self._proposed, self._forwards = position, forwarded
         if not self._round_end:
             self._round_end, self._round_ns = position, now_ns
-            self._round_bytes = position - self._acknowledged
+            self._round_bytes, self._foreign_bytes = position - self._acknowledged, 0
             self._round_is_small = self._round_bytes - self._last_cost < self._smallest
 
     def acknowledge(self, position: int) -> bool:
@@ -104,15 +120,7 @@ class Window:
         """Resize the window, and refill the reserve."""
         latency_ns = max(now_ns - self._round_ns, 1)
         self._round_end, self._reserve = 0, self._smallest
-        self._base_ns = min(self._base_ns, latency_ns)
-        self._rounds += 1
-        self._recent_ns[self._rounds % RECENT_ROUNDS] = latency_ns
-        if self._round_is_small:
-            self._base_ns, self._slow_rounds = min(self._recent_ns), 0
-        elif min(self._recent_ns) > self._target_ns():
-            self._slow_rounds = PROBE_ROUNDS
-        elif latency_ns > QUEUE_NS:
-            self._slow_rounds += 1
+        self._update_base(latency_ns)
         if self._is_shared:
             self._is_shared, self._lone_from_ns = False, now_ns + SHARED_NS
         elif now_ns >= self._lone_from_ns:
@@ -123,9 +131,23 @@ class Window:
         elif fitting < self._round_bytes and not self._round_is_small:
             self.size = max(fitting, self.size // 2, self._smallest)
 
-    def is_stalled(self, now_ns: int) -> bool:
-        """Return whether everything in flight may be lost, so that only another proposal can reopen the window."""
-        return now_ns - self._round_ns > 2 * self._target_ns()
+    def _update_base(self, latency_ns: int) -> None:
+        self._rounds += 1
+        self._recent_ns[self._rounds % RECENT_ROUNDS] = latency_ns
+        self._base_ns, lowest_ns = min(self._base_ns, latency_ns), min(self._recent_ns)
+        if self._round_is_small:
+            few = 2 * self._smallest
+            own_ns = lowest_ns * few // max(few, self._smallest + self._foreign_bytes)
+            self._base_ns, self._slow_rounds = max(self._base_ns, own_ns), 0
+        elif self._has_overdue:
+            self._slow_rounds = 0
+            if lowest_ns > 2 * (FORWARDED_QUEUE_NS + BASE_FACTOR * self._base_ns):
+                self._base_ns = lowest_ns
+        elif lowest_ns > self._target_ns():
+            self._slow_rounds = PROBE_ROUNDS
+        elif latency_ns > QUEUE_NS:
+            self._slow_rounds += 1
+        self._has_overdue = False
 
     def _target_ns(self) -> int:
         return max(self._queue_ns, FORWARDED_QUEUE_NS if self._forwards else 0) + BASE_FACTOR * self._base_ns

@@ -39,6 +39,9 @@ class OnBehalf(Completion):
     def is_canceled(self) -> bool:
         return self.call.is_canceled()
 
+    def deadline_ns(self) -> int:
+        return self.call.deadline_ns()
+
     def peer(self) -> str:
         return self.call.peer()
 

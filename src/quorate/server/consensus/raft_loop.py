@@ -609,6 +609,10 @@ class RaftLoop(SnapshotEvents):
             self.reads.expire()
         self.run()
 
+    def admit_overdue(self) -> None:
+        self.proposals.admit()
+        self.schedule()
+
     def campaign(self) -> None:
         self._node.campaign()
         self.run()

@@ -90,6 +90,9 @@ class ServerConfig:
     limit_prefix_growth: bool = flag("limit-prefix-growth", "bool", False,
         "Shortly before live keys fill the quota, refuse to create keys under the prefix that causes most of the "
         "growth. Updates, deletes and other prefixes are not affected.")
+    fair_admission: bool = flag("fair-admission", "bool", True,
+        "During a flood of writes, let connections take turns. That delays a write by at most 2s, or a quarter of its "
+        "deadline if that is less. Set to false to propose writes in the order of their arrival, as etcd does.")
 
     lease_checkpoint: bool = False
     lease_checkpoint_persist: bool = False

@@ -5,12 +5,14 @@ write fails, so only a write that has succeeded counts as admitted.
 
 - Order: when a write is admitted, no earlier write of its connection still waits.
 - Fairness: while a write is the first of its connection to wait, no other connection gets much more than its size.
+  Overdue writes are exempt, and so are the earlier writes of their connections.
 
 After the faults, all flooding clients send a burst to one member. Every write must succeed, in the order of its burst.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -18,6 +20,7 @@ from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.sched.limits import QUANTUM_BYTES
+from quorate.server.apply.overdue import SLOT_NS
 from quorate.sim.clients import Client
 from quorate.sim.environment import Violation
 from quorate.sim.history import ClientRecords, Write
@@ -35,9 +38,21 @@ def check_admission(history: ClientRecords) -> list[str]:
     return [f"{name}: {problem}" for (name, _), writes in history.writes.items() for problem in _problems(writes)]
 
 
+def _admitted_in_turn(writes: list[Write]) -> Iterator[Write]:
+    """Yield the writes that have waited, and were admitted before they or later ones of their connection were due."""
+    due_ns = defaultdict[str, float](lambda: math.inf)  # by client
+    for write in reversed(writes):
+        if write.waited:
+            quarter_ns = (write.deadline_ns - write.arrived_ns) // 4 if write.deadline_ns else math.inf
+            own_ns = write.arrived_ns + min(2 * SECOND, quarter_ns) - SLOT_NS
+            due_ns[write.client] = min(due_ns[write.client], own_ns)
+            if write.succeeded and write.left_ns < due_ns[write.client]:
+                yield write
+
+
 def _problems(writes: list[Write]) -> Iterator[str]:
     """Check the writes of one process, which are in the order of their arrival."""
-    turns = sorted((write for write in writes if write.waited and write.succeeded), key=lambda write: write.left)
+    turns = sorted(_admitted_in_turn(writes), key=lambda write: write.left)
     steps = [write.left for write in turns]
     largest = max(write.size for write in writes)  # a connection may have saved this much in earlier turns
     latest = defaultdict[str, float](float)  # by client: when the last of its writes so far stopped waiting
