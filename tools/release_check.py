@@ -78,6 +78,7 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
             "sim SCENARIO=disk-loss": 3,
             "sim SCENARIO=leader-changes": 2,
             "sim SCENARIO=floods": 1,
+            "sim SCENARIO=harm": 10,
             "sim-archive": 1,
         }
         return [f"{target} SEEDS={seed}..{seed + share * count - 1}" for target, share in shares.items()]

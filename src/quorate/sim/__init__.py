@@ -37,4 +37,5 @@ Reading order:
 - `checks`: the checks of a finished run, and of liveness on slow disks
 - `run`, `__main__`: the phases of one seed, and the command line
 - `disk_loss`: a second scenario, in which members lose their disks
+- `harm`: a third scenario, which compares what clients get with and without Quorate's additions
 """

@@ -17,6 +17,7 @@ from itertools import count, islice
 from quorate.sim.disk_loss.plan import FAULTS, VOLUME_FAULTS, LossPlan
 from quorate.sim.disk_loss.run import LossRun
 from quorate.sim.disk_loss.volume_run import make_run
+from quorate.sim.harm.verdict import judge
 from quorate.sim.plan import NEMESES, Plan
 from quorate.sim.run import Run, describe
 
@@ -84,6 +85,24 @@ class Runner:
         return plan
 
     def __call__(self, seed: int) -> Outcome:
+        return self._search_for_harm(seed) if self.scenario == "harm" else self._inject_faults(seed)
+
+    def _search_for_harm(self, seed: int) -> Outcome:
+        try:
+            verdict = judge(seed, self.members)
+        except Exception as error:
+            return self._failure(seed, repr(error), traceback.format_exc(limit=-8).splitlines(), {})
+        if verdict.harm:
+            return self._failure(seed, verdict.harm, verdict.details, verdict.counts)
+        text = "\n".join([*verdict.details, f"seed {seed} passed: {describe(verdict.counts)}"])
+        return Outcome(seed, False, text, verdict.counts)
+
+    def _failure(self, seed: int, reason: str, details: list[str], counts: dict[str, int]) -> Outcome:
+        command = f"python -m quorate.sim --seed {seed}{self._options()}"
+        lines = [f"seed {seed} FAILED: {reason}", *details, f"to reproduce: {command}"]
+        return Outcome(seed, True, "\n".join(lines), counts)
+
+    def _inject_faults(self, seed: int) -> Outcome:
         plan = self.plan(seed)
         world = make_run(plan) if isinstance(plan, LossPlan) else Run(plan)
         faults = world.injected if isinstance(world, LossRun) else world.nemesis.counts
@@ -91,14 +110,12 @@ class Runner:
             world.run()
         except Exception as error:
             lines = [
-                f"seed {seed} FAILED: {type(error).__name__}: {str(error)[:2000]}",
                 f"  {plan.describe()}",
                 f"  faults so far: {faults}",
                 *["  " + line[:300] for line in list(world.lines)[-_LAST_LINES:]],
                 *[line[:300] for line in traceback.format_exc(limit=-8).splitlines()],
-                f"to reproduce: python -m quorate.sim --seed {seed}{self._options()}",
             ]
-            return Outcome(seed, True, "\n".join(lines), world.counts())
+            return self._failure(seed, f"{type(error).__name__}: {str(error)[:2000]}", lines, world.counts())
         text = f"seed {seed}: {plan.describe()}\nseed {seed} passed: {world.summary()}, faults {faults}"
         return Outcome(seed, False, text, world.counts())
 
@@ -131,11 +148,12 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--members", type=int, default=0, help="initial cluster size (default: chosen by the seed)")
     parser.add_argument(
         "--scenario",
-        choices=("general", "disk-loss", "leader-changes", "floods"),
+        choices=("general", "disk-loss", "leader-changes", "floods", "harm"),
         default="general",
         help="disk-loss empties disks, with and without --auto-membership; leader-changes has short runs in which "
         "proposals are lost, delayed and repeated; floods has short runs with bursts of writes and small admission "
-        "windows (default: general)",
+        "windows; harm looks for requests that fail only with admission, autopilot and prefix limits "
+        "(default: general)",
     )
     parser.add_argument(
         "--faults",

@@ -20,7 +20,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, USER_EMPTY
-from quorate.proto import rpc_pb2
+from quorate.proto import rpc_pb2, v3lock_pb2
 from quorate.proto.rpc_pb2 import (
     AuthenticateRequest,
     AuthenticateResponse,
@@ -45,9 +45,10 @@ LEASED_END = b"{"
 PASSWORD = "secret"
 _TOKEN_ERRORS = (USER_EMPTY, INVALID_AUTH_TOKEN, AUTH_OLD_REVISION)
 
-_METHODS = {
+METHODS = {
     method.input_type.name: (f"/{service.full_name}/{method.name}".encode(), GetMessageClass(method.output_type))
-    for service in rpc_pb2.DESCRIPTOR.services_by_name.values()
+    for module in (rpc_pb2, v3lock_pb2)
+    for service in module.DESCRIPTOR.services_by_name.values()
     for method in service.methods
     if method.name != "RangeStream"  # which asks as Range does
 }
@@ -141,7 +142,7 @@ class Client:
         world = self.world
         op = Op(self.name, node.name, request, world.clock.now_ns)
         world.history.ops.append(op)
-        path, answer = _METHODS[request.DESCRIPTOR.name]
+        path, answer = METHODS[request.DESCRIPTOR.name]
         rpc = self.rpc(path)
         rpc.headers.update(headers or {})
 

@@ -45,6 +45,7 @@ class _Inode(FileImage):
     def __init__(self, mode: int) -> None:
         super().__init__()
         self.mode = mode
+        self.dirty_bytes = 0  # written since the last fsync
         self.locks: dict[int, tuple[int, OpenFile]] = {}
         self.handles: list[OpenFile] = []
 
@@ -139,14 +140,17 @@ class OpenFile(File):
             data = data[: max(0, stop - offset)]
         if data:
             self._inode.put(data, offset)
-            if self._disk.lose_writes == 0:
-                self._inode.unsynced.append(("write", offset, data))
-            else:
+            self._inode.dirty_bytes += len(data)
+            if self._disk.lose_writes:
                 self._disk.lose_writes -= 1
+            elif self._disk.may_lose_power:
+                self._inode.unsynced.append(("write", offset, data))
         self._disk.finish(part)
 
     def sync(self) -> None:
         self._check(write=True)
+        self._disk.write_back(self._inode.dirty_bytes)
+        self._inode.dirty_bytes = 0
         try:
             part = self._disk.step("sync", self.path)
         except OSError:
@@ -226,6 +230,7 @@ class SimDisk(Disk):
         self.operations = 0
         self.capacity: int | None = None
         self.lose_writes = 0
+        self.may_lose_power = True  # otherwise no durable images are kept, which makes large writes much cheaper
         self.cache_misses = 0.0  # the probability that a page is not in the page cache
         self.history: deque[tuple[str, str]] = deque(maxlen=1000)  # the latest modifying operations, for debugging
         self._root = _Dir()
@@ -245,6 +250,7 @@ class SimDisk(Disk):
 
     def crash(self, rng: random.Random | None = None) -> None:
         """Cut the power, then bring the machine up again."""
+        assert self.may_lose_power
         self.kill()
         self._root.power_cut(rng or self.rng)
 
@@ -300,6 +306,9 @@ class SimDisk(Disk):
         if self._stop_at is not None and self.operations >= self._stop_at:
             return self.rng.choice((0.0, 0.25, 0.5, 0.75, 0.999))
         return 1.0
+
+    def write_back(self, size: int) -> None:
+        """Account for the bytes that an fsync writes. Here they take no time."""
 
     def finish(self, part: float) -> None:
         """Raise PowerCut when the operation was cut short."""

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import mmap
 import random
+from contextlib import suppress
 
 SECTOR = 512
 _ZEROS = bytes(SECTOR)
+_LARGE_BYTES = 4 << 20  # beyond this, copies and the host's page faults would take much of a run's time
 
 
 class FileImage:
@@ -30,7 +32,13 @@ class FileImage:
         if size <= self.capacity:
             return
         capacity = max(1 << 16, 1 << (size - 1).bit_length())
+        large = size > _LARGE_BYTES
+        if large:
+            capacity *= 8
         image = mmap.mmap(-1, capacity, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
+        if large:
+            with suppress(AttributeError, OSError):  # only Linux has it
+                image.madvise(mmap.MADV_HUGEPAGE)
         if self.images:
             old = self.images[-1]
             image[: self.filled] = old[: self.filled]

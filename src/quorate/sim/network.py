@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.base.units import MILLISECOND
+from quorate.base.units import MILLISECOND, SECOND
 from quorate.sim.clock import Clock
 
 _REORDER_NS: Final = 50 * MILLISECOND
@@ -34,6 +34,7 @@ class LinkFaults:
     reorder: float = 0.0
     slow: float = 0.0  # the share of messages that take up to ten times as long
     buffer_bytes: int = 0  # send buffer per member for entries and proposals; 0: unlimited
+    bytes_per_s: int = 0  # of each link between members, shared by its connections; 0: unlimited
 
 
 class Network:
@@ -47,6 +48,7 @@ class Network:
         self.refusing: set[Link] = set()  # while these are cut, a dial is refused instead of timing out
         self.latency_ns: dict[Link, int] = {}  # added to the delay of these links
         self._last: dict[Link, int] = {}  # when the newest message of a link arrives: they keep their order
+        self._free_ns: dict[Link, int] = {}  # when a link of limited bandwidth has transmitted everything
 
     def linked(self, one: str, other: str) -> bool:
         """Return whether both directions are open."""
@@ -58,6 +60,12 @@ class Network:
         opened = [link for link in links if link not in self.cut and link != (name, name)]
         self.cut.update(dict.fromkeys(opened))
         return opened
+
+    def transmit(self, link: Link, size: int, then: Callable[[], None]) -> None:
+        """Occupy a link of limited bandwidth with `size` bytes, and call `then` when the last one has left."""
+        start_ns = max(self.clock.now_ns, self._free_ns.get(link, 0))
+        self._free_ns[link] = start_ns + size * SECOND // self.faults.bytes_per_s
+        self.clock.at(self._free_ns[link], then)
 
     def send(
         self,

@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.units import MICROSECOND, MILLISECOND
+from quorate.base.units import MICROSECOND, MILLISECOND, SECOND
 from quorate.interfaces import Log
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
@@ -38,6 +38,14 @@ class ChargedDisk(SimDisk):
         self.paused_until_ns = 0  # no fsync ends before this time
         self.failed = False  # an error was injected, so the process is allowed to exit
         self.erred = False  # the error was raised, but may not have reached the loop from the worker yet
+        self.bytes_per_s = 0  # shared by the fsyncs of all files; 0: unlimited
+        self._free_ns = 0
+
+    def write_back(self, size: int) -> None:
+        if self.loop is not None and self.bytes_per_s:
+            now_ns = self.loop.monotonic_ns()
+            self._free_ns = max(self._free_ns, now_ns) + size * SECOND // self.bytes_per_s
+            self.loop.spend(self._free_ns - now_ns)
 
     def step(self, kind: str, path: str) -> float:
         loop = self.loop

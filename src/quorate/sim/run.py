@@ -6,7 +6,6 @@ from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import PERMISSION_DENIED_ERROR
-from quorate.membership.cluster import Cluster
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthenticateResponse, LeaseKeepAliveRequest, PutRequest
 from quorate.server.shared.config import DEFAULT_QUOTA_BYTES
 from quorate.sim.boot import boot
@@ -68,16 +67,6 @@ class Run(World):
         self._quorum_alone()
         self._everybody()
         self.check()
-
-    def start_members(self) -> None:
-        plan = self.plan
-        for _ in range(plan.members):
-            node = self.new_node()
-            self.initial[node.name] = [node.url]
-        for member in Cluster.from_initial(next(iter(self.nodes.values())).lines, self.initial, "sim", 1).member_list():
-            self.member_names[member.id] = member.name
-        for node in self.nodes.values():
-            node.start()
 
     def _start_clients(self) -> None:
         plan, rng = self.plan, self.stream("clients")

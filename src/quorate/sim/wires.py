@@ -9,6 +9,7 @@ be the new member or still the old one.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -36,6 +37,7 @@ _RETRANSMIT_NS: Final = 200 * MILLISECOND  # retransmission delay
 _DIAL_NS: Final = 2 * SECOND
 _TICK_NS: Final = 500 * MILLISECOND
 _WINDOW: Final = 512 << 10  # bytes in flight before the socket blocks
+_SEGMENT_BYTES: Final = 64 << 10  # connections take turns on a link of limited bandwidth
 
 
 class End:
@@ -50,6 +52,7 @@ class End:
         self._due = 0
         self._early: dict[int, bytes] = {}  # segments that arrived out of order
         self._in_flight = 0
+        self._unsent: deque[bytes] = deque()  # segments that wait for such a link
         port.ends[self] = None
         endpoint.wants_write = self._wanted
 
@@ -64,11 +67,32 @@ class End:
             data = self.endpoint.take_output()
             if data:
                 self._in_flight += len(data)
-                self._send(self._sent, data)
-                self._sent += 1
+                self._write(data)
         if self.endpoint.closed and not self.endpoint.has_output():
-            self._send(self._sent, b"")
+            self._write(b"")
             self.leave()
+
+    def _write(self, data: bytes) -> None:
+        if not self.port.world.network.faults.bytes_per_s:
+            self._send_next(data)
+            return
+        idle = not self._unsent
+        self._unsent += [data[at : at + _SEGMENT_BYTES] for at in range(0, len(data) or 1, _SEGMENT_BYTES)]
+        if idle:
+            self._transmit()
+
+    def _transmit(self) -> None:
+        def transmitted() -> None:
+            self._send_next(self._unsent.popleft())
+            if self._unsent and not self.other.over:
+                self._transmit()
+
+        link = self.port.node.name, self.other.port.node.name
+        self.port.world.network.transmit(link, len(self._unsent[0]), transmitted)
+
+    def _send_next(self, data: bytes) -> None:
+        self._sent += 1
+        self._send(self._sent - 1, data)
 
     def _send(self, number: int, data: bytes) -> None:
         port, other = self.port, self.other

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.base.units import MILLISECOND
+from quorate.membership.cluster import Cluster
 from quorate.sim.environment import Environment
 from quorate.sim.node import Node
 from quorate.sim.observer import Observer
@@ -41,6 +42,16 @@ class World(Environment):
             node.disk.sync_dir(path)
         self.nodes[name] = node
         return node
+
+    def start_members(self) -> None:
+        plan = self.plan
+        for _ in range(plan.members):
+            node = self.new_node()
+            self.initial[node.name] = [node.url]
+        for member in Cluster.from_initial(next(iter(self.nodes.values())).lines, self.initial, "sim", 1).member_list():
+            self.member_names[member.id] = member.name
+        for node in self.nodes.values():
+            node.start()
 
     def initial_cluster(self, node: Node) -> dict[str, list[str]]:
         """Return the initial cluster setting for a starting process."""
