@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from dataclasses import replace
 
 import pytest
@@ -15,6 +16,7 @@ from quorate.sim.plan import Plan
 from tests.sim.cluster import QUOTA, VALUE, Cluster
 from tests.sim.fault_free import leader_of
 
+SMALL = VALUE[:3900]
 NEW = pb.PutRequest(key=b"/leak/new")
 
 
@@ -126,11 +128,59 @@ def test_the_limit_survives_a_rolling_restart_and_a_larger_quota_lifts_it() -> N
     assert not refused(cluster.call(NEW))
 
 
-def test_members_that_all_restart_find_the_prefix_again() -> None:
-    cluster = leaked()
+def test_after_all_members_restart_a_leak_that_goes_on_is_limited_again() -> None:
+    cluster = leaked(SMALL)
     cluster.restart(list(cluster.world.nodes.values()), 93)
     cluster.run(5)
+    assert not refused(cluster.call(NEW))
+    numbers = itertools.count()
+    while not refused(cluster.call(batch(next(numbers)))):
+        cluster.run(0.08)
+    assert not refused(cluster.call(create("/other/new")))
+
+
+def batch(number: int) -> pb.TxnRequest:
+    """Return creates of about 0.5% of QUOTA."""
+    return pb.TxnRequest(success=[ops.put(f"/leak/{number}-{each}", SMALL) for each in range(5)])
+
+
+def started_full() -> Cluster:
+    """Return a cluster whose members have started with batches 0 to 99, which take 91% of the quota."""
+    cluster = Cluster()
+    cluster.put("/other/key")
+    for number in range(100):
+        cluster.call(batch(number))
+    cluster.run(0.3)
+    cluster.restart(list(cluster.world.nodes.values()), 91)
+    cluster.run(3)
+    return cluster
+
+
+def move_leader(cluster: Cluster) -> None:
+    leader = leader_of(cluster.world)
+    target = next(node for node in cluster.world.nodes.values() if node is not leader)
+    assert cluster.call(pb.MoveLeaderRequest(targetID=target.member_id), leader).error is None
+
+
+def test_new_leaders_go_on_measuring_the_growth() -> None:
+    cluster = started_full()
+    for number in range(100, 105):
+        cluster.call(batch(number))
+        move_leader(cluster)
+        cluster.run(0.5)
     assert refused(cluster.call(NEW))
+
+
+def test_replacing_keys_in_a_full_database_causes_no_limit() -> None:
+    cluster = started_full()
+    for number in range(20):
+        assert not refused(cluster.call(batch(100 + number)))
+        cluster.run(0.2)
+        revision = cluster.call(pb.DeleteRangeRequest(key=b"/leak/%d-" % number, range_end=b"/leak/%d." % number)).rev
+        if number % 4 == 3:
+            cluster.call(pb.CompactionRequest(revision=revision, physical=True))
+        if number == 10:
+            move_leader(cluster)
 
 
 def test_the_limit_expires_under_a_leader_without_the_flag(settings: dict[str, bool]) -> None:
@@ -172,6 +222,9 @@ def test_history_causes_no_limit(settings: dict[str, bool]) -> None:
         cluster.run(0.1)
     cluster.restart(list(cluster.world.nodes.values()), 91)
     cluster.run(5)
+    for number in range(10):
+        assert not refused(cluster.put(f"/leak/more-{number}"))
+        cluster.run(0.2)
     assert not refused(cluster.call(NEW))
 
 

@@ -22,12 +22,13 @@ RECORD_OVERHEAD: Final = 33  # bytes of a record's revision, and of its entry in
 
 
 class Pick:
-    """A record that stands for `size` bytes of records. `created` is its key's create_revision."""
+    """A record of `length` bytes that stands for `size` bytes of records. `created` is its key's create_revision."""
 
-    def __init__(self, key: bytes, created: int, size: int, revision: bytes = b"") -> None:
+    def __init__(self, key: bytes, created: int, size: int, length: int, revision: bytes = b"") -> None:
         self.key = key
         self.created = created
         self.size = size
+        self.length = length
         self.revision = revision
 
 
@@ -56,7 +57,8 @@ class RecordSample:
             return False
         cursor = store.backend.cursor(KEY, self._next, end, STEP)
         while cursor.next():
-            self._passed += RECORD_OVERHEAD + cursor.end_at - cursor.value_at
+            length = RECORD_OVERHEAD + cursor.end_at - cursor.value_at
+            self._passed += length
             size = 0
             while self._pick_at < self._passed:
                 size += stride
@@ -64,7 +66,7 @@ class RecordSample:
                 self._pick_at = (self._pick_at // stride + 1) * stride + store.loop.random_bits(32) % stride
             if size:
                 key, created, _, _, _ = record_fields_in(cursor.data, cursor.value_at, cursor.end_at)
-                self._picks.append(Pick(key, created, size, cursor.key()))
+                self._picks.append(Pick(key, created, size, length, cursor.key()))
         self._next = cursor.rest or end
         more = self._next < end
         if more and self._passed - self._evicted_at > EVICT_BYTES:

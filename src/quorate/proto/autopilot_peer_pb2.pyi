@@ -31,7 +31,7 @@ class GrowthDecision(_message.Message):
     def __init__(self, prefixes: _Optional[_Iterable[_Union[GrowingPrefix, _Mapping]]] = ...) -> None: ...
 
 class GrowingPrefix(_message.Message):
-    __slots__ = ("prefix", "limited", "size", "grown", "grown_seconds", "client", "client_lead")
+    __slots__ = ("prefix", "limited", "size", "grown", "grown_seconds", "client", "client_lead", "baseline")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     LIMITED_FIELD_NUMBER: _ClassVar[int]
     SIZE_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class GrowingPrefix(_message.Message):
     GROWN_SECONDS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_FIELD_NUMBER: _ClassVar[int]
     CLIENT_LEAD_FIELD_NUMBER: _ClassVar[int]
+    BASELINE_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     limited: bool
     size: int
@@ -46,7 +47,24 @@ class GrowingPrefix(_message.Message):
     grown_seconds: int
     client: str
     client_lead: int
-    def __init__(self, prefix: _Optional[bytes] = ..., limited: _Optional[bool] = ..., size: _Optional[int] = ..., grown: _Optional[int] = ..., grown_seconds: _Optional[int] = ..., client: _Optional[str] = ..., client_lead: _Optional[int] = ...) -> None: ...
+    baseline: GrowthBaseline
+    def __init__(self, prefix: _Optional[bytes] = ..., limited: _Optional[bool] = ..., size: _Optional[int] = ..., grown: _Optional[int] = ..., grown_seconds: _Optional[int] = ..., client: _Optional[str] = ..., client_lead: _Optional[int] = ..., baseline: _Optional[_Union[GrowthBaseline, _Mapping]] = ...) -> None: ...
+
+class GrowthBaseline(_message.Message):
+    __slots__ = ("keys", "size", "total_size", "live_bytes", "peak_keys", "age_ns")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_SIZE_FIELD_NUMBER: _ClassVar[int]
+    LIVE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    PEAK_KEYS_FIELD_NUMBER: _ClassVar[int]
+    AGE_NS_FIELD_NUMBER: _ClassVar[int]
+    keys: int
+    size: int
+    total_size: int
+    live_bytes: int
+    peak_keys: int
+    age_ns: int
+    def __init__(self, keys: _Optional[int] = ..., size: _Optional[int] = ..., total_size: _Optional[int] = ..., live_bytes: _Optional[int] = ..., peak_keys: _Optional[int] = ..., age_ns: _Optional[int] = ...) -> None: ...
 
 class MemberReport(_message.Message):
     __slots__ = ("member_id", "enabled", "ticket", "applied_index", "size", "in_use", "quota", "refused_cost", "disk_free", "compact_revision", "compacting", "deleted", "defragmenting", "finished_ticket", "error", "effort", "last_move", "revision", "settled", "wants_comparison", "comparison_ticket", "standing", "only_restarted", "growing")

@@ -12,6 +12,7 @@ from quorate.mvcc.record_sample import Pick
 from quorate.server.autopilot.growth_rule import GrowthRule, Usage
 
 KINDS = [f"/registry/{kind}/default/" for kind in ("pods", "secrets", "configmaps", "services", "jobs")]
+PODS = "/registry/pods/web/"
 LEAK = "/registry/events/a/"
 
 
@@ -20,6 +21,7 @@ class Model:
 
     def __init__(self, percent: int = 0) -> None:
         self.quota, self.now_ns, self.defragmenting = 400, 0, False
+        self.overhead = 1.0
         self.keys: list[Pick] = []
         self.rule, self.decision = GrowthRule([]), []
         self._revisions = itertools.count(1)
@@ -32,15 +34,18 @@ class Model:
     def limited(self) -> list[str]:
         return [each.prefix.decode() for each in self.decision if each.limited]
 
-    def create(self, prefix: str) -> bool:
+    def create(self, prefix: str, sampled: int = 1) -> bool:
+        """Create a key, whose size the sample takes to be `sampled`."""
         allowed = not prefix.startswith(tuple(self.limited()))
         if allowed:
             revision = next(self._revisions)
-            self.keys.append(Pick(f"{prefix}{revision}".encode(), revision, 1))
+            self.keys.append(Pick(f"{prefix}{revision}".encode(), revision, sampled, 1))
         return allowed
 
-    def delete(self, prefix: str) -> None:
-        self.keys = [each for each in self.keys if not each.key.startswith(prefix.encode())]
+    def delete(self, prefix: str, count: int | None = None) -> None:
+        """Delete all keys under a prefix, or the oldest ones."""
+        for key in [each for each in self.keys if each.key.startswith(prefix.encode())][:count]:
+            self.keys.remove(key)
 
     def _count(self, prefix: bytes) -> int:
         return sum(each.key.startswith(prefix) for each in self.keys)
@@ -48,7 +53,7 @@ class Model:
     def wait(self, seconds: int = 1) -> None:
         for _ in range(seconds):
             self.now_ns += SECOND
-            usage = Usage(self.now_ns, self.quota, list(self.keys), 1.0, self._count, self.defragmenting)
+            usage = Usage(self.now_ns, self.quota, list(self.keys), self.overhead, self._count, self.defragmenting)
             self.decision = self.rule.update(usage)
 
     def fill(self, *prefixes: str, until: int = 100) -> None:
@@ -172,8 +177,11 @@ def test_the_growing_prefix_is_limited_and_not_the_largest_even_after_all_member
     model.fill(LEAK)
     assert model.limited() == [LEAK]
     model.rule = GrowthRule([])
-    model.wait()
+    model.wait(60)
+    assert model.limited() == []
+    model.fill(LEAK)
     assert model.limited() == [LEAK]
+    assert model.percent() < 94
 
 
 @pytest.mark.parametrize(("second", "limits"), [("/b/", [LEAK, "/b/"]), ("/registry/events/b/", ["/registry/events/"])])
@@ -189,7 +197,7 @@ def test_the_newest_keys_are_not_blamed_for_values_that_grow() -> None:
     model = Model(30)
     model.fill(LEAK, until=60)
     for size in range(1, 160):
-        model.keys[0] = Pick(b"/log", 1, size)
+        model.keys[0] = Pick(b"/log", 1, size, size)
         model.wait()
         assert model.decision == []
 
@@ -208,3 +216,73 @@ def test_a_limit_waits_for_a_defragmentation_as_long_as_it_safely_can() -> None:
     model.defragmenting = True
     model.fill(LEAK)
     assert 92 <= model.percent() <= 95
+
+
+def with_pods(percent: int) -> Model:
+    """Return a database whose newest fifth was under PODS when the leader started."""
+    model = Model(percent - 20)
+    for _ in range(80):
+        model.create(PODS)
+    model.wait()
+    return model
+
+
+@pytest.mark.parametrize("percent", range(70, 100))
+def test_replacing_keys_causes_no_limit(percent: int) -> None:
+    rng, model = random.Random(percent), with_pods(percent)
+    for _ in range(60):
+        batch = rng.randint(1, 3)
+        early = rng.randint(0, batch)  # created before the old keys are deleted
+        for creates, deletes in ((early, 0), (0, batch), (batch - early, 0)):
+            model.delete(PODS, deletes)
+            assert all(model.create(PODS, rng.choice((0, 1, 2))) for _ in range(creates))
+            model.wait()
+        model.overhead = rng.uniform(1, 1.05)
+        if rng.random() < 0.1:
+            model.rule = GrowthRule(rng.choice((model.decision, [])))
+
+
+def test_recreating_deleted_keys_causes_no_limit() -> None:
+    model = with_pods(95)
+    model.delete(PODS, 50)
+    model.wait(60)
+    model.rule = GrowthRule(model.decision)
+    model.fill(PODS, until=96)
+    assert model.limited() == []
+
+
+@pytest.mark.parametrize("drift", ["sample", "fragmentation"])
+def test_moving_keys_to_another_prefix_causes_no_limit(drift: str) -> None:
+    model = with_pods(91)
+    for number in range(80):
+        model.delete(PODS, 1)
+        assert model.create("/new/", 2 if drift == "sample" and number % 4 == 0 else 1)
+        model.overhead = 91 / model.percent() if drift == "sample" else 1 + number / 1000
+        model.wait()
+
+
+def test_a_prefix_that_has_stopped_growing_is_not_limited_when_pages_fragment() -> None:
+    model = Model(50)
+    model.fill(PODS, until=89)
+    model.overhead = 1.05
+    model.delete(PODS, 4)
+    model.rule = GrowthRule(model.decision)
+    model.fill(PODS, until=89)
+    assert model.limited() == []
+
+
+@pytest.mark.parametrize("percent", [85, 90, 95, 98])
+def test_a_leak_in_a_full_database_gets_a_third_of_the_room_however_often_the_leader_changes(percent: int) -> None:
+    model = with_pods(percent)
+    while model.percent() < 100 and model.create(PODS):
+        model.rule = GrowthRule(model.decision)
+        model.wait()
+    assert model.percent() == pytest.approx(percent + max(1, (100 - percent) / 3), abs=0.25)
+
+
+def test_growth_is_measured_again_after_a_clean_up() -> None:
+    model = with_pods(97)
+    model.delete(KINDS[1])
+    model.delete(PODS, 20)
+    model.fill(PODS)
+    assert model.percent() == 90

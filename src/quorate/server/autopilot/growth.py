@@ -1,7 +1,7 @@
 """The leader's side of --limit-prefix-growth: samples the database, and asks `growth_rule` after each round.
 
 The polls carry the decision to each member's `create_gate`, and the reports carry it back. A new leader therefore
-learns the limits in its first round, and keeps them until its own sample is complete.
+learns the limits and the warning in its first round, and keeps them until its own sample is complete.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.proto.autopilot_peer_pb2 import GrowingPrefix, GrowthDecision
 from quorate.sched.scheduler import CLIENT
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.agent import Agent
-from quorate.server.autopilot.growth_rule import WARN_PERCENT, GrowthRule, Usage
+from quorate.server.autopilot.growth_rule import LIMIT_PERCENT, WARN_PERCENT, GrowthRule, Usage
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
 from quorate.server.shared.components import ServerComponents
@@ -42,6 +42,7 @@ class Growth:
         """Forget the sample and the decision, because the leader has changed."""
         self._prefixes: list[GrowingPrefix] | None = None  # None until the first round has ended
         self._sample: RecordSample | None = None
+        self._sampled_ns = 0  # when the sample began
         self._scanning = False
         self._rule = GrowthRule([])
         self._overhead = 0.0  # not measured yet
@@ -60,21 +61,24 @@ class Growth:
         """Decide again, and return whether the next round is urgent. The quotas of `ignored` members do not count."""
         reported = [each for report in current.reports.values() for each in report.growing]
         if self._prefixes is None:
-            self._prefixes = list({each.prefix: each for each in reported if each.limited}.values())
+            limits_last = sorted(reported, key=lambda each: each.limited)  # a member may have missed the latest poll
+            self._prefixes = list({each.prefix: each for each in limits_last}.values())
         quotas = [each.quota for each in current.reports.values() if each.quota > 0 and each.member_id not in ignored]
         self._quota, self._defragmenting = min(quotas, default=0), defragmenting
-        in_use = self._components.backend.size_of_data()
+        in_use, now_ns = self._components.backend.size_of_data(), self._components.loop.monotonic_ns()
         expected = in_use + rate * policy.GROWING_S
         if not self._quota or 100 * in_use < IDLE_PERCENT * self._quota:
             self.reset()
             self._prefixes = []
         elif self._sample is None and (self._prefixes or 100 * expected >= WARN_PERCENT * self._quota):
             self._sample = RecordSample(self._components.store, max(1, self._quota // PICKS))
-            self._rule = GrowthRule(self._prefixes)
+            self._rule, self._sampled_ns = GrowthRule(self._prefixes), now_ns
         if self._sample is not None and not self._scanning:
             self._scan(self._sample)
         self._warn(self._prefixes, reported)
-        filling = self._sample is not None and expected >= self._quota
+        # After a restart of all members, a leak resumes when its client reconnects, and little room is left.
+        resuming = now_ns - self._sampled_ns < policy.GROWING_S * SECOND and 100 * in_use >= LIMIT_PERCENT * self._quota
+        filling = self._sample is not None and (expected >= self._quota or resuming)
         # A member that is restarting has forgotten the limits.
         absent = not all(current.responded(each.id) for each in self._components.cluster.member_list())
         return filling or (self.is_limiting() and absent)
@@ -112,8 +116,8 @@ class Growth:
         live, stored = sample.measure()
         if stored and not self._agent.compacting():  # otherwise the size still includes compacted records
             self._overhead = min(OVERHEAD_MAX, max(1.0, self._components.backend.size_of_data() / stored))
-        elif stored and not self._overhead and self.is_limiting():
-            return  # an estimate that is too low would lift the inherited limits
+        elif stored and not self._overhead and self._prefixes:
+            return  # an estimate that is too low would drop the inherited limits and baseline
         now_ns = self._components.loop.monotonic_ns()
         usage = Usage(now_ns, self._quota, live, self._overhead or 1.0, self._count, self._defragmenting)
         clients = {each.prefix: each.client for each in self._prefixes or []}

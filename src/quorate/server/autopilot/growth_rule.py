@@ -4,24 +4,30 @@
     -------------------------  ------------------------------------------------------------------------------
     WARN_PERCENT               is reported if it is growing, and from LIFT_PERCENT on in any case
     LIFT_PERCENT               is also reported if it holds most of only the newest FURTHER_PERCENT
-    LIMIT_PERCENT              is limited; from EARLY_PERCENT on if LAST_PERCENT is less than LEAD_S away
-    LAST_PERCENT               is limited too, if the data has grown in spite of a limit
+    LIMIT_PERCENT              is limited if it grows; from EARLY_PERCENT on if LAST_PERCENT is less than LEAD_S away
+    LAST_PERCENT               takes the place of LIMIT_PERCENT while another prefix is limited
     below LIFT_PERCENT         is no longer limited; nor is a prefix that has lost half of its data
 
 The newest keys are those with the highest create_revision, so a leader that has just started finds the same prefix.
+In a stable database they are merely the keys that are replaced most often. A limit therefore begins only if the prefix
+has more keys than ever since its baseline, and both it and the database have grown by a third of the room left then.
+
+Sizes come from a sample, and drift by several percent while keys are replaced. Numbers of keys are exact, so they bound
+the growth. A baseline follows the data down only below LIFT_PERCENT, so recreating deleted keys is not growth.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable
+from copy import copy
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
 from quorate.base.units import SECOND
 from quorate.mvcc.record_sample import Pick, size_under
-from quorate.proto.autopilot_peer_pb2 import GrowingPrefix
+from quorate.proto.autopilot_peer_pb2 import GrowingPrefix, GrowthBaseline
 from quorate.server.autopilot.create_gate import is_kubernetes_lease
 
 # Percentages of the quota.
@@ -33,6 +39,7 @@ LAST_PERCENT: Final = 95
 NEWEST_PERCENT: Final = 20  # the newest keys that are examined,
 FURTHER_PERCENT: Final = 4  # or these, once a prefix is limited
 LATEST_PERCENT: Final = 2  # a prefix that has few of these keys has stopped growing
+GROWN_PERCENT: Final = 1  # less growth does not count
 
 MOST: Final = 2 / 3
 NEARLY_ALL: Final = 0.9
@@ -61,6 +68,10 @@ class Usage:
     def size(self) -> int:
         return size_under(self.picks, b"")
 
+    @property
+    def live_bytes(self) -> int:
+        return int(self.size * self.overhead)
+
     @cached_property
     def newest_first(self) -> list[Pick]:
         return sorted(self.picks, key=lambda pick: -pick.created)
@@ -77,28 +88,50 @@ class GrowthRule:
         self._limits = {each.prefix: each for each in inherited if each.limited}  # as they were when they began
         self._unneeded_ns: dict[bytes, int] = {}  # since when each limit could be lifted
         self._sizes: deque[tuple[int, int]] = deque()  # times and sizes of the live data
-        self._lowest: Usage | None = None  # growth is measured from here
+        self._baselines = {each.prefix: copy(each.baseline) for each in inherited if each.HasField("baseline")}
 
     def update(self, usage: Usage) -> list[GrowingPrefix]:
         """Return the prefixes that are limited, and then the one that will be if it keeps growing."""
+        peaking = self._update_baselines(usage)
         live, rate = usage.percent(usage.size), self._rate(usage)
-        if self._lowest is None or live < WARN_PERCENT or usage.size < self._lowest.size:
-            self._lowest = usage
         self._lift(usage)
-        examined = FURTHER_PERCENT if self._limits else NEWEST_PERCENT
-        suspect = self._suspect(usage, self._lowest, examined) if live >= WARN_PERCENT else None
-        if suspect is not None and self._is_due(usage, rate):
-            suspect.limited = True
-            self._limits = {name: each for name, each in self._limits.items() if not name.startswith(suspect.prefix)}
-            self._limits[suspect.prefix] = suspect
-            self._lowest = usage
-        elif suspect is not None and (usage.percent(suspect.grown) >= 1 or live >= LIFT_PERCENT):
+        if live < WARN_PERCENT:
+            self._baselines.clear()
+            return list(self._limits.values())
+        self._observe(usage, _deepest(_newest(usage, LATEST_PERCENT), b"", MOST))  # it may be the next suspect
+        suspect = self._suspect(usage, FURTHER_PERCENT if self._limits else NEWEST_PERCENT)
+        if suspect is not None and suspect.prefix in peaking and _fills(suspect, usage) and self._is_due(usage, rate):
+            self._limit(suspect)
+        elif suspect is not None and (usage.percent(suspect.grown) >= GROWN_PERCENT or live >= LIFT_PERCENT):
             return [*self._limits.values(), suspect]
         elif not self._limits and LIFT_PERCENT <= live < LAST_PERCENT:
             # A leak that began late would otherwise be reported only when it is limited.
-            suspect = self._suspect(usage, self._lowest, FURTHER_PERCENT)
+            suspect = self._suspect(usage, FURTHER_PERCENT)
             return [] if suspect is None else [suspect]
         return list(self._limits.values())
+
+    def _observe(self, usage: Usage, prefix: bytes) -> None:
+        """Give a prefix and its parents a baseline, unless they have one."""
+        while prefix:
+            if prefix not in self._baselines:
+                keys, size = usage.count(prefix), size_under(usage.picks, prefix)
+                self._baselines[prefix] = GrowthBaseline(
+                    keys=keys, peak_keys=keys, size=size, total_size=usage.size, live_bytes=usage.live_bytes
+                )
+            prefix = _parent(prefix)
+
+    def _update_baselines(self, usage: Usage) -> list[bytes]:
+        """Drop the outdated baselines. Return the prefixes that have more keys than ever since their baselines."""
+        newest, peaking = _newest(usage, NEWEST_PERCENT), []
+        for prefix, baseline in list(self._baselines.items()):
+            baseline.age_ns += usage.now_ns - self._sizes[-1][0] if self._sizes else 0
+            shrunk = usage.live_bytes < baseline.live_bytes and usage.percent(usage.size) < LIFT_PERCENT
+            if shrunk or not size_under(newest, prefix):
+                del self._baselines[prefix]
+            elif (keys := usage.count(prefix)) > baseline.peak_keys:
+                baseline.peak_keys = keys
+                peaking.append(prefix)
+        return peaking
 
     def _rate(self, usage: Usage) -> float:
         """Return the growth of the live data, in percent of the quota per second."""
@@ -107,6 +140,13 @@ class GrowthRule:
             self._sizes.popleft()
         then_ns, size = self._sizes[0]
         return usage.percent(max(0, usage.size - size)) * SECOND / max(SECOND, usage.now_ns - then_ns)
+
+    def _limit(self, suspect: GrowingPrefix) -> None:
+        suspect.limited = True
+        self._limits = {name: each for name, each in self._limits.items() if not name.startswith(suspect.prefix)}
+        self._limits[suspect.prefix] = suspect
+        suspect.ClearField("baseline")
+        self._baselines.clear()  # another limit needs further growth
 
     def _lift(self, usage: Usage) -> None:
         self._unneeded_ns = {
@@ -117,6 +157,7 @@ class GrowthRule:
         for prefix, since_ns in self._unneeded_ns.items():
             if usage.now_ns - since_ns >= LIFT_NS:
                 del self._limits[prefix]
+                self._baselines.clear()
 
     def _is_due(self, usage: Usage, rate: float) -> bool:
         live = usage.percent(usage.size)
@@ -126,7 +167,7 @@ class GrowthRule:
             return live + rate * FURTHER_LEAD_S >= LAST_PERCENT
         return live + rate * LEAD_S >= LAST_PERCENT or (live >= LIMIT_PERCENT and not usage.defragmenting)
 
-    def _suspect(self, usage: Usage, lowest: Usage, percent: int) -> GrowingPrefix | None:
+    def _suspect(self, usage: Usage, percent: int) -> GrowingPrefix | None:
         """Return the prefix that causes most of the growth, if it may be limited and is not yet."""
         newest = _newest(usage, percent)
         prefix = _deepest(newest, b"", MOST)
@@ -138,22 +179,41 @@ class GrowthRule:
         for limited in self._limits:  # a leak that has moved to a sibling would move again
             parent = prefix
             while not limited.startswith(parent):
-                parent = parent[: parent.rfind(b"/", 0, -1) + 1]
+                parent = _parent(parent)
             if not _is_protected(parent, newest, usage.count):
                 prefix = parent
-        growing, all_grown = _growth(prefix, usage, lowest), usage.size - lowest.size
+        child = _deepest(latest, prefix, NEARLY_ALL)  # its siblings may have stopped growing
+        if not (self._limits or usage.count(child) < CHILD_KEYS_MIN or _is_protected(child, newest, usage.count)):
+            prefix = child
+        self._observe(usage, prefix)
+        growing = _growth(prefix, usage, self._baselines[prefix], latest)
+        all_grown = usage.size - growing.baseline.total_size
         if usage.percent(all_grown) >= FURTHER_PERCENT and growing.grown < (1 - MOST) * all_grown:
             return None  # the values of older keys are growing
-        child = _deepest(latest, prefix, NEARLY_ALL)  # its siblings may have stopped growing
-        if self._limits or usage.count(child) < CHILD_KEYS_MIN or _is_protected(child, newest, usage.count):
-            return growing
-        return _growth(child, usage, lowest)
+        return growing
 
 
-def _growth(prefix: bytes, usage: Usage, before: Usage) -> GrowingPrefix:
-    size = size_under(usage.picks, prefix)
-    grown = max(0, size - size_under(before.picks, prefix))
-    return GrowingPrefix(prefix=prefix, size=size, grown=grown, grown_seconds=(usage.now_ns - before.now_ns) // SECOND)
+def _growth(prefix: bytes, usage: Usage, baseline: GrowthBaseline, latest: list[Pick]) -> GrowingPrefix:
+    """Return a prefix with the part of its growth that additional keys, as large as its latest ones, explain."""
+    size, own = size_under(usage.picks, prefix), [pick for pick in latest if pick.key.startswith(prefix)]
+    length = sum(pick.length * pick.size for pick in own) // size_under(own, b"")
+    grown = max(0, min(size - baseline.size, (usage.count(prefix) - baseline.keys) * length))
+    seconds = baseline.age_ns // SECOND
+    return GrowingPrefix(prefix=prefix, size=size, grown=grown, grown_seconds=seconds, baseline=baseline)
+
+
+def _fills(growing: GrowingPrefix, usage: Usage) -> bool:
+    """Return whether both a prefix and the database have grown by half of the room that is still left.
+
+    The database is measured twice: its records' size drifts with the sample, and its pages' size with fragmentation.
+    """
+    before = max(growing.baseline.total_size, int(growing.baseline.live_bytes / usage.overhead))
+    room = 100 - usage.percent(usage.size)
+    return usage.percent(min(growing.grown, usage.size - before)) >= max(GROWN_PERCENT, room / 2)
+
+
+def _parent(prefix: bytes) -> bytes:
+    return prefix[: prefix.rfind(b"/", 0, -1) + 1]
 
 
 def _newest(usage: Usage, percent: int) -> list[Pick]:
