@@ -1,1 +1,5 @@
-"""`quorate recover`: `declaration` has its flags and help, `command` runs it, and `text` formats its output."""
+"""`quorate recover`.
+
+`declaration` has its flags and help, `command` runs it, `running` asks whether the cluster still runs, and `text`
+formats the output.
+"""

@@ -17,6 +17,7 @@ from quorate.cli.framework.confirm import confirm
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import clean
 from quorate.cli.quorate.recover import text
+from quorate.cli.quorate.recover.running import check_running
 from quorate.cli.quorate.shared.json_names import with_snake_case
 from quorate.errors import CorruptError
 from quorate.membership.member import parse_urls
@@ -27,7 +28,7 @@ from quorate.ops.offline.recover.report import MAX_BYTES, decode_report, encode_
 from quorate.ops.offline.recover.survivor import Survivor, inspect
 from quorate.runtime.disk import OsDisk
 
-_NOT_FOR_REPORTS = ("report", "bump-revision", "copy-dir", "peer-urls", "dry-run", "yes")
+_NOT_FOR_REPORTS = ("report", "bump-revision", "copy-dir", "peer-urls", "dry-run", "force", "yes")
 
 
 def run(context: Context) -> None:
@@ -74,19 +75,23 @@ def _recover(context: Context, plan: Plan, wants_json: bool) -> None:
     check(disk, plan.best, options)
     copy = copy_path(plan.best, options)
     facts = {"mayLoseWrites": plan.may_lose_writes, "bumpRevision": options.bump, "copy": copy}
-    if _is_confirmed(context, plan, text.plan(plan, options, copy), facts, wants_json):
+    warning, is_running = check_running(context, plan, options.peer_urls)
+    if _is_confirmed(context, plan, text.plan(plan, options, copy), facts, wants_json, warning):
         revision = recover(disk, plan, options)
-        done = _as_json(plan, "recovered", **facts, revision=revision) if wants_json else text.recovered(plan, revision)
-        context.print(done)
+        shown = text.recovered(plan, revision, is_running)
+        context.print(_as_json(plan, "recovered", **facts, revision=revision) if wants_json else shown)
 
 
-def _is_confirmed(context: Context, plan: Plan, shown: str, facts: dict[str, object], wants_json: bool) -> bool:
+def _is_confirmed(
+    context: Context, plan: Plan, shown: str, facts: dict[str, object], wants_json: bool, warning: str = ""
+) -> bool:
     """Show the plan and ask. Return False for a dry run."""
     if context.on("dry-run"):
         context.print(_as_json(plan, "planned", **facts) if wants_json else f"{shown}Dry run: nothing was changed.\n")
         return False
     if not wants_json:
         context.print(shown)
+    sys.stderr.write(warning)
     if not context.on("yes"):
         confirm((shown if wants_json else "") + "Recover?")
     return True

@@ -8,7 +8,7 @@ from quorate.cli.framework.flags import UINT, Flag, Kind, number, strings, switc
 _PATHS = Kind(" string", lambda value: [value])  # not split at commas, which a path may contain
 
 RECOVER = Command(
-    "recover --data-dir DIR [flags]",
+    "recover --data-dir DIR",
     "Restart a cluster that has permanently lost quorum",
     "recover.command:run",
     [
@@ -25,6 +25,7 @@ RECOVER = Command(
         text("copy-dir", "where to keep the copy of the old data (default: DIR/member)"),
         strings("peer-urls", "the recovered member's peer URLs, if they change or it had been removed"),
         switch("dry-run", "only show the plan"),
+        switch("force", "do not check whether the cluster still runs; if it does, the recovered member can stop it"),
         switch("yes", "do not ask for confirmation"),
     ],
     long="Turn the intact survivor with the most complete Raft log into a one-member cluster. Use this only if a "
@@ -33,7 +34,10 @@ RECOVER = Command(
     "database that is just older than its WAL, it replays the WAL and leaves the membership as it is."
     "\n\nStop all surviving members first. The command works on the files of Quorate and of upstream etcd. It shows "
     "what may be lost, asks, keeps a copy of the old data, and then prints how to add the other members again. It is "
-    "safe to interrupt and to run again. With -w json it prints one JSON object.",
+    "safe to interrupt and to run again. With -w json it prints one JSON object."
+    "\n\nThe command refuses if the cluster still has a leader and lists the recovered member's peer URL. It asks the "
+    "members' client URLs and any --endpoints, with the global TLS, user and timeout flags. If it cannot ask, it warns "
+    "and continues.",
     example="""\
 # One member has survived
 quorate recover --data-dir=/var/lib/etcd
@@ -41,5 +45,4 @@ quorate recover --data-dir=/var/lib/etcd
 # Two have survived: make a report on one machine, and use it on the other
 quorate recover --data-dir=/var/lib/etcd --write-report=etcd2.json
 quorate recover --data-dir=/var/lib/etcd --report=etcd2.json""",
-    plain=True,  # it connects to no cluster
 )

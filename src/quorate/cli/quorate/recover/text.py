@@ -71,6 +71,39 @@ def elsewhere(plan: Plan) -> str:
     )
 
 
+def would_stop_cluster(plan: Plan, endpoint: str, peer_url: str) -> str:
+    """Return the error for a recovery at a peer URL that a running cluster dials."""
+    problem = (
+        f"{endpoint} reports that cluster {hex_id(plan.best.cluster_id)} has a member at {peer_url}. A recovered "
+        "member at that URL would stop the other members."
+    )
+    choices = [
+        f"If you stopped {_name(plan.best)}, start it again. If its data is damaged, use `quorate member replace`.",
+        "To rehearse, recover a copy with new --peer-urls, and start it only there.",
+        "To give up the running cluster, stop its members first, or add --force.",
+    ]
+    details = f"{_wrapped(problem)}\n{_list('What to do', choices)}"
+    return f"the cluster is running and has a leader; nothing was changed\n{details.rstrip()}"
+
+
+def second_cluster(plan: Plan, endpoint: str) -> str:
+    """Return the warning for a recovery at a peer URL that the running cluster does not dial."""
+    warning = (
+        f"Warning: cluster {hex_id(plan.best.cluster_id)} is running at {endpoint}. The result is a second cluster "
+        "with that ID. Never start it at the address of a member of the running cluster, which it would stop."
+    )
+    return _wrapped(warning) + "\n"
+
+
+def not_checked(reasons: list[str]) -> str:
+    """Return the warning for a cluster whose member list is not available."""
+    advice = (
+        "Refused connections and timeouts are expected after quorum loss. If the cluster does run, the recovered "
+        "member can stop it."
+    )
+    return f"{_list('Warning: could not check whether the cluster still runs', reasons)[:-1]}{_wrapped(advice)}\n"
+
+
 def report_written(path: str) -> str:
     return _wrapped(f"Wrote {path}. Pass it to `quorate recover --report` on another survivor's machine.")
 
@@ -207,9 +240,11 @@ def not_needed(plan: Plan) -> str:
     return f"{_wrapped(text)}\n{_next_steps(plan)}"
 
 
-def recovered(plan: Plan, revision: int) -> str:
+def recovered(plan: Plan, revision: int, original_runs: bool = False) -> str:
+    """Return the result and the next steps. The usual ones would harm an original cluster that still runs."""
     text = f"Recovered {_name(plan.best)} as a one-member cluster at revision {revision}."
-    return f"{_wrapped(text)}\n{_next_steps(plan)}"
+    apart = "Start it with its own URLs, only itself in --initial-cluster, and without the original's --backup-url."
+    return f"{_wrapped(text)}\n{_wrapped(apart) if original_runs else _next_steps(plan)}"
 
 
 def rejoin_commands(plan: Plan) -> list[str]:
@@ -232,7 +267,8 @@ def _next_steps(plan: Plan) -> str:
         return text
     others = "the other members" if plan.former_members else "any members that you want to add"
     text += _wrapped(
-        f"With --auto-membership, start {others} on empty data directories. Without it, add them one at a time "
+        f"Wait until {_name(plan.best)} serves. With --auto-membership, start {others} on empty data directories, "
+        f"with {_name(plan.best)} in their --initial-cluster. Without that setting, add them one at a time "
         "with the commands below and your usual TLS and user flags. Each adds a learner, prints the settings with "
         "which to start it on an empty data directory, and promotes it.",
         "  2. ",
