@@ -23,7 +23,7 @@
               it lacks room, was replaced today, or has diverged        WAIT
               otherwise                                                 ASK the leader to remove that ID
     REMOVED   the leader lists a successor with its name and URL        become DAMAGED: its volume was reverted
-              otherwise                                                 stay out until the directory is emptied
+              otherwise                                                 stay out until a person acts
     RUNNING   the URLs in question do not lead to the joiner            WAIT
     (leader)  the member with the joiner's name or URL lives elsewhere  WAIT
               the joiner is damaged, and another one is being replaced  WAIT
@@ -177,12 +177,12 @@ def _found(own: PeerReport, listed: Listed, founders: list[PeerReport], unlisted
             return Decision(Action.WAIT, report.note or f"all members are empty; {report.name} is reading --backup-url")
     newest = max(founders, key=lambda report: (report.backup, report.may_restore))
     if newest.backup and not newest.may_restore:
-        advice = "set --backup-restore-if-empty to restore it, or use another --backup-url to start empty"
+        advice = "set --backup-restore-if-empty to restore it; if it is another cluster's, correct --backup-url"
         return Decision(Action.WAIT, f"all members are empty, but --backup-url holds a backup; {advice}")
     reporter = next((report for report in (*founders, *unlisted) if report.cluster_id), None)
     if reporter is not None and not newest.backup:
         seen = f"{reporter.name} has seen cluster {hex_id(reporter.cluster_id)}"
-        advice = "bring back its data, or to start empty, stop all members and empty their data directories"
+        advice = "bring back its data, or restore a snapshot (`quorate doctor --explain members-down`)"
         return Decision(Action.WAIT, f"all members are empty, but {seen}; {advice}")
     cluster_id = compute_cluster_id([report.member_id for report in founders])
     plan = hex_id(cluster_id) + (f" restored by {newest.name}" if newest.backup else "")
@@ -245,6 +245,22 @@ def has_successor(own: PeerReport, reports: Reports) -> bool:
     """Return whether a removed member's name and URL have served under another ID since its removal."""
     leaders = [report for report in same_cluster(own, reports).values() if report.leading and report.caller_removed]
     return any(listed.client_urls for report in leaders if (listed := _entry_of(own, report)) is not None)
+
+
+def removed_reason(own: PeerReport, listed: Listed, reports: Reports, files: str) -> str:
+    """Return why a removed member waits, with the next step.
+
+    It advises giving up `files` only if the emptied member would find its cluster. After a recovery elsewhere, all
+    listed members are removed, and would form an empty cluster.
+    """
+    peers = same_cluster(own, reports)
+    views = [peers[url].members for urls in listed.values() for url in urls if url in peers]
+    if any(members and all(each.id != own.member_id for each in members) for members in views):
+        step = f"stop it and move {files} aside"
+    else:
+        step = "it needs a peer in --initial-cluster that confirms the removal, and has found none, so keep its data"
+    mistake = "if a recovery has removed it by mistake, see `quorate doctor --explain members-waiting` first"
+    return f"it was removed from its cluster; to join again, {step}; {mistake}"
 
 
 def same_cluster(own: PeerReport, reports: Reports) -> dict[str, PeerReport]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.auto_membership.damaged_files import DamagedFiles
-from quorate.auto_membership.decisions import Action, Reports, decide_damaged, has_successor
+from quorate.auto_membership.decisions import Action, Reports, decide_damaged, has_successor, removed_reason
 from quorate.auto_membership.empty import Empty
 from quorate.auto_membership.report import COPY, DAMAGED, REMOVED, PeerReport
 from quorate.auto_membership.rounds import Rounds, Setup
@@ -47,19 +47,22 @@ class Repair:
 
     def begin(self) -> None:
         """Enter one of the phases, if an earlier run has recorded a reason for that."""
-        config, (finding, reason) = self._config, self._quarantine.read()
+        finding, reason = self._quarantine.read()
         if finding == quarantine.COPY and not self._options.force_new_cluster:
             self._fingerprint = self._files.fingerprint()
             self.phase, self._rounds.reason = COPY, self._quarantine.copy_advice(reason)
         elif self._file.state.removed:
             self._begin_without_raft(REMOVED)
-            files = " and the files in ".join(filter(None, [config.member_dir, config.dedicated_wal_dir]))
-            self._rounds.reason = f"it was removed from its cluster; to join again, stop it and move {files} aside"
+            self._rounds.reason = self._removed_reason(PeerReport(), {})
             if self._file.state.replacing:
                 self._begin_damaged(_REVERTED_TO_OLD_ID)
         elif finding == quarantine.REVERTED:
             undo = f"deleting {self._quarantine.path} lets it vote again, which can lose acknowledged writes"
             self._begin_damaged(f"its volume was reverted to an earlier state ({reason}); {undo}")
+
+    def _removed_reason(self, own: PeerReport, reports: Reports) -> str:
+        files = " and the files in ".join(filter(None, [self._config.member_dir, self._config.dedicated_wal_dir]))
+        return removed_reason(own, self._options.initial_cluster, reports, files)
 
     def _begin_without_raft(self, phase: str) -> None:
         self.phase, self._joining = phase, False
@@ -107,11 +110,13 @@ class Repair:
         """Take the next step."""
         if self.phase == DAMAGED:
             self._repair(own, reports)
-        elif self.phase == REMOVED and has_successor(own, reports):
+        elif self.phase == COPY:
+            self._rounds.wait(self._rounds.reason, REMOVED_ROUND_NS)
+        elif has_successor(own, reports):
             self._begin_damaged(_REVERTED_TO_OLD_ID)
             self._rounds.wait(self._rounds.reason)
         else:
-            self._rounds.wait(self._rounds.reason, REMOVED_ROUND_NS)
+            self._rounds.wait(self._removed_reason(own, reports), REMOVED_ROUND_NS)
 
     def _obstacle(self, database_bytes: int) -> str:
         finding, reason = self._quarantine.read()

@@ -33,6 +33,8 @@ class State:
     """Whether the previous start had --force-new-cluster."""
 
     removed: bool = False
+    """The procedure "Undo a mistaken recovery" resets this with sed, so it depends on the file's exact format."""
+
     replacing: int = 0
     """The ID that this member has asked the leader to remove, because its files are damaged."""
 

@@ -312,7 +312,8 @@ class Member:
             return
         reason = "the member has been permanently removed from the cluster"
         self.log.warn("etcdserver/server.go", "server error", error=reason)
-        self.log.warn("etcdserver/server.go", "data-dir used by this member must be removed")
+        advice = "keep it unless the other members serve the data; see `quorate doctor --explain members-waiting`"
+        self.log.warn("etcdserver/server.go", "data-dir used by this member must be removed", advice=advice)
         server.leave()
         then = self.on_removed or (lambda: None)
         if self._startup is None:

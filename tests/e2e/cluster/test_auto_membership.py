@@ -1,5 +1,7 @@
 """--auto-membership on real processes. The simulator covers the orders of events; these tests cover the wiring."""
 
+from pathlib import Path
+
 import pytest
 
 from quorate.client import BlockingClient
@@ -12,6 +14,7 @@ from tests.e2e.cluster.automatic import (
     wait_for_reason,
     wait_until_ready,
 )
+from tests.e2e.deploy.page import commands
 from tests.support.oracle import QUORATE, run
 from tests.support.waiting import until
 
@@ -80,8 +83,31 @@ def test_removed_member_stays_out_until_it_is_emptied():
         remove(cluster, removed, other)
         assert removed.stop() == -15
         wait_for_reason(removed.start(wait=False), "it was removed from its cluster")
+        removed.kill()
+        _, lift, _ = commands("Undo a mistaken recovery", "recover/recovery.md")
+        script = f"stop_member() {{ :; }}; start_member() {{ :; }}\n{lift}"
+        assert run("bash", "-ec", script, env={"DATA_DIR": removed.data_dir}).returncode == 0
+        wait_for_reason(removed.start(wait=False), f"stop it and move {removed.data_dir}/member aside")
         lose_volumes(removed)
         voter_ids(cluster)
+
+
+def test_helm_procedure_undoes_the_mistaken_recovery_of_a_voter(tmp_path):
+    with automatic() as cluster:
+        *fenced, recovered = cluster.start().members
+        recovered.stop()
+        cluster.puts(cluster.leader(), ["data"])
+        assert run(*QUORATE, "recover", f"--data-dir={recovered.data_dir}", "--yes", "--force").returncode == 0
+        recovered.start()
+        for member in fenced:
+            wait_for_reason(member, "if a recovery has removed it by mistake")
+        for number, member in enumerate(cluster.members):
+            member.kill()
+            (tmp_path / f"etcd-{number}").symlink_to(Path(member.data_dir).parent)
+        (undo,) = commands("Undo a mistaken recovery", "recover/helm-recovery.md")
+        assert run("bash", "-ec", f'kubectl() (cd "$2"; "${{@:4}}")\n{undo}', cwd=tmp_path).returncode == 0
+        voter_ids(cluster.start())
+        read_everywhere(cluster)
 
 
 def test_removed_member_with_the_last_copy_serves_after_recovery():

@@ -10,6 +10,7 @@ from quorate.auto_membership.decisions import (
     decide_admission,
     decide_damaged,
     has_successor,
+    removed_reason,
 )
 from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, PeerReport, decode
 from quorate.auto_membership.state import State
@@ -49,6 +50,24 @@ def test_damaged_member_waits(own, peer, reason):
     decision = decide_damaged(own, False, fit, {B: peer}, "")
     assert decision.action is Action.WAIT
     assert reason in decision.reason
+
+
+@pytest.mark.parametrize(
+    ("reports", "may_empty"),
+    [
+        ({B: replace(LEADER, members=MEMBERS[1:])}, True),
+        ({B: PeerReport(RUNNING, cluster_id=9, members=MEMBERS[1:])}, True),  # upstream etcd
+        ({B: PeerReport(), C: PeerReport(EMPTY)}, False),
+        ({B: replace(OWN, phase=REMOVED, member_id=2)}, False),
+        ({B: LEADER}, False),  # not fenced yet
+        ({B: replace(LEADER, members=[])}, False),
+        ({B: replace(LEADER, members=MEMBERS[1:], cluster_id=8)}, False),
+        ({X: replace(LEADER, members=[Member(4, [X])])}, False),  # a recovered standby
+    ],
+)
+def test_removed_member_advises_emptying_only_if_it_would_then_find_its_cluster(reports, may_empty):
+    reason = removed_reason(replace(OWN, phase=REMOVED), {"a": [A], "b": [B], "c": [C]}, reports, "FILES")
+    assert ("move FILES aside" in reason, "keep its data" in reason) == (may_empty, not may_empty)
 
 
 def test_files_are_moved_only_when_the_members_own_cluster_has_removed_the_id():

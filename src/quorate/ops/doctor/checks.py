@@ -80,7 +80,7 @@ def members_waiting(state: ClusterState) -> Found:
         if refuses_clients(member.serving_state):
             text += f" ({member.serving_state})"
         if reason := member.waiting_reason() or member.withheld_reason():
-            advice = "Follow the member's explanation. Do not empty its data directory unless you have a copy."
+            advice = "Follow the member's explanation. Keep its data unless the other members serve the same data."
             yield ERROR, f"{text}: {reason}", advice
         elif member.status.leader:
             yield ERROR, text, f"Run doctor again. If the member stays in this state, {CHECK_LOG}."

@@ -44,8 +44,9 @@ class Quarantine:
     def copy_advice(self, found: str) -> str:
         """Return a finding of the kind COPY, with what a person can do."""
         return (
-            f"its data directory is a copy: {found}. To join as a new member, stop it and empty the directory. To use "
-            "the data in a separate cluster, start it at a new address, with --force-new-cluster and only itself in "
+            f"its data directory is a copy: {found}. Keep it unless other members of its --initial-cluster serve the "
+            "data. If they do, stop it and empty the directory to join them as a new member. To use the data in a "
+            "separate cluster, start it at a new address, with --force-new-cluster and only itself in "
             "--initial-cluster. This one can take the other's place only if it has every write that the other has "
             f"acknowledged: then stop the other for good, and delete {self.path}"
         )

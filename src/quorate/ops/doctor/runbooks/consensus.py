@@ -12,6 +12,7 @@ from quorate.ops.doctor.runbooks.procedures import (
     RESTORE_SNAPSHOT,
     RESUME_BACKUPS,
     TEST_PEER_NETWORK,
+    UNDO_RECOVERY,
 )
 
 RUNBOOKS = {
@@ -55,13 +56,17 @@ RUNBOOKS = {
               $ journalctl -u etcd -n 100
         """,
         fix="""
+            - If no member serves, keep every data directory. Members that are all emptied form a new, empty cluster.
             - If the member waits for peers, start them, and check that it can reach their peer URLs.
             - If the member was removed on purpose, stop it.
+            - If members were removed because someone ran `quorate recover` or `--force-new-cluster` while their cluster
+              was healthy, follow "Undo a mistaken recovery".
             - If the member reports different keys, do not remove or empty any member.
               $ quorate doctor --explain corrupt
             - If the member reports another history, keep its data directory, which may be the only copy of the data.
               $ quorate doctor --explain histories-differ
         """,
+        procedures=(UNDO_RECOVERY, REPLACE_MEMBER, RESUME_BACKUPS),
     ),
     "members-down": runbook(
         "Members are down, or quorum is lost",

@@ -37,8 +37,8 @@ _MOVE_DATA_ASIDE = f"""\
 REPLACE_MEMBER = Procedure(
     "Replace a member",
     parse_steps(f"""
-        - Check that the other members have quorum and hold the same data. If doctor reports {_DIVERGED}, do not remove
-          any member. Resolve that finding first.
+        - Continue only if the other members have quorum and hold the same data. If doctor reports {_DIVERGED}, do not
+          remove any member. Resolve that finding first.
           $ quorate doctor
         - With `--auto-membership`, restart the member without its data, and you are done. If it uses `--wal-dir`, move
           the files in that directory away too. A running voter must not be emptied while another voter is down.
@@ -72,13 +72,38 @@ RECOVER_QUORUM = Procedure(
           is the better choice, the command changes nothing, and prints the command to run on that machine.
           $ stop_member
           $ quorate recover --data-dir="$DATA_DIR" --report=etcd2.json && start_member
-        - Restart the other members without their data, including any `--wal-dir`. With `--auto-membership` they join,
+        - Continue only if the recovered member serves, and is in the other members' `--initial-cluster`.
+          Restart the other members without their data, including any `--wal-dir`. With `--auto-membership` they join,
           as do empty members that are already waiting. Without it, follow step 3 of "Replace a member" instead, for one
           member at a time. Two voters tolerate no failure, so add the third member soon.
           {_REJOIN}
         - When the cluster is healthy, delete the copy, `$DATA_DIR/member/before-recover-*`.
         - If the cluster has a continuous backup, and its agent now refuses the archive, follow "Resume the backups".
           `quorate doctor --backup-url=URL` reports that.
+    """),
+)
+
+UNDO_RECOVERY = Procedure(
+    "Undo a mistaken recovery",
+    parse_steps(f"""
+        - Use this procedure only if a majority of the original voters still has its data. The cluster continues with
+          that data. If clients have written to the recovered member, save a snapshot of it first, because those writes
+          are not merged.
+        - Stop the recovered member and any member that has joined it, and move their data aside, including any
+          `--wal-dir`. Remove `--force-new-cluster` from their settings, and keep them stopped.
+          $ stop_member
+          {_MOVE_ASIDE}
+        - On each of the other members, clear the record of its removal, and restart it with its data. Only members with
+          `--auto-membership` keep that record.
+          $ stop_member
+          $ state=$DATA_DIR/member/auto-membership
+          $ if [ -f "$state" ]; then sed -i 's/"removed": true/"removed": false/' "$state"; fi
+          $ start_member
+        - When all of them are started, check that the cluster serves your keys.
+          $ wait_member
+          $ ETCDCTL_ENDPOINTS=$CLIENT_URL etcdctl get "" --prefix --keys-only --limit=10
+        - For each original voter that you stopped in step 2, follow "Replace a member". If the backup agent now refuses
+          the archive, follow "Resume the backups".
     """),
 )
 
