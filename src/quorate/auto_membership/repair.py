@@ -110,13 +110,12 @@ class Repair:
         """Take the next step."""
         if self.phase == DAMAGED:
             self._repair(own, reports)
-        elif self.phase == COPY:
-            self._rounds.wait(self._rounds.reason, REMOVED_ROUND_NS)
-        elif has_successor(own, reports):
+        elif self.phase == REMOVED and has_successor(own, reports):
             self._begin_damaged(_REVERTED_TO_OLD_ID)
             self._rounds.wait(self._rounds.reason)
         else:
-            self._rounds.wait(self._removed_reason(own, reports), REMOVED_ROUND_NS)
+            reason = self._removed_reason(own, reports) if self.phase == REMOVED else self._rounds.reason
+            self._rounds.wait(reason, REMOVED_ROUND_NS)
 
     def _obstacle(self, database_bytes: int) -> str:
         finding, reason = self._quarantine.read()
