@@ -18,6 +18,7 @@ from quorate.storage.backend import BackendOptions
 OUTAGES: Final = ("pause-quorum", "cut-links", "kill-leader", "kill-follower", "kill-all")
 SLOWDOWNS: Final = ("slower-disks", "longer-links")
 EVENT_AT_NS: Final = 4 * SECOND
+_DEADLINES_MS: Final = (0, 0, 500, 2_000, 3_000, 5_000, 5_000, 30_000)
 _MAX_RATE: Final = 30  # of one load, per second, which bounds the cost of a seed
 
 
@@ -61,6 +62,7 @@ class HarmPlan(Plan):
         self.duration_ns = EVENT_AT_NS + self.outage_ns + (16 if self.outage_ns else 12) * SECOND
         self.quota_bytes = self.filled_bytes = self.compaction_ns = 0
         self.deleted_share = 0.0  # of `filled_bytes`, which leaves free pages
+        self._endpoint, self._deadline_ms = rng.randrange(-1, self.members), rng.choice(_DEADLINES_MS)  # of most loads
         self.loads: list[Load] = []
         if rng.random() < 0.3:
             self._draw_full_database()
@@ -72,10 +74,11 @@ class HarmPlan(Plan):
         """Draw a number, of which each order of magnitude is equally likely."""
         return round(math.exp(self._rng.uniform(math.log(low), math.log(high))))
 
-    def _add_load(self, kind: str, deadlines_ms: tuple[int, ...]) -> Load:
+    def _add_load(self, kind: str) -> Load:
         rng = self._rng
-        endpoint = rng.choice((-1, 0, rng.randrange(self.members)))
-        load = Load(f"app{len(self.loads)}", kind, endpoint, rng.choice(deadlines_ms), rng.choice((0, 0, 3)))
+        endpoint = self._endpoint if rng.random() < 0.7 else rng.randrange(-1, self.members)
+        deadline_ms = self._deadline_ms if rng.random() < 0.8 else rng.choice(_DEADLINES_MS)
+        load = Load(f"app{len(self.loads)}", kind, endpoint, deadline_ms, rng.choice((0, 0, 3)))
         self.loads.append(load)
         return load
 
@@ -86,22 +89,23 @@ class HarmPlan(Plan):
         return disk if self.members == 1 else min(disk, self.link_bytes_per_s)
 
     def _draw_heavy_writers(self) -> None:
+        """Add writers that need up to half their deadline. A lighter load hides harm, and a heavier is not judged."""
         rng = self._rng
-        count = rng.choice((1, 1, 2, 3))
-        for _ in range(count):
-            load = self._add_load(rng.choice(("put", "put", "replace")), (0, 0, 3_000, 5_000, 30_000))
-            load.connections = rng.choice((1, 1, 3, 40, 100))
+        half_s = min(self._deadline_ms or 7_000, 7_000) / 2_000
+        queued_bytes = self._capacity * max(half_s - 4 * self.delay_ms / 1_000, 0.1) * rng.uniform(0.4, 0.9)
+        weights = [rng.uniform(0.2, 1.0) for _ in range(rng.choice((1, 2, 2, 3)))]
+        for share in [weight / sum(weights) for weight in weights]:
+            load = self._add_load(rng.choice(("put", "put", "replace")))
+            load.connections = rng.choice((1, 1, 3, 100, 100))
             load.start_ms = rng.choice((0, 0, rng.randrange(6_000)))
-            if rng.random() < 0.6:
-                load.value_bytes = self._between(self._capacity / _MAX_RATE, self._capacity / 6)
-                queued_bytes = self._capacity * rng.uniform(0.1, 3.0) / count
-                load.in_flight, load.per_s = math.ceil(queued_bytes / load.value_bytes), 2 * _MAX_RATE
+            if rng.random() < 0.7:
+                smallest = self._capacity / _MAX_RATE
+                largest = rng.choice((2 * smallest, min(share * queued_bytes, 1_500_000)))
+                load.value_bytes = self._between(smallest, largest)
+                load.in_flight, load.per_s = max(int(share * queued_bytes / load.value_bytes), 1), 2 * _MAX_RATE
             else:
-                load.per_s = self._between(5, _MAX_RATE)
-                load.value_bytes = int(self._capacity * rng.uniform(0.1, 0.9) / count / load.per_s)
-        if rng.random() < 0.4:
-            load = self._add_load("put", (0, 5_000))
-            load.value_bytes, load.per_s = min(int(self._capacity * rng.uniform(0.1, 0.6)), 1_500_000), 0.3
+                load.per_s = self._between(3, _MAX_RATE)
+                load.value_bytes = int(self._capacity * rng.uniform(0.1, 0.9) * share / load.per_s)
         self.compaction_ns = rng.choice((0, 5)) * SECOND
 
     def _draw_full_database(self) -> None:
@@ -113,7 +117,7 @@ class HarmPlan(Plan):
         self.compaction_ns = rng.choice((1, 2, 5)) * SECOND
         spare_bytes = self.quota_bytes - self.filled_bytes * (1 - self.deleted_share)
         for kind in rng.sample(("put", "replace", "replace", "leak"), 2):
-            load = self._add_load(kind, (0, 2_000, 5_000))
+            load = self._add_load(kind)
             kept_ns = self.duration_ns if kind == "leak" else 2 * self.compaction_ns
             bytes_per_s = min(spare_bytes * SECOND / kept_ns, self._capacity) * rng.uniform(0.05, 0.3)
             load.value_bytes = self._between(8_000, 30_000)
@@ -121,8 +125,8 @@ class HarmPlan(Plan):
 
     def _draw_light_clients(self) -> None:
         rng = self._rng
-        for kind in rng.choices(("put", "get", "lease", "lock"), k=rng.randrange(4)):
-            load = self._add_load(kind, (0, 500, 2_000, 5_000, 5_000, 10_000))
+        for kind in rng.choices(("put", "get", "lease", "lock"), k=rng.randrange(3)):
+            load = self._add_load(kind)
             load.shares_connection = rng.random() < 0.2
             load.connections = load.in_flight = rng.randint(1, 3)
             load.per_s = 3 if kind in ("put", "get") else 0.7
