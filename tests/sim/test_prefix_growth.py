@@ -131,11 +131,11 @@ def test_the_limit_survives_a_rolling_restart_and_a_larger_quota_lifts_it() -> N
 def test_after_all_members_restart_a_leak_that_goes_on_is_limited_again() -> None:
     cluster = leaked(SMALL)
     cluster.restart(list(cluster.world.nodes.values()), 93)
-    cluster.run(5)
+    cluster.run(5.25)  # at one poll per second, the next one would come too late
     assert not refused(cluster.call(NEW))
     numbers = itertools.count()
     while not refused(cluster.call(batch(next(numbers)))):
-        cluster.run(0.08)
+        cluster.run(0.07)
     assert not refused(cluster.call(create("/other/new")))
 
 

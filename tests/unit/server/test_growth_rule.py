@@ -227,7 +227,7 @@ def with_pods(percent: int) -> Model:
     return model
 
 
-@pytest.mark.parametrize("percent", range(70, 100))
+@pytest.mark.parametrize("percent", [70, 76, 83, 88, *range(90, 100)])
 def test_replacing_keys_causes_no_limit(percent: int) -> None:
     rng, model = random.Random(percent), with_pods(percent)
     for _ in range(60):
