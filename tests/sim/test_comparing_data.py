@@ -72,8 +72,36 @@ def test_restart_makes_only_a_quorum_hash_in_turn(asked, members):
         restart(follower)
         sleep(run, 10)
         assert [len(each) for each in asked] == [1] * (members // 2 + 1)
-        assert asked[0] == [follower.volume.member_id]
-        assert ([leader.volume.member_id] in asked) == (members == 2)
+        assert asked[:2] == [[follower.volume.member_id], [leader.volume.member_id]]
+
+
+@pytest.mark.parametrize("members", [3, 5])
+def test_restart_of_a_follower_exposes_a_damaged_leader(members):
+    run, leader, *followers = quiet_cluster(members)
+    flip_while_running(run, leader)
+    restart(followers[0])
+    eventually(run, lambda: status_of(leader) == DIVERGED)
+    assert not any(map(status_of, followers))
+
+
+@pytest.mark.parametrize("members", [3, 5])
+def test_restart_of_the_leader_exposes_a_damaged_successor(members):
+    run, restarted, *others = quiet_cluster(members)
+    restarted.kill()
+    restarted.down_until_ns = run.clock.now_ns + 60 * SECOND
+    eventually(run, lambda: any(each.server.raft.leading for each in others))
+    successor = next(each for each in others if each.server.raft.leading)
+    flip_while_running(run, successor)
+    restarted.start()
+    eventually(run, lambda: status_of(successor) == DIVERGED)
+    assert status_of(restarted) == ""
+
+
+def test_damaged_leader_is_exposed_by_its_own_restart():
+    run, leader, *followers = quiet_cluster()
+    flip(run, leader)
+    eventually(run, lambda: status_of(leader) == DIVERGED)
+    assert not any(map(status_of, followers))
 
 
 def test_all_hash_if_two_members_restart(asked):
@@ -97,20 +125,17 @@ def test_all_hash_after_a_snapshot(asked):
 def test_all_hash_if_a_member_lacks_autopilot():
     run, leader, restarted, other = quiet_cluster()
     other.server.config.autopilot = False
-    flip_while_running(run, leader)
+    flip_while_running(run, other)
     restart(restarted)
-    eventually(run, lambda: status_of(leader) == DIVERGED)
+    eventually(run, leader.server.autopilot.comparer.dispute)
 
 
 def test_all_hash_once_a_difference_is_seen(asked):
-    run, _, restarted, *others = quiet_cluster(5)
-    restart(restarted)
-    sleep(run, 10)
-    flipped = next(each for each in others if [each.volume.member_id] == asked[-2])
-    flip_while_running(run, flipped)
+    run, leader, restarted, *_ = quiet_cluster(5)
+    flip_while_running(run, leader)
     asked.clear()
     restart(restarted)
-    eventually(run, lambda: status_of(flipped) == DIVERGED)
+    eventually(run, lambda: status_of(leader) == DIVERGED)
     assert len(asked) == 10
 
 
@@ -130,27 +155,28 @@ def test_all_hash_while_a_diverged_member_is_down(asked):
 
 def test_restarts_do_not_postpone_the_daily_hash_of_the_others(monkeypatch):
     monkeypatch.setattr(data_status, "INTERVAL_NS", 40 * SECOND)
-    run, leader, restarted, _ = quiet_cluster()
-    flip_while_running(run, leader)
+    run, _, restarted, other = quiet_cluster()
+    flip_while_running(run, other)
     for _ in range(6):
         restart(restarted)
         sleep(run, 8)
-    assert status_of(leader) == DIVERGED
+    assert status_of(other) == DIVERGED
 
 
-def test_comparison_of_only_a_quorum_justifies_no_removal():
-    run, leader, restarted, victim, *_ = quiet_cluster(5)
+def test_comparison_of_only_a_quorum_justifies_no_removal(asked):
+    run, leader, restarted, victim, *others = quiet_cluster(5)
     victim.kill()
     victim.down_until_ns = run.clock.now_ns + 60 * SECOND
-    flip_while_running(run, leader)
+    asked.clear()
     restart(restarted)
     sleep(run, 5)
-    assert status_of(leader) == ""
+    (left_out,) = [each for each in others if [each.volume.member_id] not in asked]
+    flip_while_running(run, left_out)
     assert leader.server.autopilot.comparer.check_voters(victim.volume.member_id)
-    eventually(run, lambda: status_of(leader) == DIVERGED)
+    eventually(run, lambda: status_of(left_out) == DIVERGED)
 
 
-def test_quorum_that_includes_the_leader_justifies_no_removal(asked):
+def test_quorum_after_the_restart_of_the_leader_justifies_no_removal(asked):
     run, leader, victim, *_ = quiet_cluster(5)
     victim.kill()
     victim.down_until_ns = run.clock.now_ns + 60 * SECOND
@@ -222,7 +248,7 @@ def test_stored_hash_from_before_the_damage_does_not_end_a_divergence():
         compact(run, leader)
     sleep(run, 2)
     flip_while_running(run, victim)
-    restart(other)
+    other.server.autopilot.agent.status._due_ns = 0  # its daily comparison; a restart would leave the victim out
     eventually(run, lambda: status_of(victim) == DIVERGED)
     leader.server.autopilot.enabled = False
     sleep(run, 30)

@@ -143,3 +143,12 @@ def test_large_upstream_member_does_not_hash_when_another_member_restarts() -> N
         until(lambda: comparisons() > compared, 60, leader.log_tail)
         assert hashes(leader) >= 2, "for the other member's initial check, and for the comparison"
         assert hashes(upstream) == before
+
+        made.move_leader(upstream)
+        restarted.stop()
+        restarted.start()
+        made.wait_healthy()
+        compared = comparisons()
+        made.move_leader(leader)  # the comparison has waited for a leader with autopilot
+        until(lambda: comparisons() > compared, 60, leader.log_tail)
+        assert hashes(upstream) == before, "not even as the leader"

@@ -2,7 +2,7 @@
 
     situation                                              members that hash
     -----------------------------------------------------  ----------------------------------------------------------
-    one member has restarted, and no data is in doubt      that member, then voters in turn until a quorum agrees
+    one member has restarted, and no data is in doubt      that member, the leader, then voters until a quorum agrees
     anything else                                          all in turn, because a quorum may have copied one member
     compactions have interrupted two attempts              all at once, because a hash in progress delays a compaction
 
@@ -103,8 +103,8 @@ class Comparer:
         if self._running is None:
             self._running, self._hashing_ns, self._interruptions = Comparison(), 0, 0
         members = [each for each in healthy if may_hash(components, each)]
-        # The leader is the last of the voters, because all writes depend on it.
-        members.sort(key=lambda each: (each not in self._asking, each not in voters, each == components.member_id))
+        # The leader is the first of the other voters, because its snapshots would spread any corruption.
+        members.sort(key=lambda each: (each not in self._asking, each not in voters, each != components.member_id))
         samples = {each: _sample(reports.get(each), components.node.raft.log.committed) for each in members}
         compacted = max(each.compact_revision for each in reports.values())
         rev = min((each.revision for each in reports.values() if each.revision >= compacted), default=0)
