@@ -32,6 +32,18 @@ an environment variable (`ETCD_NAME`), or in a YAML file (`--config-file` or `ET
   `false`. Passwords in known variables are redacted too.
 - A boolean flag takes its value after an equals sign: `--pre-vote=false`, not `--pre-vote false`.
 
+## Repeated flags
+
+If a flag is given more than once, its last value counts. These are the exceptions:
+
+| Flag | If it is repeated |
+|---|---|
+| `--feature-gates` | The gates add up. The last value of a gate counts, but the first of `AllAlpha` and `AllBeta`. |
+| `--*-urls` | A value is ignored if it is empty, or is a single URL that the list already has. |
+| `--cors` | A single origin that the list already has is ignored, and `*` is added to the list. |
+| `--backup-recipient` | The recipients add up. |
+| `--endpoints` and `--listen-cipher-suites` of the proxies | The lists add up. |
+
 ## Durations and sizes
 
 | Settings | Examples | A number without a unit means |

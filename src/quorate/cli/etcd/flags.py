@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorate.base.flag import NONE, REFUSED, Flag, flags_of
 from quorate.base.gotext import FlagValueError, parse_duration, quote
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.base.urls import UrlError, parse_urls, unique_urls
+from quorate.base.urls import Url, UrlError, parse_urls, unique_urls
 from quorate.cli.framework import flags as framework
 from quorate.cli.framework.flags import Kind, parse_bool, parse_int, parse_int64, parse_size, parse_uint64, with_units
 from quorate.runtime.settings import MemberSettings
@@ -131,6 +131,30 @@ PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "v2 stages": _stages,
     "gates": parse_gates,
 }
+
+
+def _repeat_urls(earlier: list[Url], text: str) -> object:
+    return earlier if text in ("", *(url.text for url in earlier)) else _urls(text)
+
+
+def _repeat_origins(earlier: list[str], text: str) -> object:
+    if text in earlier:
+        return earlier
+    return [*earlier, text] if text == "*" else _origins(text or "*")
+
+
+def _repeat_gates(earlier: dict[str, bool], text: str) -> object:
+    # AllAlpha and AllBeta set only the gates that have no value yet, so their first values count.
+    return earlier | parse_gates(text) | {name: earlier[name] for name in ("AllAlpha", "AllBeta") if name in earlier}
+
+
+_REPEATS: Final[dict[str, Callable[[Any, str], object]]] = {
+    "urls": _repeat_urls,
+    "origins": _repeat_origins,
+    "gates": _repeat_gates,
+    "repeated strings": lambda earlier, text: earlier + text.split(","),
+}
+"""The kinds whose last value does not always win. Source: etcd's pkg/flags/unique_urls.go and pkg/featuregate."""
 
 _MILLISECONDS: Final = (parse_duration, MILLISECOND, "milliseconds")
 _UNITS: Final[dict[str, tuple[Callable[[str], int], int, str]]] = {
@@ -432,7 +456,8 @@ def definitions() -> list[framework.Flag]:
     kinds |= {"config-file": Kind("", str), "version": Kind("", PARSERS["bool"], boolean=True)}
     flags = [framework.Flag(name, kind, FLAGS[name].value if name in FLAGS else None) for name, kind in kinds.items()]
     for each in flags:
-        each.accumulates = each.name in FLAGS and FLAGS[each.name].kind == "repeated strings"
+        if each.name in FLAGS and each.name != "listen-console-url":  # an empty last value turns the console off
+            each.repeat = _REPEATS.get(FLAGS[each.name].kind)
         if each.name in REMOVED:
             each.ignores_variable = partial(_unusable, FLAGS[OLD_NAMES.get(each.name, each.name)])
     return flags

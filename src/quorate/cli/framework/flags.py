@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 
-from quorate._typing import Callable, Iterable, Iterator, Sequence
+from quorate._typing import Any, Callable, Iterable, Iterator, Sequence
 from quorate.base.gotext import FlagValueError, format_duration, parse_duration, quote
 from quorate.base.units import SECOND
 
@@ -154,8 +154,8 @@ class Flag:
         self.usage = usage
         self.short = short
         self.hidden = hidden
-        self.accumulates = False
-        """Whether a `GoFlagSet` joins the lists of a flag that is given twice."""
+        self.repeat: Callable[[Any, str], object] | None = None
+        """If a `GoFlagSet` gets the flag again, returns its value from the earlier value and the new text."""
         self.ignores_variable: Callable[[str], bool] = lambda _: False
         """Whether a variable with this text is treated as an unknown variable."""
         self.completions: Callable[[], Iterable[str]] = tuple
@@ -376,7 +376,7 @@ def take_environment(
 
 
 class GoFlagSet(FlagSet):
-    """A FlagSet with the rules of Go's flag package. If a flag is given twice, the last value wins."""
+    """A FlagSet with the rules of Go's flag package. The last value of a flag wins, unless the flag has `repeat`."""
 
     dashes = "-"
 
@@ -400,10 +400,11 @@ class GoFlagSet(FlagSet):
         return UsageError(f"flag provided but not defined: -{name}")
 
     def _give(self, flag: Flag, text: str) -> None:
-        if flag.accumulates and flag.name in self.values:
-            text = ",".join([*self.strings(flag.name), text])
         try:
-            self.set(flag.name, text)
+            if flag.repeat and flag.name in self.values:
+                self.values[flag.name] = flag.repeat(self.values[flag.name], text)
+            else:
+                self.set(flag.name, text)
         except ValueError as error:
             reason = "parse error" if flag.kind in (BOOL, DURATION) else error
             what = f"boolean value {quote(text)} for" if flag.kind.boolean else f"value {quote(text)} for flag"
