@@ -54,7 +54,7 @@ def test_member_runs_as_any_user_with_a_read_only_root(user: str) -> None:
 def test_sigterm_while_python_starts_stops_the_container(command: str) -> None:
     sh(f"podman run -d --name=member --network=none --cpus=0.1 {command}")
     # No PID 1 can have a handler while it is still being loaded, so wait until the interpreter's process exists.
-    sh("until pgrep -f '^/opt/quorate/bin/python'; do sleep 0.01; done")
+    sh("until pgrep -f '^/opt/quorate/(bin/python|libexec/etcd)'; do sleep 0.01; done")
     stop()
 
 

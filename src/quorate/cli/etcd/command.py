@@ -20,6 +20,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
+from quorate.cli.etcd.process_title import drop_interpreter
 from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, redact, take_environment
 from quorate.cli.framework.process import prepare
 from quorate.runtime.signals import exit_on_signals
@@ -46,6 +47,7 @@ LOADED: Final = (
 def main() -> NoReturn:
     prepare()
     exit_on_signals()
+    drop_interpreter()
     status = run(sys.argv)
     for stream in (sys.stdout, sys.stderr):
         try:
