@@ -122,7 +122,9 @@ stop_pod() {
 stop_member() {
     read_manifests || return
     [ -z "$API_SERVER" ] || stop_pod kube-apiserver "^kube-apiserver .*--etcd-cafile=$SSL_DIR/" || return
-    stop_pod etcd "-name=$NAME( |$)"
+    # Other programs, even a second etcd, can have the node's name too, but not the member's peer port.
+    local name=" --?name=$NAME" port=" --?initial-advertise-peer-urls=[^ ]*:${PEER_URL##*:}"
+    stop_pod etcd "($name( .*)?$port|$port( .*)?$name)( |$)"
 }
 
 # Does not wait, because a member becomes ready only when the cluster has quorum.
