@@ -19,6 +19,7 @@ from tests.cluster.shell import sh
 from tests.e2e.deploy.page import commands
 from tests.support.oracle import ROOT
 
+KUBEADM = "deploy/kubeadm.md"
 ENDPOINT = f"{WORKSTATION}:6443"
 # These checks need the configuration of the host's kernel, the original pause image, and CoreDNS.
 IGNORED_CHECKS = "--ignore-preflight-errors=SystemVerification,CreateJob,CoreDNSUnsupportedPlugins,CoreDNSMigration"
@@ -85,6 +86,11 @@ def start_load_balancer() -> None:
         sh(script, cwd=images.system(), prefix=["unshare", "--mount"])
 
 
+def install_probe_patch(node: Node) -> None:
+    shutil.copytree(ROOT / "deploy/kubernetes", node.path("/root/kubernetes"), dirs_exist_ok=True)
+    node.run(*commands("Install the probe patch", KUBEADM))
+
+
 def init(configuration: dict, version: str = images.KUBERNETES) -> None:
     """Complete a ClusterConfiguration as kubeadm.yaml on the running master1, and create the cluster."""
     start_load_balancer()
@@ -96,8 +102,11 @@ def init(configuration: dict, version: str = images.KUBERNETES) -> None:
         "dns": {"imageTag": f"v{images.COREDNS}", **configuration.get("dns", {})},
     }
     node = MASTERS[0]
-    node.path("/root/kubeadm.yaml").write_text(yaml.safe_dump_all([configuration | site, KUBELET, KUBE_PROXY]))
-    (script,) = commands("Create a cluster", "deploy/kubeadm.md")
+    install_probe_patch(node)
+    (patches,) = commands("Create a cluster", KUBEADM, "yaml")
+    documents = yaml.safe_dump_all([configuration | site, KUBELET, KUBE_PROXY])
+    node.path("/root/kubeadm.yaml").write_text(documents + patches)
+    (script,) = commands("Create a cluster", KUBEADM)
     node.run(f"{script.rstrip()} {IGNORED_CHECKS}")
     for file in ("admin.conf", "pki/ca.crt"):
         shutil.copy(node.path(f"/etc/kubernetes/{file}"), STATE)

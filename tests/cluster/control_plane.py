@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import yaml
 
 from tests.cluster import bootstrap, images
+from tests.cluster.bootstrap import KUBEADM
 from tests.cluster.load import ApiWriter, EtcdWriter, Load, Tls
 from tests.cluster.nodes import MASTERS, STATE
 from tests.cluster.shell import sh
@@ -18,8 +19,9 @@ from tests.e2e.docs.samples import assert_sample
 from tests.support.oracle import ROOT
 from tests.support.waiting import until
 
-STATIC_PODS, KUBEADM, RECOVERY = "deploy/static-pods.md", "deploy/kubeadm.md", "recover/kubeadm-recovery.md"
+STATIC_PODS, RECOVERY = "deploy/static-pods.md", "recover/kubeadm-recovery.md"
 PKI = "/etc/kubernetes/pki/etcd"
+IS_READY = "curl -fsS 127.0.0.1:2381/readyz"
 
 
 def operate(node, script, *, fails=False):
@@ -71,10 +73,11 @@ def another(node):
     return next(other for other in MASTERS if other != node)
 
 
-def join(node, flags=""):
+def join(node):
+    bootstrap.install_probe_patch(node)
     print_command, wait = commands("Add a control plane node", KUBEADM)
     command = another(node).run(print_command).splitlines()[-1]
-    node.run(f"{command} {bootstrap.IGNORED_CHECKS} {flags}\n{wait}")
+    node.run(f"{command} {bootstrap.IGNORED_CHECKS}\n{IS_READY}\n{wait}")  # kubeadm itself must have waited
 
 
 def remove(node):
@@ -102,7 +105,7 @@ def configure(**changes):
 def change_image(image):
     for node in MASTERS:
         printed = node.run(f"IMAGE={image}\n" + commands("Change the image", STATIC_PODS)[0])
-        node.run("curl -fsS 127.0.0.1:2381/readyz")  # the reader goes on now
+        node.run(IS_READY)  # the reader goes on now
         assert_sample(printed, "Change the image", STATIC_PODS)
     found = running_images()
     assert found == [image] * 3, found
@@ -136,8 +139,10 @@ def leader():
 
 def assert_features_are_on():
     for node in MASTERS:
-        variables = node.run("cat /proc/$(pgrep --oldest -f -- --name=$HOSTNAME)/environ")
+        variables = node.run("cat /proc/$(pidof etcd)/environ")
         assert "ETCD_AUTOPILOT=true" in variables
+        (etcd,) = yaml.safe_load(node.path("/etc/kubernetes/manifests/etcd.yaml").read_text())["spec"]["containers"]
+        assert [etcd[probe]["httpGet"]["path"] for probe in ("startupProbe", "readinessProbe")] == ["/livez", "/readyz"]
         until(lambda node=node: "quorate_backup_active" in node.run("curl -fsS 127.0.0.1:2381/metrics"))
 
 

@@ -1,16 +1,18 @@
 """Runs the planned procedures of docs/deploy/kubeadm.md and static-pods.md."""
 
 import json
+import re
 
 import pytest
 
 from tests.cluster import control_plane as plane
 from tests.cluster import images
 from tests.cluster.bootstrap import IGNORED_CHECKS, api
-from tests.cluster.control_plane import KUBEADM, STATIC_PODS, metric, operate
+from tests.cluster.control_plane import IS_READY, KUBEADM, STATIC_PODS, metric, operate
 from tests.cluster.nodes import MASTERS
 from tests.e2e.backup import s3
 from tests.e2e.deploy.page import commands, healthy
+from tests.support.waiting import until
 
 
 def test_new_cluster_is_healthy_and_publishes_no_credential(load):
@@ -23,13 +25,29 @@ def test_new_cluster_is_healthy_and_publishes_no_credential(load):
     plane.assert_features_are_on()
 
 
+def test_member_that_starts_without_quorum_passes_the_startup_probe():
+    def probed_paths():
+        metrics = node.run("sleep 1; curl -s 127.0.0.1:2381/metrics || true")
+        return set(re.findall(r'^etcd_server_healthchecks_total.*type="(\w+)".* [1-9]', metrics, re.MULTILINE))
+
+    node = MASTERS[2]
+    partition = "INPUT -p tcp -m multiport --ports 2380 -j DROP"
+    operate(node, f"stop_member; iptables -I {partition}; start_member")
+    try:
+        # The kubelet requests a second path only after the startup probe has passed.
+        until(lambda: probed_paths() == {"livez", "readyz"}, 180)
+        assert "503" in node.run(IS_READY, fails=True)
+    finally:
+        operate(node, f"iptables -D {partition}; wait_member")
+
+
 @pytest.mark.compared
 def test_kubeadm_upgrade_keeps_the_settings(load, kind):
     first, others = commands("Upgrade Kubernetes", KUBEADM)
     plane.configure(imageTag=images.NEXT_TAG)
     with load.measure("kubeadm: `kubeadm upgrade`", kind) as result:
         for node, script in zip(MASTERS, (first, others, others), strict=True):
-            script = script.replace(" && wait_member", f" {IGNORED_CHECKS} && wait_member")
+            script = script.replace(" && wait_member", f" {IGNORED_CHECKS} && {IS_READY} && wait_member")
             node.run(f"VERSION=v{images.KUBERNETES}\n{script}")
     assert api("/version")["gitVersion"].startswith(f"v{images.KUBERNETES}")
     assert plane.running_images() == [f"localhost/{kind}/etcd:{images.NEXT_TAG}"] * 3

@@ -8,8 +8,6 @@ from tests.cluster.control_plane import KUBEADM, operate
 from tests.cluster.nodes import MASTERS
 from tests.e2e.deploy.page import commands
 
-PATCHES = "--patches=/etc/kubernetes/patches"
-
 
 def turn_on_features(load):
     """Apply the shipped configuration, with backups to a shared directory."""
@@ -19,12 +17,10 @@ def turn_on_features(load):
     with load.measure("kubeadm: change the configuration", "quorate") as result:
         plane.configure(**plane.shipped_settings())
         for node in MASTERS:
-            node.run(
-                commands("Change the configuration", KUBEADM)[1].replace("control-plane", f"control-plane {PATCHES}")
-            )
+            node.run(commands("Change the configuration", KUBEADM)[1])
     assert result.member_pause_s <= 2
     plane.remove(MASTERS[2])
-    plane.join(MASTERS[2], PATCHES)
+    plane.join(MASTERS[2])
     plane.assert_features_are_on()
     plane.wait_for_backup(MASTERS[2])
 
