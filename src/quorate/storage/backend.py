@@ -107,12 +107,13 @@ class Backend(BatchedDb):
     def defragment(self, done: Callable[[Exception | None], None]) -> None:
         """Rewrite the file without its free pages, in the background, and call `done`; see `defrag`.
 
-        If a defragmentation is already in progress, `done` is called when that one finishes.
+        If a defragmentation is already in progress, `done` is called when that one finishes. If that one has been
+        canceled, a new one follows it.
         """
         if self._defrag is None:
             self._defrag = Defragmentation(self, self._loop, self._disk, self._log, self._defragmented)
             self._defrag.start()
-        elif self._defrag.given_up:  # its last job has not ended yet
+        elif self._defrag.canceled:  # its last job has not ended yet
             self._defrag.callbacks.append(lambda error: done(error) if self._closing else self.defragment(done))
             return
         self._defrag.callbacks.append(done)

@@ -83,8 +83,7 @@ class Defragmentation:
         self._copy: Db | None = None
         self._busy: bool = False  # a job is running in the storage thread
         self._commit: Commit | None = None
-        self._cancelled: str = ""  # the reason
-        self.given_up: bool = False
+        self.canceled: str = ""  # the reason
         self._done: Callable[[], None] = self._opened
         # The current pass.
         self._pass: int = 0
@@ -123,14 +122,13 @@ class Defragmentation:
 
     def cancel(self, why: str) -> None:
         """Abort, after any job in the storage thread has finished."""
-        self._cancelled = why
+        self.canceled = why
         if not self._busy:
             self._drop(OSError(why))
 
     def give_up(self, why: str) -> None:
         """Abort, and keep the original file. The last pass goes on, because it may already have renamed the copy."""
-        if not self._last and not self._cancelled:
-            self.given_up = True
+        if not self._last and not self.canceled:
             self.cancel(why)
 
     def _work(self, job: Callable[[], object], done: Callable[[], None]) -> None:
@@ -141,8 +139,8 @@ class Defragmentation:
 
     def _worked(self, _result: object, error: BaseException | None) -> None:
         self._busy = False
-        if self._cancelled:
-            self._drop(OSError(self._cancelled))
+        if self.canceled:
+            self._drop(OSError(self.canceled))
         elif isinstance(error, (CorruptError, AssertionError)):
             self._backend.fail(error)
         elif error is not None:
@@ -154,7 +152,7 @@ class Defragmentation:
 
     def _begin_first(self, view: ReadView) -> None:
         # No commit is in flight, and none begins in this iteration, so `_note` sees exactly the changes after the view.
-        if self._cancelled:
+        if self.canceled:
             view.close()
             return
         self._begin_view(view)
@@ -216,7 +214,7 @@ class Defragmentation:
     # -- later passes
 
     def _begin_pass(self, view: ReadView) -> None:
-        if self._cancelled:
+        if self.canceled:
             view.close()
             return
         if self._last:
@@ -229,7 +227,7 @@ class Defragmentation:
         self._slice()
 
     def _slice(self) -> None:
-        if self._cancelled:
+        if self.canceled:
             return
         try:
             self._commit = self._copy_some()
@@ -262,16 +260,8 @@ class Defragmentation:
         pairs = 0
         size = 0
         size_max = thresholds().defrag_step_bytes
-        while self._scan is not None and pairs < self._slice_pairs_max and size < size_max:
-            if not self._scan.next_leaf():
-                self._scan = None
-                break
-            bucket = tx.create_bucket(KEY)
-            bucket.fill = _FILL_PERCENT
-            bucket.append(self._scan.keys, self._scan.values)
-            pairs += len(self._scan.keys)
-            size += sum(map(len, self._scan.values))
-        while self._changed is not None and self._scan is None and pairs < self._slice_pairs_max and size < size_max:
+        # Deletions are committed first, so that the new revisions reuse their pages.
+        while self._changed is not None and pairs < self._slice_pairs_max and size < size_max:
             changed = next(self._changed, None)
             if changed is None:
                 self._changed = None
@@ -284,6 +274,16 @@ class Defragmentation:
                 tx.create_bucket(name).put(key, value)
                 size += len(value)
             pairs += 1
+        appends = pairs == 0
+        while appends and self._scan is not None and pairs < self._slice_pairs_max and size < size_max:
+            if not self._scan.next_leaf():
+                self._scan = None
+                break
+            bucket = tx.create_bucket(KEY)
+            bucket.fill = _FILL_PERCENT
+            bucket.append(self._scan.keys, self._scan.values)
+            pairs += len(self._scan.keys)
+            size += sum(map(len, self._scan.values))
         self._pairs += pairs
         return tx.prepare()
 
@@ -331,8 +331,8 @@ class Defragmentation:
         self._busy = False
         backend, copy = self._backend, self._copy
         assert copy is not None
-        if self._cancelled:
-            self._drop(OSError(self._cancelled))
+        if self.canceled:
+            self._drop(OSError(self.canceled))
             return
         if error is not None:
             # It is unknown which file would be named `db` after a crash, so nothing may be committed to either.

@@ -134,6 +134,23 @@ def test_defrag_releases_disk_space_of_deleted_files(end: str, tmp_path: Path) -
     backend.close()
 
 
+def test_revisions_written_during_the_copy_reuse_the_pages_of_those_deleted_meanwhile() -> None:
+    loop = FakeLoop()
+    backend = start(SimDisk(), loop, BackendOptions(defrag_slice_pairs=16))
+    for main in range(100):
+        backend.append_revision(rev(main), b"v" * 10_000)
+    committed(backend, loop)
+    size = backend.size()
+    backend.defragment(lambda _: None)
+    loop.run_until(lambda: loop.next_job() == "_compact")
+    for main in range(100):
+        backend.delete(KEY, rev(main))
+        backend.append_revision(rev(100 + main), b"v" * 10_000)
+    loop.run_until(lambda: not backend.defragmenting)
+    assert backend.defragmented
+    assert backend.size() < 1.2 * size
+
+
 def test_defrag_requested_during_snapshot_install_keeps_later_writes() -> None:
     disk, loop = SimDisk(), FakeLoop()
     backend = fragmented(disk, loop, options=BackendOptions(defrag_slice_pairs=16))

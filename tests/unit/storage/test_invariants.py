@@ -5,7 +5,7 @@ import pytest
 from quorate.raft.types import ENTRY_NORMAL, ConfState, Entry, HardState
 from quorate.storage.backend import Backend
 from quorate.storage.bolt.db import Db
-from quorate.storage.defrag import CLOSED
+from quorate.storage.defrag import CLOSED, REPLACED
 from quorate.storage.schema import KEY
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
@@ -135,6 +135,24 @@ def test_defragmentation_that_is_requested_while_another_is_given_up_starts_anew
     loop.settle()
     assert [each and str(each) for each in outcome] == [CLOSED if closes else None]
     assert disk.list_dir("d") == ["db"]
+
+
+@pytest.mark.parametrize("job", ["_begin_copy", "_compact", "_open_copy", "_write", "_sync_copy", "_rename"])
+def test_defragmentation_that_is_requested_while_a_snapshot_cancels_another_applies_to_the_new_file(job):
+    disk, loop, outcome = SimDisk(), FakeLoop(), []
+    disk.make_dirs("received")
+    received = Backend(loop, disk, "received/db", LOG)
+    received.create_bucket(KEY)
+    received.append_revision(rev(2), b"from the leader")
+    committed(received, loop)
+    received.close()
+    backend = defragment_until(job, disk, loop, outcome)
+    backend.adopt("received/db", lambda: None)
+    backend.defragment(outcome.append)
+    loop.run_until(lambda: len(outcome) == 2)
+    assert [each and str(each) for each in outcome] == [REPLACED, None]
+    assert backend.defragmented
+    assert b"from the leader" in disk.read("d/db")
 
 
 def test_damaged_copy_only_aborts_the_defragmentation() -> None:
