@@ -9,18 +9,29 @@ from quorate.sim.clients import Client
 from quorate.sim.history import Op
 from quorate.sim.node import Node
 from quorate.sim.plan import Plan
+from quorate.storage.defrag import Defragmentation
 from tests.sim.fault_free import leader_of, start_without_faults
 
 QUOTA = 4_000_000
 VALUE = b"v" * 20_000
 
 
-class Cluster:
-    """A simulated three-member cluster with autopilot enabled, and one client."""
+def slow_down_copies(monkeypatch, seconds):
+    """Let each defragmentation hold its first view for this long, as on a host without spare CPU time."""
+    proceed = Defragmentation._continue_copy
 
-    def __init__(self, quota: int = QUOTA, seed: int = 1) -> None:
+    def delayed(self):
+        self._loop.later(max(0, self._started_ns + seconds * SECOND - self._loop.monotonic_ns()), lambda: proceed(self))
+
+    monkeypatch.setattr(Defragmentation, "_continue_copy", delayed)
+
+
+class Cluster:
+    """A simulated three-member cluster, by default with autopilot, and one client."""
+
+    def __init__(self, quota: int = QUOTA, seed: int = 1, autopilot: bool = True) -> None:
         plan = Plan(seed, 3)
-        plan.autopilot, plan.quotas = True, [quota]
+        plan.autopilot, plan.quotas = autopilot, [quota]
         plan.links.delay_ns, plan.links.jitter_ns = MILLISECOND // 10, 0
         plan.sync_ns = plan.job_ns = MILLISECOND // 10
         plan.batch_interval_ns, plan.compaction_batch, plan.strict_reconfig = 100 * MILLISECOND, 1000, False

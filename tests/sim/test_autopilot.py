@@ -12,8 +12,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.poll import Round
-from quorate.storage.defrag import Defragmentation
-from tests.sim.cluster import QUOTA, VALUE, Cluster
+from tests.sim.cluster import QUOTA, VALUE, Cluster, slow_down_copies
 
 
 def test_fragmented_members_are_defragmented_once_and_the_leader_last() -> None:
@@ -134,16 +133,6 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
     assert min(kept) * len(VALUE) > QUOTA // 4
 
 
-def slow_down_copies(monkeypatch, seconds):
-    """Let each defragmentation hold its first view for this long, as on a host without spare CPU time."""
-    proceed = Defragmentation._continue_copy
-
-    def delayed(self):
-        self._loop.later(max(0, self._started_ns + seconds * SECOND - self._loop.monotonic_ns()), lambda: proceed(self))
-
-    monkeypatch.setattr(Defragmentation, "_continue_copy", delayed)
-
-
 @pytest.mark.parametrize("seconds", [0, 30, 120])
 def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
     slow_down_copies(monkeypatch, seconds)
@@ -162,7 +151,9 @@ def test_defragmentation_yields_to_a_compaction_unless_nospace_is_raised(monkeyp
     cluster.fragment()
     cluster.run(3)
     ((member_id, _),) = cluster.actions("defragment")
-    (backend,) = (node.member()[0].backend for node in cluster.followers if node.member_id == member_id)
+    (server,) = (node.member()[0] for node in cluster.followers if node.member_id == member_id)
+    backend = server.backend
+    server.config.max_request_bytes = QUOTA // 100  # If the largest request does not fit, another copy follows.
     monkeypatch.setattr(policy, "may_compact", lambda *_: False)
     while backend.size() < QUOTA * 0.96:
         revision = cluster.put("key").rev

@@ -102,7 +102,7 @@ class MaintenanceService:
                 log.info(_CALLER, "finished defragment")
                 call.complete(b"")
 
-        self._server.backend.defragment(call.guarded(done))
+        self._server.defragment(call.guarded(done))
 
     def hash(self, call: ServerCall, _: pb.HashRequest) -> None:
         rev = self._server.store.current_rev

@@ -11,7 +11,7 @@ Reading order:
     kv             executes ranges, writes and transactions; permission and quota checks
     read           serves reads and sends large responses
     cluster        leases, membership changes, cluster version
-    maintenance    automatic compaction, corruption checks, revision times
+    maintenance    automatic compaction, defragmentation, corruption checks, revision times
     audit          the records of the audit log
     logs           log lines for slow and failed requests
     boot           opens or creates the data directory and produces the `ServerComponents`

@@ -56,6 +56,7 @@ from quorate.server.kv.quota import Quota
 from quorate.server.logs.slow_log import SlowLog
 from quorate.server.maintenance.auto_compaction import AutoCompaction
 from quorate.server.maintenance.corruption import Corruption
+from quorate.server.maintenance.defragment import DefragmentRun
 from quorate.server.maintenance.lost_files import LostFiles
 from quorate.server.maintenance.revision_times import RevisionNotes
 from quorate.server.read.reads import Reads
@@ -90,6 +91,7 @@ class Server(RaftEvents):
         self.backend = components.backend
         self.wal = components.wal
         self.node = components.node
+        self._components = components
         self._transport = components.transport
         self._raft_storage = components.raft_storage
         self.stats = components.stats
@@ -196,6 +198,8 @@ class Server(RaftEvents):
         """Start ticking, replay the entries that are not applied yet, and publish this member's attributes."""
         raft = self.raft
         self.state.enter(STARTING)
+        if self.backend.defragmenting:  # join the copy of --bootstrap-defrag-threshold-megabytes, for the quota's sake
+            self.defragment(lambda _error: None)
         self.readiness.update()
         raft.run()
         if self.state.phase == STOPPED:
@@ -364,6 +368,7 @@ class Server(RaftEvents):
 
     def _fail_all(self, error: RpcError) -> None:
         self.raft.proposals.fail_all(error)
+        self.proposer.delayed.fail_all(error)
         self.raft.reads.fail_all(error)
         self.leasing.fail_all(error)
         self.members.fail_all(error)
@@ -378,6 +383,10 @@ class Server(RaftEvents):
     def current_header(self) -> bytes:
         """Return a response header with the store's current revision."""
         return self.header(self.store.current_rev)
+
+    def defragment(self, done: Callable[[Exception | None], None]) -> None:
+        """Defragment the database while the member keeps serving, and call `done`."""
+        DefragmentRun(self._components, self.quota, done).start()
 
     def long_reads(self) -> int:
         """Return the number of long operations in progress. Watchers are excluded: they can lag indefinitely."""

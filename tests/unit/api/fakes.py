@@ -399,6 +399,9 @@ class FakeServer(Server):
     def header(self, revision):
         return self.headers.header(revision)
 
+    def defragment(self, done):
+        self.backend.defragment(done)
+
     def has_capacity(self, cost):
         return cost == 0 or self.has_space
 

@@ -8,6 +8,9 @@ No two members defragment automatically at the same time, whatever happens to me
 - A command must quote the random nonce of the member's latest report. Each report replaces the nonce, so once a
   member has reported that it is not defragmenting, no delayed or duplicated command can make that untrue.
 
+The one exception: under NOSPACE, a leader does not wait for a member that is down (`absence`). If that member is only
+partitioned, its copy may overlap with another. That costs no vote, because a member stays in Raft while it copies.
+
 A member without --autopilot reports too, because its size and its manual defragmentations matter. It takes no command.
 """
 
@@ -24,6 +27,7 @@ from quorate.server.autopilot.data_status import DataStatus
 from quorate.server.autopilot.fitness import MoveLimit
 from quorate.server.autopilot.meter import Meter
 from quorate.server.kv.quota import Quota
+from quorate.server.maintenance.defragment import DefragmentRun
 from quorate.server.shared.components import ServerComponents
 
 
@@ -31,7 +35,6 @@ class Agent:
     """Reports this member's state, and runs its automatic defragmentations."""
 
     def __init__(self, components: ServerComponents, applier: Applier, quota: Quota, gate: CreateGate) -> None:
-        self.defragmenting = False  # on a leader's command
         self.meter = Meter(components)
         self.moves = MoveLimit()
         self.status = DataStatus(components)
@@ -39,6 +42,7 @@ class Agent:
         self._applier = applier
         self._quota = quota
         self._gate = gate
+        self._run: DefragmentRun | None = None
         self._nonce = 0
         self._nonce_term = 0
         self._finished_nonce = 0
@@ -52,6 +56,11 @@ class Agent:
         self._puts = 0  # the store's counter at the previous tick
         self._disk_free = self._free_space()  # measured again after each poll, in the storage thread
         self._measuring = False
+
+    @property
+    def defragmenting(self) -> bool:
+        """Whether this member defragments on a leader's command."""
+        return self._run is not None
 
     def accepts_polls(self, term: int) -> bool:
         """Return whether this member is in a leader's term, and has applied an entry of it."""
@@ -70,11 +79,11 @@ class Agent:
         if poll.HasField("growth") and components.config.limit_prefix_growth:
             self._gate.accept(list(poll.growth.prefixes))
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
-        if commanded and components.config.autopilot and not components.backend.defragmenting:
-            self.defragmenting = True
+        if commanded and components.config.autopilot and not self._quota.defragmentations:
             self._size_before = components.backend.size()
             self._deleted_before = components.store.compactor.bytes_deleted
-            components.backend.defragment(partial(self._finished, poll.ticket))
+            self._run = DefragmentRun(components, self._quota, partial(self._finished, poll.ticket))
+            self._run.start()
         self._nonce, self._nonce_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._nonce
@@ -94,7 +103,7 @@ class Agent:
         self._disk_free = free or 0
 
     def _finished(self, nonce: int, error: Exception | None) -> None:
-        self.defragmenting = False
+        self._run = None
         self._finished_nonce = nonce
         if error is None:
             self._error, self._defragmented = "", self._deleted_before
@@ -119,7 +128,7 @@ class Agent:
             compact_revision=components.store.compact_rev,
             compacting=self.compacting(),
             deleted=deleted,
-            defragmenting=components.backend.defragmenting,
+            defragmenting=self._quota.defragmentations > 0,
             finished_ticket=self._finished_nonce,
             error=self._error,
             effort=self.meter.effort() if components.config.autopilot and not self.status.kind else None,
@@ -151,12 +160,12 @@ class Agent:
         store.compactor.owed = store.compactor.owed + policy.PACE * puts if near and store.compactor.busy() else 0
 
     def yield_to_compaction(self) -> None:
-        """Stop an automatic defragmentation that is about to cause NOSPACE."""
+        """Stop an automatic defragmentation that is about to take the file above the quota."""
         components, quota = self._components, self._quota.limit_bytes
-        if self.defragmenting:
+        if self._run is not None:
             freed, alarm = components.store.compactor.bytes_deleted - self._deleted_before, components.alarms.no_space
             if policy.defrag_must_yield(components.backend.size(), self._size_before, freed, quota, alarm):
-                components.backend.give_up_defrag(policy.YIELDED)
+                self._run.give_up(policy.YIELDED)
 
     def _note_commit(self, deleted: int) -> None:
         self._committing, self._committed = False, deleted

@@ -99,7 +99,8 @@ def _is_urgent(report: MemberReport, growth: float) -> bool:
 def defrag_must_yield(size: int, size_before: int, freed: int, quota: int, alarm: bool) -> bool:
     """Return whether a nearly full file grows during a defragmentation, although a compaction has `freed` bytes.
 
-    The copy pins those pages, so a slow one would cause NOSPACE. Once that is raised, only the copy can end it.
+    The copy pins those pages, so a slow one would take the file above the quota, and then cause NOSPACE if it fails.
+    Once the file is that large, or NOSPACE is raised, only the copy helps.
     """
     return not alarm and freed > 0 and size > size_before and quota * FULL_PERCENT // 100 <= size < quota
 

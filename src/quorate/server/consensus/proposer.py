@@ -1,6 +1,6 @@
 """Admits requests to the Raft log: clients' writes after the checks below, and the member's own requests.
 
-not stopping -> no commit or apply backlog -> authenticated user -> size limit -> `apply.admission`
+not stopping -> no commit or apply backlog -> authenticated user -> `delayed_writes` -> size limit -> `apply.admission`
 
 If the budget for proposals is full, a write displaces waiting ones of a connection that holds more, or is refused.
 """
@@ -21,6 +21,7 @@ from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthRoleAddRequest, A
 from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG, PROPOSALS_MAX
 from quorate.server.apply.applier import Applier
 from quorate.server.audit.origin import OnBehalf
+from quorate.server.consensus.delayed_writes import DelayedWrite, DelayedWrites
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.kv.quota import Quota
 from quorate.server.shared import entry as kinds
@@ -77,6 +78,7 @@ class Proposer:
         quota: Quota,
     ) -> None:
         self.gate: Callable[[int, object, bytes, Completion], None] | None = None  # set by `autopilot.create_gate`
+        self.delayed = DelayedWrites(components, quota)
         self._loop = components.loop
         self._config = components.config
         self._node = components.node
@@ -101,8 +103,8 @@ class Proposer:
         else:
             self.gate(kind, request, raw, done)
 
-    def submit_ungated(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
-        """Like `submit`, for a request that has passed `gate`."""
+    def submit_ungated(self, kind: int, request: object, raw: bytes, done: Completion, waited: bool = False) -> None:
+        """Like `submit`, for a request that has passed `gate`. `waited` says that it has passed `delayed` too."""
         if self._state.is_stopping():
             done.fail(self._state.stop_error())
             return
@@ -120,6 +122,8 @@ class Proposer:
                 done.fail(user)
                 return
             info = user
+        if self.delayed.active and not waited and self.delayed.hold(kind, request, raw, done):
+            return
         if not proposals.add(kind, request, raw, done, self._config.max_request_bytes, info, self._loop.monotonic_ns()):
             done.fail(errors.REQUEST_TOO_LARGE)
             return
@@ -127,6 +131,12 @@ class Proposer:
         if displaced:
             proposals.budget.rejections += len(displaced)
             proposals.fail(displaced, errors.TOO_MANY_REQUESTS)
+
+    def _release(self, write: DelayedWrite) -> None:
+        if self.has_capacity(write.cost):
+            self.submit_ungated(write.kind, write.request(), write.raw, write.done, True)
+        else:
+            self.refuse_no_space(write.done)
 
     def submit_auth(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Queue an auth change or a login. Its password has already been hashed or checked."""
@@ -154,12 +164,12 @@ class Proposer:
         return backlog > (PRIORITY_APPLY_BACKLOG if urgent else APPLY_BACKLOG)
 
     def has_capacity(self, cost: int) -> bool:
-        """Return whether a write fits the quota. If not, raise the NOSPACE alarm; the caller uses `refuse_no_space`."""
-        return self._alarm_unless(self._quota.available(cost))
+        """Return whether a write fits the quota or may wait. If not, raise NOSPACE; then use `refuse_no_space`."""
+        return self._quota.available(cost) or self._delay_or_alarm()
 
     def has_capacity_for_txn(self, request: TxnRequest, size: int) -> bool:
         """Like `has_capacity`, for a transaction of `size` bytes."""
-        return self._alarm_unless(self._quota.available_for_txn(request, size))
+        return self._quota.available_for_txn(request, size) or self._delay_or_alarm()
 
     def refuse_no_space(self, done: Completion) -> None:
         """Fail a call with NO_SPACE. As in etcd, that waits for the alarm, so that the client can list it at once."""
@@ -168,10 +178,12 @@ class Proposer:
         else:
             done.resolve(errors.NO_SPACE)
 
-    def _alarm_unless(self, fits: bool) -> bool:
-        if not fits:
-            self.raise_no_space()
-        return fits
+    def _delay_or_alarm(self) -> bool:
+        if self.delayed.may_wait():
+            self.delayed.activate(self._release)
+            return True
+        self.raise_no_space()
+        return False
 
     # -- The member's own requests. `then` is called once the request is applied or has failed.
 

@@ -3,6 +3,9 @@
 Contract: each write is checked twice, before it is proposed and when it is applied. The second check decides only the
 response, never whether the entry is executed, so its result may differ between members.
 
+During a defragmentation, the first check counts only the data, because the copy keeps writes from reusing free pages,
+and the file is about to be replaced. The second check is waived, because etcd would make it only after the copy.
+
 Source: etcd server/storage/quota.go.
 """
 
@@ -10,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
+from quorate.proto.rpc_pb2 import LeaseGrantRequest, PutRequest, TxnRequest
 from quorate.server.kv.key_write import KeyWrite
 from quorate.storage.backend import Backend
 
@@ -55,6 +58,17 @@ def cost_of_txn(request: TxnRequest) -> int:
     return costs[0]
 
 
+def cost_of(request: object) -> int:
+    """Return the estimated bytes that any request adds."""
+    if isinstance(request, KeyWrite):
+        return cost_of_key_write(request)
+    if isinstance(request, PutRequest):
+        return cost_of_put(request)
+    if isinstance(request, TxnRequest):
+        return cost_of_txn(request)
+    return LEASE_COST if isinstance(request, LeaseGrantRequest) else 0
+
+
 class Quota:
     """Checks writes against the quota. A negative limit disables it."""
 
@@ -62,17 +76,21 @@ class Quota:
         self._backend = backend
         self.limit_bytes = limit_bytes
         self.refused_cost = 0  # of the last write that did not fit
+        self.defragmentations = 0  # in progress; see `maintenance.defragment`
 
     def available(self, cost: int) -> bool:
-        """Return whether a write of this cost fits. A write that costs nothing always fits."""
-        if self._fits(cost):
+        """Like `fits`, and remember the cost of a write that does not fit."""
+        if self.fits(cost):
             return True
         self.refused_cost = cost
         return False
 
-    def _fits(self, cost: int) -> bool:
-        return cost == 0 or self.limit_bytes < 0 or self._backend.size() + cost < self.limit_bytes
+    def fits(self, cost: int) -> bool:
+        """Return whether a write of this cost fits. A write that costs nothing always fits."""
+        if cost == 0 or self.limit_bytes < 0 or self._backend.size() + cost < self.limit_bytes:
+            return True
+        return self.defragmentations > 0 and self._backend.size_of_data() + cost < self.limit_bytes
 
     def available_for_txn(self, request: TxnRequest, size: int) -> bool:
         """Return whether a transaction of `size` bytes fits. Its exact cost is computed only near the limit."""
-        return self._fits(_COST_A_BYTE * size) or self.available(cost_of_txn(request))
+        return self.fits(_COST_A_BYTE * size) or self.available(cost_of_txn(request))

@@ -1,1 +1,1 @@
-"""Periodic work, in three independent modules: `auto_compaction`, `corruption` and `revision_times`."""
+"""Independent jobs: `auto_compaction`, `corruption`, `defragment`, `lost_files` and `revision_times`."""
