@@ -491,7 +491,7 @@ def autopilot_compaction() -> list[str]:
         ),
         text(f"""After {duration(driver.IDLE_NS)} without a write, the write rate counts as zero. Above
             {policy.TARGET_PERCENT}% of the quota, a compaction is paced to scan {policy.PACE} records for each new put,
-            which can add up to 20 ms to requests on a busy member. NOSPACE is disarmed when every member has
+            which can add up to 20 ms to requests on a busy member. NOSPACE is disarmed when every running member has
             {policy.ROOM_PERCENT}% of its quota left, and the last write that it refused would fit."""),
         "A member's quota counts as a mistake, and causes no compaction, in these cases:",
         table(

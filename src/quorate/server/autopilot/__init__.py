@@ -10,6 +10,7 @@ Reading order:
     fitness     decides when a slow leader hands over, as a pure state machine
     agent       every member's side: reports its state, and defragments on command
     poll        the leader's side: one round of requests to all members
+    absence     finds the members that are down
     defrag      chooses the next member to defragment, and follows the outcome
     space       the quota warnings, and compaction
     growth_rule decides which prefixes --limit-prefix-growth limits, as a pure state machine

@@ -1,6 +1,7 @@
 """Disarms NOSPACE alarms whose cause is gone. CORRUPT is never disarmed.
 
-Disarming too early is safe: a member that is still full raises its alarm again with the next write.
+Disarming too early is safe: a member that is still full raises its alarm again with the next write. So the
+alarm of a member that is down is disarmed too. If it returns with a full file, it raises the alarm and is defragmented.
 """
 
 from __future__ import annotations
@@ -31,12 +32,12 @@ class Disarmer:
         self._in_flight: dict[int, list[Callable[[], None]]] = {}  # by the ID in the alarm: the callbacks
 
     def after_round(self, current: Round) -> None:
-        """Disarm as the leader. The alarm of an upstream member stays, because its size is unknown."""
+        """Disarm as the leader. The alarm of a running upstream member stays, because its size is unknown."""
         if not all(policy.has_room(each) for each in current.reports.values()):
             return
-        complete = all(current.responded(each.id) for each in self._cluster.member_list())
+        complete = all(current.responded(each.id) or each.id in current.down for each in self._cluster.member_list())
         for member_id in current.alarms:
-            if self._cluster.member(member_id) is None or (complete and member_id in current.reports):
+            if self._cluster.member(member_id) is None or (complete and member_id not in current.upstream):
                 self.disarm(member_id, current.reports.get(member_id))
 
     def at_start(self, own: MemberReport) -> None:
@@ -48,14 +49,16 @@ class Disarmer:
                 self.disarm(member_id, own if member_id == own.member_id else None)
 
     def disarm(self, member_id: int, report: MemberReport | None, then: Callable[[], None] = lambda: None) -> None:
-        """Disarm one alarm if it is raised, then call `then`. `report` is None if its member is not in the cluster."""
+        """Disarm one alarm if it is raised, then call `then`. `report` is None if its member is down or removed."""
         if member_id in self._in_flight:
             self._in_flight[member_id].append(then)
             return
         if not self._alarms.has(NOSPACE, member_id):
             then()
             return
-        if report is None:
+        if report is None and self._cluster.member(member_id) is not None:
+            action = self._journal.begin("disarm", "member-down", member_id, "NOSPACE; all other members have room")
+        elif report is None:
             action = self._journal.begin("disarm", "member-removed", member_id, "NOSPACE of a former member")
         else:
             detail = f"NOSPACE; the database has {human_bytes(report.size)}"

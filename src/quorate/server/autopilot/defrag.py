@@ -54,6 +54,8 @@ class RollingDefrag:
         member_id, report = before.member_id, current.reports.get(before.member_id)
         if self._components.cluster.member(member_id) is None or member_id in current.upstream:
             self._journal.end(action, "unknown", "the member was removed or replaced")
+        elif member_id in current.down:
+            self._journal.end(action, "unknown", "the member is down")
         elif report is None or (report.defragmenting and report.finished_ticket != before.ticket):
             return
         elif report.finished_ticket == before.ticket and report.error == policy.YIELDED:
@@ -85,6 +87,8 @@ class RollingDefrag:
         for member_id, report in sorted(current.reports.items()):
             if not report.enabled or report.defragmenting:
                 continue
+            if current.down and policy.has_room(report):
+                continue  # the quorum may depend on this member, so it gets no work that can wait
             if not self._is_worthwhile(member_id, policy.defrag_reason(report, growth, bool(current.alarms)), now_ns):
                 continue
             if report.disk_free < policy.disk_needed(report):

@@ -11,6 +11,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
+from quorate.server.autopilot.absence import Absence
 from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.alarms import Disarmer
 from quorate.server.autopilot.comparer import Comparer
@@ -73,6 +74,7 @@ class Autopilot:
         self.comparer = Comparer(components, self.journal)
         self.agent = Agent(components, applier, quota, gate)
         self.gate = gate
+        self.absence = Absence(components.config.election_ns)
         self._limits_growth = components.config.limit_prefix_growth
         self._prefixes = Growth(components, self.agent, self.journal)
         self._components = components
@@ -136,6 +138,7 @@ class Autopilot:
         if term != self._term:
             self._term, self._poll_ns = term, now_ns
             self._poller.round = None
+            self.absence.note(now_ns, {})
             self._defrag.reset()
             self._space.reset()
             self._prefixes.reset()
@@ -149,6 +152,8 @@ class Autopilot:
         elif term and now_ns >= self._poll_ns and self._needs_rounds():
             self._poller.begin(term, {}, self._wanted_index())
         if term and self.enabled:
+            progress = self._components.node.raft.tracker.progress
+            self.absence.note(now_ns, {member_id: each.recent_active for member_id, each in progress.items()})
             self._leadership.tick(self._wanted_index())
 
     def _tick_member(self, now_ns: int) -> None:
@@ -190,6 +195,8 @@ class Autopilot:
         """Act on a round that has ended."""
         if current.term != self._leading_term():
             return
+        if current.alarms:
+            current.leave_out(self.absence.down)
         healthy = self._healthy(current)
         wrong_quota = self._space.check_quotas(current)
         learners = [each.id for each in self._promotion.learners() if each.id not in wrong_quota]
@@ -210,7 +217,7 @@ class Autopilot:
         # While NOSPACE is raised, the data cannot grow.
         growth = 0.0 if current.alarms or idle else self._growth
         members = [each.id for each in self._components.cluster.member_list()]
-        unhealthy = [each for each in members if each not in healthy]
+        unhealthy = [each for each in members if each not in healthy and each not in current.down]
         unhealthy += [member_id for _, member_id in self._components.alarms.list(CORRUPT)]
         self._defrag.follow(current)
         self._disarmer.after_round(current)

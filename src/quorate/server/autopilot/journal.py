@@ -20,6 +20,7 @@ COUNTED: Final = (
     ("defragment", "fragmented"),
     ("defragment", "quota"),
     ("disarm", "has-room"),
+    ("disarm", "member-down"),
     ("disarm", "member-removed"),
     ("move-leader", "slow-cpu"),
     ("move-leader", "slow-disk"),

@@ -29,6 +29,13 @@ class Round:
     upstream: list[int] = field(default_factory=list)  # the members that do not know the route
     waiting: set[int] = field(default_factory=set)
     old_commit: int = 0  # a member that keeps up had applied this index when the round began
+    down: list[int] = field(default_factory=list)  # under NOSPACE: the members that autopilot does not wait for
+
+    def leave_out(self, down: list[int]) -> None:
+        """Ignore members that take no part in Raft, even if they still respond to polls."""
+        self.down = down
+        self.reports = {each: report for each, report in self.reports.items() if each not in down}
+        self.upstream = [each for each in self.upstream if each not in down]
 
     def responded(self, member_id: int) -> bool:
         return member_id in self.reports or member_id in self.upstream

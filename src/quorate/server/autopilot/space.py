@@ -59,7 +59,7 @@ class Space:
         """Warn about quotas that differ or look like a mistake. Return the IDs of the members with the latter."""
         members = self._components.cluster.member_list()
         largest = max([policy.share(each, 100) for each in current.reports.values()], default=0)
-        complete = all(each.id in current.reports for each in members)
+        complete = all(each.id in current.reports or each.id in current.down for each in members)
         wrong = []
         for member in members:
             report = current.reports.get(member.id)
