@@ -102,9 +102,9 @@ COMPARISON: Final = (
         _COMPARER, "return restarted and", "return False and",
     ),
     one_edit(
-        "leader-hashes-first", "The leader hashes although a follower could.",
-        _test("only_a_quorum_hash"),
-        _COMPARER, "each == components.member_id))", "each != components.member_id))",
+        "leader-hashes-last", "A restarted member is not compared with the leader.",
+        _test("exposes"),
+        _COMPARER, "each != components.member_id))", "each == components.member_id))",
     ),
     one_edit(
         "quorum-after-two-restarts", "Members that restart together confirm each other.",

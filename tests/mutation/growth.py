@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.mutation.fault import Edit, Fault, Suite
+from tests.mutation.fault import Edit, Fault, Seeds, Suite
 
 _GATE: Final = "server/autopilot/create_gate.py"
 _LEADER: Final = "server/autopilot/growth.py"
@@ -14,6 +14,12 @@ _UNIT: Final = "tests/unit/server/test_growth_rule.py"
 _SIM: Final = "tests/sim/test_prefix_growth.py"
 
 GROWTH: Final = (
+    Fault(
+        "limit-without-growth",
+        "As in 0.3.0, the prefix of the newest keys is limited although the database does not grow.",
+        Seeds(1, "--scenario harm"),
+        (Edit(_RULE, " and suspect.prefix in peaking and _fills(suspect, usage)", ""),),
+    ),
     Fault(
         "limit-without-read-index",
         "A lagging member refuses an update.",

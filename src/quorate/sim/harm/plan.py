@@ -54,9 +54,9 @@ class HarmPlan(Plan):
         self.link_bytes_per_s = self._between(300_000, 3_000_000)
         self.sync_ns = self._between(200 * MICROSECOND, 40 * MILLISECOND)
         self.disk_bytes_per_s = self._between(5_000_000, 10_000_000 if self.members == 1 else 200_000_000)
-        self.admission_bytes = rng.choice((0, 16, 64)) * KIB  # a small window on a slow link stands for a fast cluster
+        self.admission_bytes = rng.choice((0, 8, 16, 64)) * KIB  # a small window on a slow link stands for a fast cluster
         self.memory_bytes = rng.choice((0, 0, 0, 128, 256, 1024)) * MIB
-        self.event = rng.choice(OUTAGES + SLOWDOWNS) if rng.random() < 0.5 else ""
+        self.event = rng.choice(OUTAGES + SLOWDOWNS) if rng.random() < 0.4 else ""
         self.outage_ns = rng.choice((1, 3, 8, 12)) * SECOND if self.event in OUTAGES else 0
         self.slowdown_ms = self._between(10, 200) if self.event in SLOWDOWNS else 0
         self.duration_ns = EVENT_AT_NS + self.outage_ns + (16 if self.outage_ns else 12) * SECOND
@@ -64,7 +64,7 @@ class HarmPlan(Plan):
         self.deleted_share = 0.0  # of `filled_bytes`, which leaves free pages
         self._endpoint, self._deadline_ms = rng.randrange(-1, self.members), rng.choice(_DEADLINES_MS)  # of most loads
         self.loads: list[Load] = []
-        if rng.random() < 0.3:
+        if rng.random() < 0.25:
             self._draw_full_database()
         else:
             self._draw_heavy_writers()
@@ -76,7 +76,7 @@ class HarmPlan(Plan):
 
     def _add_load(self, kind: str) -> Load:
         rng = self._rng
-        endpoint = self._endpoint if rng.random() < 0.7 else rng.randrange(-1, self.members)
+        endpoint = self._endpoint if rng.random() < 0.8 else rng.randrange(-1, self.members)
         deadline_ms = self._deadline_ms if rng.random() < 0.8 else rng.choice(_DEADLINES_MS)
         load = Load(f"app{len(self.loads)}", kind, endpoint, deadline_ms, rng.choice((0, 0, 3)))
         self.loads.append(load)
@@ -93,26 +93,26 @@ class HarmPlan(Plan):
         rng = self._rng
         half_s = min(self._deadline_ms or 7_000, 7_000) / 2_000
         queued_bytes = self._capacity * max(half_s - 4 * self.delay_ms / 1_000, 0.1) * rng.uniform(0.4, 0.9)
-        weights = [rng.uniform(0.2, 1.0) for _ in range(rng.choice((1, 2, 2, 3)))]
-        for share in [weight / sum(weights) for weight in weights]:
+        weights = [rng.uniform(0.2, 1.0) for _ in range(rng.choice((1, 2, 2, 2, 3)))]
+        for weight, connections in zip(weights, rng.sample((1, 100, rng.choice((1, 3, 100))), 3), strict=False):
             load = self._add_load(rng.choice(("put", "put", "replace")))
-            load.connections = rng.choice((1, 1, 3, 100, 100))
+            load.connections, share = connections, weight / sum(weights)
             load.start_ms = rng.choice((0, 0, rng.randrange(6_000)))
-            if rng.random() < 0.7:
+            if rng.random() < (0.4 if self.outage_ns else 0.8):  # a fixed rate leaves the larger backlog
                 smallest = self._capacity / _MAX_RATE
-                largest = rng.choice((2 * smallest, min(share * queued_bytes, 1_500_000)))
+                largest = 1.5 * smallest if rng.random() < 0.7 else min(share * queued_bytes, 1_500_000)
                 load.value_bytes = self._between(smallest, largest)
                 load.in_flight, load.per_s = max(int(share * queued_bytes / load.value_bytes), 1), 2 * _MAX_RATE
             else:
                 load.per_s = self._between(3, _MAX_RATE)
-                load.value_bytes = int(self._capacity * rng.uniform(0.1, 0.9) * share / load.per_s)
+                load.value_bytes = int(self._capacity * rng.uniform(0.2, 0.7) * share / load.per_s)
         self.compaction_ns = rng.choice((0, 5)) * SECOND
 
     def _draw_full_database(self) -> None:
         """Fill much of a small quota, and add writers whose history mostly fits the rest."""
         rng = self._rng
-        self.quota_bytes = rng.choice((8, 16)) * MIB
-        self.filled_bytes = int(self.quota_bytes * rng.uniform(rng.choice((0.3, 0.85)), 0.95))
+        self.quota_bytes = rng.choice((8, 8, 16)) * MIB
+        self.filled_bytes = int(self.quota_bytes * rng.uniform(rng.choice((0.3, 0.88, 0.88)), 0.96))
         self.deleted_share = rng.choice((0.0, 0.0, rng.uniform(0.1, 0.8)))
         self.compaction_ns = rng.choice((1, 2, 5)) * SECOND
         spare_bytes = self.quota_bytes - self.filled_bytes * (1 - self.deleted_share)
@@ -121,7 +121,7 @@ class HarmPlan(Plan):
             kept_ns = self.duration_ns if kind == "leak" else 2 * self.compaction_ns
             bytes_per_s = min(spare_bytes * SECOND / kept_ns, self._capacity) * rng.uniform(0.05, 0.3)
             load.value_bytes = self._between(8_000, 30_000)
-            load.per_s = min(bytes_per_s / load.value_bytes, _MAX_RATE)
+            load.per_s = min(bytes_per_s / load.value_bytes, _MAX_RATE / 6)
 
     def _draw_light_clients(self) -> None:
         rng = self._rng
