@@ -8,7 +8,8 @@
 - Committed entries are durable on a quorum. This is sampled, because it requires reading the WALs.
 - Raft's configuration and the cluster's member list both match the applied entries.
 - A write is never committed if its call ended while the write was still waiting to be proposed.
-- Autopilot never defragments two members at once. Clients' own defragmentations may overlap with anything.
+- Autopilot never defragments two members at once, unless a leader found one of them down under NOSPACE.
+  Clients' own defragmentations may overlap with anything.
 
 The first member to apply an entry feeds it to the model and the membership. Each member's revisions, lease count and
 members are compared with these after every batch of entries. Its whole state is compared after a start, after a
@@ -76,6 +77,7 @@ class Observer:
         self._nodes = nodes
         self._names = names
         self._seen = defaultdict[str, Seen](Seen)  # by member's name
+        self._down: set[int] = set()  # the members that a leader has found down under NOSPACE
         self.leaders: dict[int, str] = {}
         self.entries: dict[tuple[int, int], tuple[int, int]] = {}  # (index, term): (CRC of it, term of the one before)
         self.appended: dict[tuple[int, int], int] = {}  # when it was first seen in a log
@@ -137,6 +139,8 @@ class Observer:
         server, components = node.server, node.components
         if server is None or components is None:
             return
+        if server.alarms.no_space:
+            self._down.update(server.autopilot.absence.down)
         if server.autopilot.agent.defragmenting:
             self._check_defragmenting(node)
         for pending in server.raft.proposals.unproposed():
@@ -173,6 +177,7 @@ class Observer:
             if each.server is not None
             and each.server.autopilot.agent.defragmenting
             and each.member_id not in self.membership.removed
+            and each.member_id not in self._down
         ]
         if len(busy) > 1:
             raise Violation(f"{node.name}: autopilot defragments {' and '.join(busy)} at once")
