@@ -42,7 +42,7 @@ ADMISSION: Final = (
     Fault(
         "unbounded-admission",
         "As in 0.3.0, waits have no bound, other members' entries do not count, and a stalled window is only probed.",
-        Seeds(1, "--scenario harm"),
+        Seeds(14, "--scenario harm"),
         (
             _NEVER_OVERDUE,
             Edit(_WINDOW, "self._foreign_bytes += min(cost, self._smallest)", "pass"),

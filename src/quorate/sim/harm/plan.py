@@ -112,7 +112,7 @@ class HarmPlan(Plan):
         """Fill much of a small quota, and add writers whose history mostly fits the rest."""
         rng = self._rng
         self.quota_bytes = rng.choice((8, 8, 16)) * MIB
-        self.filled_bytes = int(self.quota_bytes * rng.uniform(rng.choice((0.3, 0.88, 0.88)), 0.96))
+        self.filled_bytes = int(self.quota_bytes * rng.uniform(rng.choice((0.3, 0.88, 0.88)), 0.95))
         self.deleted_share = rng.choice((0.0, 0.0, rng.uniform(0.1, 0.8)))
         self.compaction_ns = rng.choice((1, 2, 5)) * SECOND
         spare_bytes = self.quota_bytes - self.filled_bytes * (1 - self.deleted_share)
