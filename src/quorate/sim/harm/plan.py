@@ -54,7 +54,7 @@ class HarmPlan(Plan):
         self.link_bytes_per_s = self._between(300_000, 3_000_000)
         self.sync_ns = self._between(200 * MICROSECOND, 40 * MILLISECOND)
         self.disk_bytes_per_s = self._between(5_000_000, 10_000_000 if self.members == 1 else 200_000_000)
-        self.admission_bytes = rng.choice((0, 8, 16, 64)) * KIB  # a small window on a slow link stands for a fast cluster
+        self.admission_bytes = rng.choice((0, 8, 16, 64)) * KIB  # 0: the default; others suit the slow links
         self.memory_bytes = rng.choice((0, 0, 0, 128, 256, 1024)) * MIB
         self.event = rng.choice(OUTAGES + SLOWDOWNS) if rng.random() < 0.4 else ""
         self.outage_ns = rng.choice((1, 3, 8, 12)) * SECOND if self.event in OUTAGES else 0
