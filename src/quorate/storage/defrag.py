@@ -274,8 +274,8 @@ class Defragmentation:
                 tx.create_bucket(name).put(key, value)
                 size += len(value)
             pairs += 1
-        appends = pairs == 0
-        while appends and self._scan is not None and pairs < self._slice_pairs_max and size < size_max:
+        appends = pairs == 0  # mypyc writes invalid C if the next condition begins with this
+        while self._scan is not None and appends and pairs < self._slice_pairs_max and size < size_max:
             if not self._scan.next_leaf():
                 self._scan = None
                 break
