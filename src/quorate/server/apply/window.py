@@ -11,8 +11,9 @@ load, a round is kept small to measure it again: rarely, or as soon as all recen
 
 - If such a round has waited for other members' entries, its latency is scaled down to that of few bytes. Otherwise
   flooded members would take each other's queues for the base latency, and their windows would grow without limit.
-- Overdue proposals keep a round from being small. If the latency then stays far above any member's target, it becomes
-  the base latency: either the disks are slower now, or the flood is too deep to be kept out of the log.
+- Overdue proposals keep a round from being small. If the latency then stays above twice the target, half of it becomes
+  the base latency: either the disks are slower now, or the flood is too deep to be kept out of the log. A smaller
+  excess may be another member's queue. So a flood through all members may not regain its full rate after a slowdown.
 
 Smaller batches cost throughput. So LONE_QUEUE_NS applies instead while nobody else is seen to wait for these entries.
 It is still a bound, because a follower does not see the other members' reads.
@@ -141,8 +142,8 @@ class Window:
             self._base_ns, self._slow_rounds = max(self._base_ns, own_ns), 0
         elif self._has_overdue:
             self._slow_rounds = 0
-            if lowest_ns > 2 * (FORWARDED_QUEUE_NS + BASE_FACTOR * self._base_ns):
-                self._base_ns = lowest_ns
+            if lowest_ns > 2 * self._target_ns():
+                self._base_ns = lowest_ns // 2
         elif lowest_ns > self._target_ns():
             self._slow_rounds = PROBE_ROUNDS
         elif latency_ns > QUEUE_NS:
