@@ -31,7 +31,7 @@ from typing import Final
 
 from quorate.base.units import db_sizes, human_bytes
 from quorate.errors import CorruptError
-from quorate.interfaces import LOCK_FLOCK, WRITE_BEHIND_BYTES, Disk, File, Log, Loop
+from quorate.interfaces import LOCK_FLOCK, Disk, File, Log, Loop
 from quorate.sched.scheduler import BACKGROUND, CONSENSUS
 from quorate.sched.thresholds import thresholds
 from quorate.storage.batch import Batch
@@ -50,6 +50,7 @@ from quorate.storage.schema import KEY
 from quorate.storage.view import ReadView
 
 PAUSE_NS: Final = 500_000  # between the steps of later passes, to leave time for other work
+WRITEBACK_BYTES: Final = 1 << 20  # of the copy go to the disk at once; an fsync of the WAL may queue behind them
 RESERVED_BYTES: Final = 96 << 20  # for one WAL segment, and for commits made while the copy exists
 
 _FILL_PERCENT: Final = 0.9
@@ -69,7 +70,7 @@ class Defragmentation:
         self._backend: BatchedDb = backend
         self._loop: Loop = loop
         self._disk: Disk = disk
-        self._copy_disk: NoSyncDisk = NoSyncDisk(disk, 0 if backend.options.unsafe_no_fsync else WRITE_BEHIND_BYTES)
+        self._copy_disk: NoSyncDisk = NoSyncDisk(disk, 0 if backend.options.unsafe_no_fsync else WRITEBACK_BYTES)
         self._log: Log = log
         self._path: str = f"{backend.path}.tmp.{loop.random_bits(32)}"
         self._started_ns: int = loop.monotonic_ns()

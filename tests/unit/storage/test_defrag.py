@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from quorate.interfaces import WRITE_BEHIND_BYTES, File, Log
+from quorate.interfaces import File, Log
 from quorate.runtime.disk import OsDisk
 from quorate.sched.thresholds import thresholds
 from quorate.storage.backend import Backend, BackendOptions
 from quorate.storage.bolt.reach import Reach
-from quorate.storage.defrag import RESERVED_BYTES
+from quorate.storage.defrag import RESERVED_BYTES, WRITEBACK_BYTES
 from quorate.storage.schema import BUCKETS, CONSISTENT_INDEX, KEY, LEASE, META
 from tests.support.backend import LOG, check, committed, dump, rev, start, view_of
 from tests.support.fakes.disk import PowerCut, SimDisk
@@ -237,7 +237,7 @@ def test_defrag_limits_bytes_per_fsync() -> None:
     loop.run_until(lambda: outcome)
     assert outcome == [None]
     assert sum(disk.synced) > 19_000_000
-    assert max(disk.synced) < 2 * WRITE_BEHIND_BYTES
+    assert max(disk.synced) < 2 * WRITEBACK_BYTES
 
 
 class CountingKey(bytes):
