@@ -44,7 +44,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
-from quorate.auto_membership.report import DAMAGED, EMPTY, RUNNING, SILENT, STARTING, PeerReport
+from quorate.auto_membership.report import DAMAGED, EMPTY, REMOVED, RUNNING, SILENT, STARTING, PeerReport
 from quorate.base.promotion_mark import wants_promotion
 from quorate.membership.member import Member, compute_cluster_id, hex_id, parse_initial_cluster
 from quorate.server.history.evidence import differ
@@ -103,7 +103,8 @@ def decide_empty(own: PeerReport, listed: Listed, reports: Reports) -> Decision:
         clusters = ", ".join(f"{url} is in {hex_id(report.cluster_id)}" for url, report in running.items())
         return Decision(Action.WAIT, f"peers are in different clusters: {clusters}; stop the wrong ones")
     if running:
-        return _join(own, list(running.values()))
+        removed = sorted({report.name for report in reports.values() if report.phase == REMOVED})
+        return _join(own, list(running.values()), removed)
     founders = {name: own if name == own.name else _response(urls, reports) for name, urls in sorted(listed.items())}
     listed_urls = {url for urls in listed.values() for url in urls}
     unlisted = {url: report for url, report in reports.items() if url not in listed_urls}
@@ -115,7 +116,7 @@ def decide_empty(own: PeerReport, listed: Listed, reports: Reports) -> Decision:
     return _found(own, listed, list(founders.values()), list(unlisted.values()))
 
 
-def _join(own: PeerReport, running: list[PeerReport]) -> Decision:
+def _join(own: PeerReport, running: list[PeerReport], removed: list[str]) -> Decision:
     cluster_id = running[0].cluster_id
     if any(report.caller_removed for report in running):
         return Decision(Action.NEW_ID, "the cluster removed this member before its first start", cluster_id)
@@ -128,8 +129,14 @@ def _join(own: PeerReport, running: list[PeerReport]) -> Decision:
     if len(added) == 1 and 0 not in added:
         return Decision(Action.JOIN, "", cluster_id, added.pop(), running[0].members)
     leader = next((report for report in running if report.leading), None)
+    voters = {member.name for report in running for member in report.members if not member.is_learner}
     if leader is not None:
         reason = f"has not admitted this member yet: {leader.note}" if leader.note else "is admitting this member"
+    elif 2 * len(fenced := voters.intersection(removed)) >= len(voters) > 0:
+        reason = (
+            f"has no leader, and lists voters that were told that they are removed ({', '.join(sorted(fenced))}); "
+            "keep their data, and see `quorate doctor --explain members-waiting`"
+        )
     elif all(report.member_id for report in running):
         survivors = ", ".join(sorted({each.name for each in running}))
         reason = (

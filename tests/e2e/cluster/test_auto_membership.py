@@ -84,7 +84,7 @@ def test_removed_member_stays_out_until_it_is_emptied():
         assert removed.stop() == -15
         wait_for_reason(removed.start(wait=False), "it was removed from its cluster")
         removed.kill()
-        _, lift, _ = commands("Undo a mistaken recovery", "recover/recovery.md")
+        _, _, lift, _ = commands("Undo a mistaken recovery", "recover/recovery.md")
         script = f"stop_member() {{ :; }}; start_member() {{ :; }}\n{lift}"
         assert run("bash", "-ec", script, env={"DATA_DIR": removed.data_dir}).returncode == 0
         wait_for_reason(removed.start(wait=False), f"stop it and move {removed.data_dir}/member aside")

@@ -69,6 +69,16 @@ def test_recovery_continues_with_a_warning_if_it_cannot_ask(copy, flags, reason)
     assert reason in warning
 
 
+def test_missing_password_is_not_prompted_for(copy):
+    warning = warning_of(recover(copy, env={"ETCDCTL_USER": "root"}))
+    assert "user name is empty" in warning
+    assert "means that a member runs" in warning
+
+
+def test_malformed_endpoint_does_not_skip_the_check(copy):
+    assert REFUSED in recover(copy, ROOT_USER, "--endpoints=127.0.0.1:x").stderr
+
+
 def test_member_without_quorum_hung_endpoint_and_other_cluster_do_not_prevent_a_recovery():
     with cluster(["quorate"] * 2) as two, running("quorate") as other, socket.create_server(("127.0.0.1", 0)) as hung:
         (survivor,), leader = two.followers(), two.leader()

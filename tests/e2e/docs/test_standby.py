@@ -105,6 +105,8 @@ def test_primary_survives_a_drill_a_refused_failover_and_a_forced_one(lab):
     status, output = lab.attempt(STANDBY_SHELL + RECOVER, "etcd4")
     assert status == 1
     assert_sample(output, *STILL_RUNS)
+    leftovers = "export ETCDCTL_USER=root:stale ETCDCTL_ENDPOINTS=${CLIENT_URL/https/http},https://127.0.0.1:x\n"
+    assert_sample(lab.attempt(leftovers + RECOVER, "etcd4")[1], *STILL_RUNS)
     lab.run("etcdctl put only-primary yes")
 
     fence_primary(lab)
@@ -112,10 +114,11 @@ def test_primary_survives_a_drill_a_refused_failover_and_a_forced_one(lab):
     assert "keep its data" in advice
     assert "aside" not in advice
 
-    stop, lift, check = commands("Undo a mistaken recovery", "recover/recovery.md")
-    on_standby(lab, stop)
+    disable, stop, lift, check = commands("Undo a mistaken recovery", "recover/recovery.md")
+    on_standby(lab, disable + stop)
+    on_standby(lab, "start_member")  # as after a reboot
+    until(lambda: lab.attempt("member_is_running", "etcd4")[0] != 0, 60, "the emptied standby did not exit")
     lab.run_on_each(lift)
     assert lab.run(check).split()[-4:] == ["after-drill", "kept", "only-primary", "replicated"]
     assert lab.run("etcdctl member list") == members
-    (prepare,) = commands("Prepare the standby", PAGE)
-    assert "stays a learner" in on_standby(lab, prepare + ADD_LEARNER.replace("replace", "replace --yes"))
+    assert "stays a learner" in on_standby(lab, ADD_LEARNER.replace("replace", "replace --yes"))

@@ -43,6 +43,12 @@ def test_empty_member_promises_nothing_and_names_the_obstacle(reports, reason):
     assert reason in decision.reason
 
 
+@pytest.mark.parametrize(("removed", "reason"), [("b", "they are removed (b)"), ("former", "set it on all members")])
+def test_empty_member_names_fenced_voters(removed, reason):
+    learner = running(Member(5, [C], "c", is_learner=True))
+    assert reason in decide_empty(OWN, LISTED, {B: PeerReport(REMOVED, removed), C: learner}).reason
+
+
 def test_id_from_member_add_is_used_unless_a_peer_has_seen_it_start():
     added, started = running(Member(5, [A])), running(Member(5, [A], "a"))
     decision = decide_empty(OWN, LISTED, {B: added})

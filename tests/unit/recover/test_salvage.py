@@ -275,6 +275,16 @@ def test_replay_keeps_the_cluster_and_leaves_uncommitted_entries_to_its_leader()
     assert three.keys_of_sole_member(disk) == [b"1", b"2", b"3", b"4"]
 
 
+def test_new_member_is_not_reported_as_a_copy() -> None:
+    disk = written()
+    disk.write(QUARANTINE, b"new")
+    plan = run(disk)
+    assert "is a new member" in three.shown_plan(plan)
+    assert "quarantine" not in three.shown_plan(plan)
+    assert decode_report(encode_report([plan.best]).encode())[0].is_new
+    assert not disk.exists(QUARANTINE)
+
+
 def test_quarantined_sole_voter_is_recovered_and_released() -> None:
     disk = written()
     disk.write(QUARANTINE, b"reverted")

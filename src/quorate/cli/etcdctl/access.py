@@ -23,13 +23,19 @@ def access_of(context: Context) -> Access:
     endpoints = [each for each in context.endpoints() if each]
     if not endpoints:
         raise ExitError(BAD_CONNECTION, "etcdclient: no available endpoints")
+    return access_to(context, endpoints, may_prompt=True)
+
+
+def access_to(context: Context, endpoints: list[str], may_prompt: bool) -> Access:
+    """Like `access_of`, for given endpoints. Unless it may prompt, a user without a password is left out."""
     tls, configured = tls_options(context)
     try:
         parse_targets(endpoints, configured)
     except ValueError as error:
         raise ExitError(BAD_CONNECTION, str(error)) from None
     token = context.text("auth-jwt-token")
-    user, password = ("", "") if token else credentials(context)
+    can_log_in = may_prompt or context.text("password") or ":" in context.text("user")
+    user, password = credentials(context) if can_log_in and not token else ("", "")
     return Access(
         endpoints,
         tls if uses_tls(endpoints[0], configured) else None,

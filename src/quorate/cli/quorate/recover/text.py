@@ -42,7 +42,7 @@ def survivors(plan: Plan, local: list[Survivor]) -> str:
         role = ("removed" if each.members else "empty") if each.own is None else "learner"
         role = "voter" if each.member_id in each.voters else role
         role = "corrupt" if each in plan.corrupt else "empty" if each in plan.emptied else role
-        role = "damaged" if each.damage else "quarantined" if each.is_quarantined else role
+        role = "damaged" if each.damage else "new" if each.is_new else "quarantined" if each.is_quarantined else role
         place = clean(each.data_dir if each in local else each.place)
         place += clean(f" (WAL: {each.wal_dir})") if each.wal_dir else ""
         data = (each.contents.revision, each.contents.keys, _alarms(each) or "none") if each.contents else ("?",) * 3
@@ -98,8 +98,9 @@ def second_cluster(plan: Plan, endpoint: str) -> str:
 def not_checked(reasons: list[str]) -> str:
     """Return the warning for a cluster whose member list is not available."""
     advice = (
-        "Refused connections and timeouts are expected after quorum loss. If the cluster does run, the recovered "
-        "member can stop it."
+        "Refused connections and timeouts are expected after quorum loss. But a refused login or a certificate error "
+        "means that a member runs: correct --user=NAME:PASSWORD, --cacert, --cert and --key. If the cluster does run, "
+        "the recovered member can stop it."
     )
     return f"{_list('Warning: could not check whether the cluster still runs', reasons)[:-1]}{_wrapped(advice)}\n"
 
@@ -186,7 +187,9 @@ def _data_warnings(plan: Plan) -> list[str]:
     ]
     if best.is_blank:
         found.append(f"{_name(best)} holds no writes. If it was emptied, use another survivor or restore a backup.")
-    if best.is_quarantined:
+    if best.is_new:
+        found.append(f"{_name(best)} is a new member, whose data has not been compared with its peers' yet.")
+    elif best.is_quarantined:
         found.append(
             f"{_name(best)} has recorded that it is a copy, was reverted, or holds other data than its peers (see "
             f"member/snap/{QUARANTINE_FILE}). The recovery clears that. If its cluster still runs, do not continue."

@@ -89,8 +89,12 @@ UNDO_RECOVERY = Procedure(
         - Use this procedure only if a majority of the original voters still has its data. The cluster continues with
           that data. If clients have written to the recovered member, save a snapshot of it first, because those writes
           are not merged.
-        - Stop the recovered member and any member that has joined it, and move their data aside, including any
-          `--wal-dir`. Remove `--force-new-cluster` from their settings, and keep them stopped.
+        - Run `systemctl disable etcd` on the recovered member and on any member that has joined it or waits to join.
+          On those that are not original voters, such as all standby machines, also turn off automatic membership.
+          Otherwise a restart without data can form an empty cluster, or add them to the original cluster as voters.
+          $ printf '%s\\n' ETCD_AUTO_MEMBERSHIP=false ETCD_INITIAL_CLUSTER_STATE=existing >> "$CONF"
+        - Stop all members of step 2, and move their data aside, including any `--wal-dir`. Remove
+          `--force-new-cluster` from their settings, and keep them stopped.
           $ stop_member
           {_MOVE_ASIDE}
         - On each of the other members, clear the record of its removal, and restart it with its data. Only members with
@@ -102,8 +106,8 @@ UNDO_RECOVERY = Procedure(
         - When all of them are started, check that the cluster serves your keys.
           $ wait_member
           $ ETCDCTL_ENDPOINTS=$CLIENT_URL etcdctl get "" --prefix --keys-only --limit=10
-        - For each original voter that you stopped in step 2, follow "Replace a member". If the backup agent now refuses
-          the archive, follow "Resume the backups".
+        - For each original voter that you stopped in step 3, follow "Replace a member", and enable its service again.
+          If the backup agent now refuses the archive, follow "Resume the backups".
     """),
 )
 

@@ -47,6 +47,7 @@ def fields_of(survivor: Survivor, with_samples: bool = False) -> dict[str, objec
         **(_content_fields(survivor.contents, with_samples) if survivor.contents else {}),
         **({"damage": _damage_fields(survivor.damage)} if survivor.damage else {}),
         **({"quarantined": True} if survivor.is_quarantined else {}),
+        **({"new": True} if survivor.is_new else {}),
     }
 
 
@@ -110,6 +111,7 @@ def _survivor(fields: Any) -> Survivor:
         contents=_contents(fields) if "logSamples" in fields else None,
         damage=_damage(fields["damage"]) if "damage" in fields else None,
         is_quarantined="quarantined" in fields and _field(fields, "quarantined", bool),
+        is_new="new" in fields and _field(fields, "new", bool),
     )
 
 

@@ -19,7 +19,8 @@ from quorate.raft.types import ENTRY_CONF_CHANGE, NO_LIMIT, Entry, HardState
 from quorate.server.boot.old_db import ids_until, old_database_error, replay_start
 from quorate.server.boot.stored_state import StoredState, check_loads, read_state
 from quorate.server.boot.wal import check_commit, encode_metadata, newest_recorded, read_metadata, read_wal
-from quorate.storage.snapfile import QUARANTINE_FILE, snap_db_name
+from quorate.server.history.quarantine import NEW, Quarantine
+from quorate.storage.snapfile import snap_db_name
 from quorate.storage.wal import has_segments
 from quorate.storage.wal_reader import RecordReader, WalContents, list_segments, valid_snapshots
 from quorate.storage.wal_record import METADATA, WalSnapshot
@@ -54,6 +55,7 @@ class Survivor:
     contents: Contents | None = None  # None if a report lacks it
     damage: Damage | None = None  # if set, the other fields describe what can be saved
     is_quarantined: bool = False
+    is_new: bool = False  # it is quarantined only until its data is first compared
 
     @property
     def place(self) -> str:
@@ -112,7 +114,8 @@ def inspect(disk: Disk, host: str, data_dir: str, wal_dir: str = "", peer_urls: 
             found = _inspect(disk, host, paths)
         except (CorruptError, ValueError) as error:
             found = _inspect_damaged(disk, host, paths, str(error), list(peer_urls))
-    return replace(found, is_quarantined=disk.exists(f"{paths.snap}/{QUARANTINE_FILE}"))
+    quarantine = Quarantine(disk, paths.snap)
+    return replace(found, is_quarantined=disk.exists(quarantine.path), is_new=quarantine.read()[0] == NEW)
 
 
 @contextmanager
