@@ -25,6 +25,7 @@ from quorate.wire.rpc import Method, ServerCall
 from quorate.wire.web import Field, HttpReply
 
 HALF_CLOSE_GRACE_NS: Final = 100_000_000
+ASSUMED_TIMEOUT_NS: Final = 2_000_000_000  # few HTTP clients send theirs; this only shortens the wait for admission
 PORTION_BYTES: Final = 32 << 10  # bytes of a response that are converted to JSON at once
 STEP_BYTES: Final = 16 << 10
 
@@ -120,7 +121,7 @@ class GatewayCall(ServerCall):
         self.on_end = None
         self.on_drain = None
         self.timer: Timer | None = None
-        self.timeout_ns = 0  # of that timer
+        self.timeout_ns = ASSUMED_TIMEOUT_NS  # or that of the timer
         self.on_over: Callable[[], None] | None = None
         """Called when the call ends, so that the request reader can release its state."""
 
@@ -148,8 +149,8 @@ class GatewayCall(ServerCall):
     # Called by the service
 
     def deadline_ns(self) -> int:
-        """Return when the request's Grpc-Timeout ends."""
-        return self._created_ns + self.timeout_ns if self.timeout_ns else 0
+        """Return when the request's Grpc-Timeout ends, or the assumed timeout."""
+        return self._created_ns + self.timeout_ns
 
     def is_canceled(self) -> bool:
         """Return whether a write must no longer be proposed.

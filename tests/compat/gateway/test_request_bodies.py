@@ -95,14 +95,15 @@ def test_body_with_many_messages_is_parsed_in_short_time_slices() -> None:
     assert services.half_closed
 
 
-def test_service_gets_the_deadline_of_the_request() -> None:
+@pytest.mark.parametrize(("headers", "timeout_ms"), [([(b"grpc-timeout", b"300m")], 300), ([], 2_000)])
+def test_service_gets_the_deadline_of_the_request(headers, timeout_ms) -> None:
     router, loop, deadlines = Router(), member_loop(), []
     router.unary("/etcdserverpb.KV/Txn", lambda call, _: deadlines.append(call.deadline_ns()))
-    request = HttpRequest(b"POST", b"/v3/kv/txn", [(b"grpc-timeout", b"300m")], "somebody", b"1.1")
+    request = HttpRequest(b"POST", b"/v3/kv/txn", headers, "somebody", b"1.1")
     request.body, began_ns = b"{}", loop.now_ns
     Gateway(router, loop, Budgets(), 2 << 20, 128, 100).handle(request, Reply(), [])
     loop.advance(MILLISECOND)
-    assert deadlines == [began_ns + 300 * MILLISECOND]
+    assert deadlines == [began_ns + timeout_ms * MILLISECOND]
 
 
 def test_ended_call_stops_parsing_its_body() -> None:
