@@ -42,9 +42,11 @@ class Load:
 class HarmPlan(Plan):
     """The decisions of one seed."""
 
-    def __init__(self, seed: int, members: int = 0) -> None:
+    def __init__(self, seed: int, members: int = 0, timing: int = 0) -> None:
+        """Another `timing` gives the same plan with other random delays and election timeouts."""
         rng = self._rng = random.Random(f"{seed}/harm")
         super().__init__(seed, members or rng.choice((1, 5, *[3] * 10)))
+        self.seed += timing << 32
         self.raft_over_connections, self.stall, self.cache_misses = True, 0.0, 0.0
         self.snapshot_count, self.snapshot_counts_vary, self.segment_bytes = DEFAULT_SNAPSHOT_COUNT, False, 64 * MIB
         self.job_ns, self.watch_progress_ns = 100 * MICROSECOND, 600 * SECOND

@@ -99,11 +99,12 @@ class HarmRun(World):
         """Store old data, and then the keys that applications go on to replace or leak."""
         plan, rng = self.plan, self.stream("fill")
         server = self._wait_for_leader()[0].member()[0]
+        backend, largest_file = server.backend, plan.quota_bytes * 97 // 100
         old = Application(self, Load("old", "put", 0, 0, 0, _OLD_VALUE_BYTES))
         creators = [each for each in self._applications if each.load.kind in ("replace", "leak")]
         old_bytes, old_keys = int(plan.filled_bytes * rng.uniform(0.4, 0.85)), 0
         for owners, size in (([old], old_bytes), (creators, plan.filled_bytes)):
-            while (missing := size - server.backend.size_of_data()) > 0:
+            while (missing := min(size - backend.size_of_data(), largest_file - backend.size())) > 0:
                 keys = min(1 + missing // (3 * _OLD_VALUE_BYTES), 40)
                 self._write(pb.TxnRequest(success=[each.create() for each in rng.choices(owners, k=keys)]))
                 self.clock.run_until(self.clock.now_ns + 150 * MILLISECOND + 4 * plan.sync_ns)  # until it is committed

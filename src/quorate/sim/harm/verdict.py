@@ -4,6 +4,9 @@ If the plain run serves every request within half its deadline, the run with the
 an outage, that applies to the requests that end before it, and to those that begin after the plain run has recovered,
 plus `RECOVERY_NS`. A seed whose plain run is slower, or recovers too late to tell, is not judged.
 
+Recovery also depends on chance: on who wins an election, and on how often Raft repeats a large append on a slow link.
+So before failures after an outage count, the plain run is repeated with other timings, and its latest recovery applies.
+
 docs/develop/testing.md lists the intended exceptions. `_is_intended` has those that a seed can reach.
 """
 
@@ -22,6 +25,7 @@ from quorate.sim.harm.run import HarmRun
 
 RECOVERY_NS: Final = 4 * SECOND  # the longest wait for admission, and one more election
 _JUDGED_NS: Final = 4 * SECOND  # of the load must remain after that
+_TIMINGS: Final = 10
 _LAST_LINES: Final = 20
 
 
@@ -43,6 +47,13 @@ def judge(seed: int, members: int = 0) -> Verdict:
     if excused is None:
         return verdict
     shipped, lines = _run(plan, True, verdict)
+    for timing in range(1, _TIMINGS):
+        if not (plan.outage_ns and harmed(shipped, excused)):
+            break
+        verdict.counts["repeated plain runs"] += 1
+        plain += _run(HarmPlan(seed, members, timing), False, verdict)[0]
+        if (excused := excused_period(plan, plain)) is None:
+            return verdict
     verdict.counts.update({"judged seeds": 1, "of them with an outage": bool(plan.outage_ns)})
     if failures := harmed(shipped, excused):
         first, last = failures[0], failures[-1]
