@@ -56,6 +56,7 @@ class Application:
         self._turns = count()
         self._numbers = count()
         self._created: deque[bytes] = deque()
+        self._revoked: set[int] = set()  # a revocation can overtake a renewal that went to another member
         self._revision = 0
 
     def start(self) -> Script:
@@ -103,7 +104,7 @@ class Application:
         def end() -> None:
             rpc.on_end = None  # frees the request
             op.returned_ns, op.error, op.response = clock.now_ns, rpc.error, response.FromString(rpc.response or b"")
-            if isinstance(op.response, pb.LeaseKeepAliveResponse) and op.response.TTL <= 0:
+            if isinstance(op.response, pb.LeaseKeepAliveResponse) and self._has_expired(op.response):
                 op.error = op.error or LEASE_NOT_FOUND
             attempt.took_ns, attempt.error = clock.now_ns - attempt.began_ns, op.error
             if op.then is not None:
@@ -112,6 +113,9 @@ class Application:
         rpc.on_end = end
         rpc.start(node, request.SerializeToString(), deadline_ns)
         return op
+
+    def _has_expired(self, renewal: pb.LeaseKeepAliveResponse) -> bool:
+        return renewal.TTL <= 0 and renewal.ID not in self._revoked
 
     # -- Operations
 
@@ -167,6 +171,7 @@ class Application:
             yield from self.call(worker, UnlockRequest(key=response.key))
         held = False
         if (yield from self.call(worker, pb.LeaseKeepAliveRequest(ID=lease_id))):
+            self._revoked.add(lease_id)
             yield from self.call(worker, pb.LeaseRevokeRequest(ID=lease_id))
 
     def compact(self, worker: int) -> Script:
