@@ -107,7 +107,8 @@ class Admission:
         overdue = self.overdue.first()
         if overdue is not None and self._has_capacity(True):
             self.window.note_overdue()
-            return self._admit(self._flows[overdue.done.peer()].first())
+            pending = self._flows[overdue.done.peer()].first()
+            return self._admit(pending, _proposed_cost(pending))
         while self.contended and self._has_capacity(not self._fair):
             flow = self._flows[next(iter(self._flows))]
             if flow.cost == 0:
@@ -118,13 +119,12 @@ class Admission:
             cost = _proposed_cost(pending)
             if cost <= flow.deficit:
                 flow.deficit -= cost
-                return self._admit(pending)
+                return self._admit(pending, cost)
             flow.deficit += QUANTUM_BYTES
             self._flows.move_to_end(flow.client)
         return None
 
-    def _admit(self, pending: Pending) -> Pending:
-        cost = _proposed_cost(pending)
+    def _admit(self, pending: Pending, cost: int) -> Pending:
         self.remove(pending)
         pending.position = self.window.admit(cost)
         if pending.request is None and cost:
