@@ -14,16 +14,14 @@ from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import LEASE_NOT_FOUND, RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.v3lock_pb2 import LockRequest, UnlockRequest
-from quorate.server.shared.config import ServerConfig
 from quorate.sim.calls import Rpc
 from quorate.sim.clients import METHODS, Script, Task
-from quorate.sim.harm.plan import Load
+from quorate.sim.harm.plan import Load, time_limit_ns
 from quorate.sim.history import Op
 from quorate.sim.node import Node
 from quorate.sim.workload.keys import put_op
 from quorate.sim.world import World
 
-_SERVER_TIMEOUT_NS: Final = ServerConfig().request_timeout_ns
 _BACKOFF_NS: Final = 250 * MILLISECOND
 _KEYS: Final = 4  # that a writer overwrites
 _TTL_S: Final = 10
@@ -94,9 +92,7 @@ class Application:
         nodes = [node for node in self.nodes if node.alive] or self.nodes  # as etcd's Go client does
         node = nodes[next(self._turns) % len(nodes)] if load.endpoint < 0 else self.nodes[load.endpoint]
         connection = "app0-0" if load.shares_connection else f"{load.name}-{worker % load.connections}"
-        deadline_ns = load.deadline_ms * MILLISECOND
-        limit_ns = min(deadline_ns or _SERVER_TIMEOUT_NS, _SERVER_TIMEOUT_NS)
-        attempt = Attempt(load, request.DESCRIPTOR.name, clock.now_ns, limit_ns)
+        attempt = Attempt(load, request.DESCRIPTOR.name, clock.now_ns, time_limit_ns(load.deadline_ms))
         self.attempts.append(attempt)
         path, response = METHODS[attempt.request]
         op, rpc = Op(connection, node.name, request, clock.now_ns), Rpc(self._world, connection, path)
@@ -111,7 +107,7 @@ class Application:
                 op.then()
 
         rpc.on_end = end
-        rpc.start(node, request.SerializeToString(), deadline_ns)
+        rpc.start(node, request.SerializeToString(), load.deadline_ms * MILLISECOND)
         return op
 
     def _has_expired(self, renewal: pb.LeaseKeepAliveResponse) -> bool:

@@ -20,6 +20,12 @@ SLOWDOWNS: Final = ("slower-disks", "longer-links")
 EVENT_AT_NS: Final = 4 * SECOND
 _DEADLINES_MS: Final = (0, 0, 500, 2_000, 3_000, 5_000, 5_000, 30_000)
 _MAX_RATE: Final = 30  # of one load, per second, which bounds the cost of a seed
+_SERVER_TIMEOUT_NS: Final = ServerConfig().request_timeout_ns
+
+
+def time_limit_ns(deadline_ms: int) -> int:
+    """Return a request's deadline, or the member's own timeout if that is shorter."""
+    return min(deadline_ms * MILLISECOND or _SERVER_TIMEOUT_NS, _SERVER_TIMEOUT_NS)
 
 
 @dataclass
@@ -93,7 +99,7 @@ class HarmPlan(Plan):
     def _draw_heavy_writers(self) -> None:
         """Add writers that need up to half their deadline. A lighter load hides harm, and a heavier is not judged."""
         rng = self._rng
-        half_s = min(self._deadline_ms or 7_000, 7_000) / 2_000
+        half_s = time_limit_ns(self._deadline_ms) / (2 * SECOND)
         queued_bytes = self._capacity * max(half_s - 4 * self.delay_ms / 1_000, 0.1) * rng.uniform(0.4, 0.9)
         weights = [rng.uniform(0.2, 1.0) for _ in range(rng.choice((1, 2, 2, 2, 3)))]
         for weight, connections in zip(weights, rng.sample((1, 100, rng.choice((1, 3, 100))), 3), strict=False):
