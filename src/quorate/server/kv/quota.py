@@ -91,6 +91,10 @@ class Quota:
             return True
         return self.defragmentations > 0 and self._backend.size_of_data() + cost < self.limit_bytes
 
+    def is_waived(self) -> bool:
+        """Return whether the second check passes regardless."""
+        return self.defragmentations > 0
+
     def available_for_txn(self, request: TxnRequest, size: int) -> bool:
         """Return whether a transaction of `size` bytes fits. Its exact cost is computed only near the limit."""
         return self.fits(_COST_A_BYTE * size) or self.available(cost_of_txn(request))
