@@ -105,3 +105,6 @@ class ClientRecords:
         self.snapshots: list[tuple[str, bytes]] = []  # (member, database), saved by clients
         self.hashes: dict[tuple[int, int], tuple[int, str]] = {}  # by revision and compaction: hash, first member
         self.problems: list[str] = []  # problems detected during the run
+
+    def writes_that_waited(self) -> int:
+        return sum(write.waited for writes in self.writes.values() for write in writes)

@@ -77,7 +77,7 @@ class Observer:
         self._nodes = nodes
         self._names = names
         self._seen = defaultdict[str, Seen](Seen)  # by member's name
-        self._down: set[int] = set()  # the members that a leader has found down under NOSPACE
+        self._down: dict[int, int] = {}  # members that a leader has found down under NOSPACE: its applied index then
         self.leaders: dict[int, str] = {}
         self.entries: dict[tuple[int, int], tuple[int, int]] = {}  # (index, term): (CRC of it, term of the one before)
         self.appended: dict[tuple[int, int], int] = {}  # when it was first seen in a log
@@ -140,7 +140,9 @@ class Observer:
         if server is None or components is None:
             return
         if server.alarms.no_space:
-            self._down.update(server.autopilot.absence.down)
+            self._down.update(dict.fromkeys(server.autopilot.absence.down, server.applier.applied_index))
+        elif server.applier.applied_index > self._down.get(node.member_id, 0) and not server.quota.defragmentations:
+            self._down.pop(node.member_id, None)
         if server.autopilot.agent.defragmenting:
             self._check_defragmenting(node)
         for pending in server.raft.proposals.unproposed():

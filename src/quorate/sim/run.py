@@ -226,7 +226,7 @@ class Run(World):
             "terms with a leader": len(observer.leaders),
             "repeated proposals": observer.repeated_proposals(),
             "abandoned proposals": len(observer.abandoned),
-            "writes that waited": sum(write.waited for writes in history.writes.values() for write in writes),
+            "writes that waited": history.writes_that_waited(),
             "starts": sum(node.starts for node in self.nodes.values()),
             "membership changes": max(0, self.membership.changes - self.plan.members),
             "snapshots installed": observer.snapshots_installed,

@@ -48,7 +48,8 @@ def judge(seed: int, members: int = 0) -> Verdict:
         return verdict
     shipped, lines = _run(plan, True, verdict)
     for timing in range(1, _TIMINGS):
-        if not (plan.outage_ns and harmed(shipped, excused)):
+        failures = harmed(shipped, excused)
+        if not (plan.outage_ns and failures) or any(each.began_ns < excused.start for each in failures):
             break
         verdict.counts["repeated plain runs"] += 1
         plain += _run(HarmPlan(seed, members, timing), False, verdict)[0]
@@ -70,9 +71,8 @@ def _run(plan: HarmPlan, shipped: bool, verdict: Verdict) -> tuple[list[Attempt]
     gc.collect()  # the previous run holds much memory in few objects
     world = HarmRun(plan)
     attempts = world.run(shipped)
-    waited = sum(write.waited for writes in world.history.writes.values() for write in writes)
     verdict.counts.update({"virtual seconds": plan.duration_ns // SECOND, "requests": len(attempts)})
-    verdict.counts["writes that waited"] += waited
+    verdict.counts["writes that waited"] += world.history.writes_that_waited()
     slowest = max((each.took_ns / each.limit_ns for each in attempts if not each.error), default=0)
     verdict.details.append(
         f"  {'shipped' if shipped else 'plain'}: {sum(map(_failed, attempts))} of {len(attempts)} requests failed; "
