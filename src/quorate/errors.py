@@ -93,6 +93,21 @@ class LostEntriesError(CorruptError):
 
 _STORAGE_MARK: Final = "from_storage"
 
+# Consensus, apply and storage, as prefixes of module names.
+_ESSENTIAL: Final = (
+    "quorate.raft.",
+    "quorate.server.consensus.",
+    "quorate.server.apply.",
+    "quorate.storage.",
+    "quorate.lease.",
+    "quorate.mvcc.store",
+    "quorate.mvcc.key_",
+    "quorate.mvcc.sorted_keys",
+    "quorate.mvcc.value_cache",
+    "quorate.mvcc.compaction",
+)
+_CHECKS_REQUESTS: Final = "quorate.server.consensus.proposer"  # the last step of a handler
+
 
 def storage_error(error: OSError) -> OSError:
     """Mark an error as coming from the member's own disk, and return it.
@@ -104,8 +119,22 @@ def storage_error(error: OSError) -> OSError:
 
 
 def is_fatal(error: BaseException) -> bool:
-    """Return whether an error means that the member's disk or state cannot be trusted, so that it must stop."""
-    return isinstance(error, CorruptError) or hasattr(error, _STORAGE_MARK)
+    """Return whether a caught error means that the member's disk or state cannot be trusted, so that it must stop.
+
+    That includes a bug that has interrupted consensus, apply or storage. The traceback shows this, whoever has called
+    that code, and so the hot path needs no handlers of its own.
+    """
+    if isinstance(error, CorruptError) or hasattr(error, _STORAGE_MARK):
+        return True
+    if isinstance(error, (RpcError, OSError, MemoryError)) or error.__traceback__ is None:
+        return False
+    trace = error.__traceback__.tb_next  # the first frame has caught the error
+    while trace is not None:
+        module = str(trace.tb_frame.f_globals.get("__name__"))
+        if module.startswith(_ESSENTIAL) and module != _CHECKS_REQUESTS:
+            return True
+        trace = trace.tb_next
+    return False
 
 
 def _etcd(code: int, text: str) -> RpcError:

@@ -15,6 +15,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.errors import RpcError, is_fatal
 from quorate.sched.scheduler import Scheduler
+from quorate.sched.supervisor import Supervisor
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -134,6 +135,7 @@ class Loop:
 
     def __init__(self) -> None:
         self.scheduler = Scheduler(self.monotonic_ns, self.soon, self.later, self.fatal)
+        self.supervisor = Supervisor(self.monotonic_ns, self.later, self.fatal, self.report_bug)
 
     def monotonic_ns(self) -> int:
         """Return a clock that never goes back (origin unspecified)."""
@@ -198,6 +200,11 @@ class Loop:
     def fatal(self, error: BaseException) -> None:
         """Log the error and stop the member immediately. Returns only in tests."""
         raise NotImplementedError
+
+    def report_bug(self, part: str, effect: str, error: BaseException, fields: dict[str, object]) -> None:
+        """Log a bug that the supervisor has confined. On a loop that has no log, it is fatal instead of hidden."""
+        del part, effect, fields
+        self.fatal(error)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

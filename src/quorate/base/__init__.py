@@ -7,5 +7,5 @@
   (whether members have the same data).
 - Network: `addresses`, `urls`, `dns`, `http_proxy`, `tls_errors`.
 - Settings and metrics: `flag` (declares a setting), `start_error`, `histogram`.
-- Logging: `throttle`, `python_variables` (advice after a crash).
+- Logging: `throttle`, `bugs` (the record of an internal error), `python_variables` (advice after a crash).
 """

@@ -15,6 +15,7 @@ from urllib.parse import parse_qsl, unquote
 from quorate.gateway.head import is_websocket
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.interfaces import Log
+from quorate.sched.supervisor import Supervisor
 from quorate.wire.web import Field, HttpHandler, HttpReply, HttpRequest
 
 TEXT: Final = "text/plain; charset=utf-8"
@@ -113,8 +114,8 @@ def _gzipped(response: Response) -> Response:
 class Mux(HttpHandler):
     """Handlers by exact path."""
 
-    def __init__(self, log: Log) -> None:
-        self.log = log
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
         self.handlers: dict[str, tuple[Handler, str]] = {}
         self._mounted: dict[bytes, HttpHandler] = {}
 
@@ -158,9 +159,8 @@ class Mux(HttpHandler):
             self.failed(request, reply, error)
 
     def failed(self, request: Request, reply: Reply, error: Exception) -> None:
-        """Log a handler's exception and respond with 500. A request must never crash the member."""
-        what = f"{type(error).__name__}: {error}"
-        self.log.warn("http/mux.py", "failed to serve request", path=request.path, error=what)
+        """Report a handler's exception and respond with 500."""
+        self._supervisor.request_failed(request.path.encode(errors="replace"), error)
         reply(text_error(500, "Internal Server Error"))
 
 

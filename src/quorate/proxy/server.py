@@ -102,7 +102,7 @@ class GrpcProxy:
         if settings.advertise_client_url:
             own = Client([settings.advertise_client_url], tls=self._own_tls())
             self.log.info(_CALLER, "create proxy client", grpcProxyAdvertiseClientURL=settings.advertise_client_url)
-        mux = Mux(self.log)
+        mux = Mux(self.loop.supervisor)
         context = settings.cluster_tls.context() if settings.cluster_tls is not None else None
         web = ProxyWeb(upstream, cluster, own, self.log)
         web.register(mux, lambda: metrics_of(kv.cache, hub, self.router), settings.endpoints, context)
@@ -164,7 +164,7 @@ class GrpcProxy:
         gate = None
         if secure and self._gate is not None:
             gate = TlsGate(self.loop, self._gate, self.log, "rejected connection", True)
-        listener = Listener(self.loop, router, mux, limits, self.log)
+        listener = Listener(self.loop, router, mux, limits)
         await listener.serve(sock, gate)
 
 

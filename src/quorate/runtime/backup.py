@@ -82,7 +82,7 @@ class BackupAgent(Child):
         self._settings = settings
         self._server = server
         self._aio = loop.aio
-        self._listener = _RootListener(loop, router, log=log, budgets=server.budgets)
+        self._listener = _RootListener(loop, router, budgets=server.budgets)
         self._listener.max_connections = CONNECTIONS_MAX
         self._connecting: set[asyncio.Task[None]] = set()
         self._output = b""

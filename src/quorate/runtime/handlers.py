@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
-from typing import Final
 
 from quorate.auto_membership.calls import PATH as REPORT_PATH
 from quorate.base.urls import Url
@@ -34,8 +33,6 @@ from quorate.server.core import Server
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
 
-_SERVE: Final = "embed/serve.go"
-
 
 class Handlers:
     """The HTTP handlers of one member."""
@@ -54,7 +51,7 @@ class Handlers:
             settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES,
             settings.server.max_txn_ops,
             settings.max_concurrent_streams,
-            self._gateway_failed,
+            loop.supervisor.request_failed,
         )
         self.health = Health(log, server)
         self._versions = Versions(server)
@@ -79,7 +76,7 @@ class Handlers:
     def for_peers(self, network: Network, disk: Disk, presence: HttpHandler) -> HttpHandler:
         """Return the handler for peer URLs."""
         server = self._server
-        mux = Mux(self._log)
+        mux = Mux(self._loop.supervisor)
         self._versions.register_peer(mux)
         mux.mount(REPORT_PATH, presence)
         web = PeerWeb(self._loop, network.identity, server, mux)
@@ -89,7 +86,7 @@ class Handlers:
 
     def for_metrics(self) -> HttpHandler:
         """Return the handler for --listen-metrics-urls."""
-        mux = Mux(self._log)
+        mux = Mux(self._loop.supervisor)
         self.health.register(mux)
         self.metrics.register(mux)
         return mux
@@ -97,7 +94,7 @@ class Handlers:
     def for_clients(self, url: Url, set_log_level: Callable[[str], None]) -> HttpHandler:
         """Return the handler for one client URL."""
         settings = self._settings
-        mux = Mux(self._log)
+        mux = Mux(self._loop.supervisor)
         self.health.register(mux)
         self._versions.register_client(mux)
         self.metrics.register(mux)
@@ -109,7 +106,3 @@ class Handlers:
         uses_common_names = url.is_secure and settings.client_tls.client_cert_auth
         gateway = self._gateway if settings.enable_grpc_gateway else None
         return ClientFront(access, mux, gateway, lambda: uses_common_names and self._server.auth.enabled)
-
-    def _gateway_failed(self, path: bytes, error: Exception) -> None:
-        text = path.decode("utf-8", "replace")
-        self._log.error(_SERVE, "handler failed", path=text, error=repr(error))

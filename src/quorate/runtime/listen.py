@@ -17,7 +17,6 @@ from typing import Final, cast
 
 from quorate.base.units import SECOND
 from quorate.errors import STOPPED
-from quorate.interfaces import Log, NullLog
 from quorate.runtime.bind import BACKLOG, address_text
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
@@ -45,14 +44,13 @@ class Listener:
         router: Router,
         handler: HttpHandler | None = None,
         limits: Limits | None = None,
-        log: Log | None = None,
         budgets: Budgets | None = None,
     ) -> None:
         self.loop = loop
         self.router = router
         self.handler = handler if handler is not None else FunctionHandler(_not_found)
         self.limits = limits if limits is not None else Limits()
-        self.group = SocketGroup(loop, self.limits, log if log is not None else NullLog(), budgets)
+        self.group = SocketGroup(loop, self.limits, budgets)
         self.gate: TlsGate | None = None
         self.max_connections = 0  # 0 means no limit
         self.siblings: list[Listener] = []  # the listeners whose connections also count against that limit

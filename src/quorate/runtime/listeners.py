@@ -146,7 +146,7 @@ class Listeners:
         serving = ExitStack()
         listeners: dict[Port, Listener] = {}
         for port, handler, gate in ports:
-            listener = listeners[port] = Listener(self._loop, router, handler, self._limits(), self._log)
+            listener = listeners[port] = Listener(self._loop, router, handler, self._limits())
             serving.callback(listener.close)
             self._spawn(listener.serve(port.sock.dup(), gate))
         self._share_descriptors(listeners)
@@ -186,7 +186,7 @@ class Listeners:
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
         budgets = None if port in self.peers else self.budgets
-        port.listener = Listener(self._loop, router, handler, self._limits(), self._log, budgets)
+        port.listener = Listener(self._loop, router, handler, self._limits(), budgets)
         ports = (*self.peers, *self.clients, *self.web, *self.metrics)
         self._share_descriptors({each: each.listener for each in ports if each.listener is not None})
         self._spawn(port.listener.serve(port.sock, gate))

@@ -5,8 +5,8 @@ followed by the `at_iteration_end` callbacks, which write to the sockets. So an 
 connection. A `soon` callback that is scheduled during `_run_iteration` runs in the next iteration.
 
 An exception that escapes a `soon` callback, a timer or a completion may have left the member's state half changed, so
-the member stops (`fatal`). Listeners catch their own exceptions. An OSError that is not a storage error is only logged,
-because it comes from a side job. Raft and apply call `fatal` themselves.
+the member stops (`fatal`). Requests, connections and optional parts pass theirs to `sched.supervisor` instead. An
+OSError that is not a storage error is only logged, because it comes from a side job.
 """
 
 from __future__ import annotations
@@ -26,13 +26,15 @@ from typing import Any, Final
 
 import uvloop
 
+from quorate.base.bugs import BugLog, stack_of
 from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, is_fatal, reason_of
 from quorate.interfaces import DISK_FULL, Done, Log, Loop, NullLog, T, Timer
-from quorate.runtime.log.zap import ZapLog, stack_of
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.startup.cgroup import cpu_quota
 from quorate.runtime.steps import NOTABLE_NS, Steps
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.supervisor import CONNECTION
 from quorate.server.boot import damage
 from quorate.server.shared.config import ServerConfig
 
@@ -63,6 +65,7 @@ class UvLoop(Loop):
         super().__init__()
         self.aio: asyncio.AbstractEventLoop = uvloop.new_event_loop()
         self.log = log if log is not None else NullLog()
+        self._bugs = BugLog(self.log.error)
         self.exit_hook = exit_hook
         self.on_fatal: Callable[[BaseException], None] | None = None  # may record a fatal error for the next start
         self.steps = Steps()
@@ -79,6 +82,7 @@ class UvLoop(Loop):
         self._awaited_error: BaseException | None = None
         self._awaited_ended = threading.Lock()  # a signal: the WAL thread releases it, and the loop takes it again
         self._awaited_ended.acquire()
+        self.aio.set_exception_handler(self._asyncio_failed)
 
     def monotonic_ns(self) -> int:
         return _monotonic_ns()
@@ -265,6 +269,17 @@ class UvLoop(Loop):
         self.log.error(_CALLER, text, error=str(error), stacktrace=stack_of(error))
         return True
 
+    def _asyncio_failed(self, aio: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """Handle an exception that escaped a protocol or a task, all of which serve connections."""
+        error = context.get("exception")
+        if error is None or (isinstance(error, OSError) and not is_fatal(error)):
+            aio.default_exception_handler(context)
+        else:
+            self.supervisor.failed(CONNECTION, "a connection may fail", error)
+
+    def report_bug(self, part: str, effect: str, error: BaseException, fields: dict[str, object]) -> None:
+        self._bugs.report(part, effect, error, **fields)
+
     def fatal(self, error: BaseException) -> None:
         """Log the error and exit the process, even if logging fails.
 
@@ -279,7 +294,7 @@ class UvLoop(Loop):
             self.exit_hook(1 if isinstance(error, OSError) else 2)
 
     def log_fatal_error(self, error: BaseException) -> None:
-        self.log.error(_CALLER, "fatal error; exiting", error=str(error) or type(error).__name__)
+        BugLog(self.log.error).report("core", "exiting", error)
 
     def run(self) -> None:
         """Run until `stop`."""
@@ -360,7 +375,4 @@ def log_fatal(log: ZapLog, error: BaseException, config: ServerConfig | None = N
             fields["path"] = error.filename
         log.fatal("etcdserver/server.go", what, **fields, stacktrace=stack_of(error))
     else:
-        what = f"{type(error).__name__}: {error}"
-        log.fatal(
-            "etcdserver/server.go", "unexpected error; stopping the member", error=what, stacktrace=stack_of(error)
-        )
+        BugLog(log.fatal).report("core", "stopping the member", error)

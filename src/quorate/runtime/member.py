@@ -119,7 +119,7 @@ class Member:
             self._open.callback(self.listeners.close)
             self.listeners.bind()
             election_ns, source = self.settings.server.election_ns, self.settings.local_address()
-            self._dialer = PeerDialer(self.loop, self.log, election_ns, self._security.dialing, source)
+            self._dialer = PeerDialer(self.loop, election_ns, self._security.dialing, source)
             self._open.callback(self._dialer.close)
             options = bootstrap_options(self.settings, self._disk, self.log, self._security)
             if self.settings.auto_membership:

@@ -15,7 +15,6 @@ from quorate.base.http_proxy import Proxy, proxy_for
 from quorate.base.units import SECOND
 from quorate.base.urls import Url, parse_url
 from quorate.errors import reason_of
-from quorate.interfaces import Log
 from quorate.peer.exchange import Dialer, Dialled
 from quorate.runtime.lookups import Lookups
 from quorate.runtime.loop import UvLoop
@@ -34,14 +33,14 @@ class PeerDialer(Dialer):
     """Connects to other members."""
 
     def __init__(
-        self, loop: UvLoop, log: Log, election_ns: int, tls: Callable[[], ClientContext], local_address: str = ""
+        self, loop: UvLoop, election_ns: int, tls: Callable[[], ClientContext], local_address: str = ""
     ) -> None:
         """`local_address` is the source address of connections. If it is empty, the system chooses one."""
         self._loop = loop
         self._tls = tls
         self._from = (local_address, 0) if local_address else None
         self._limit_s = DIAL_S + election_ns / SECOND
-        self._group = SocketGroup(loop, Limits(), log)
+        self._group = SocketGroup(loop, Limits())
         self._group.priority = CONSENSUS
         self._lookups = Lookups(loop.aio)
         self._tasks: set[asyncio.Task[None]] = set()

@@ -22,7 +22,7 @@ from quorate.errors import CorruptError, path_error
 from quorate.runtime.bind import ListenError
 from quorate.runtime.console import Console
 from quorate.runtime.disk import OsDisk
-from quorate.runtime.log.zap import ZapLog, crash_fields
+from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import MemberLoop, log_fatal, permission_advice
 from quorate.runtime.mapping import mincore_error
 from quorate.runtime.member import Member
@@ -210,5 +210,5 @@ def serve(settings: MemberSettings, log: ZapLog, probes: Probes) -> int:
         follow_limit(settings.server, cgroup_limit(), bool(settings.backup_url), log)
         return Process(settings, log, probes).run()
     except Exception as error:
-        log.fatal(_MAIN, "unexpected error; stopping the member", **crash_fields(error))
+        log_fatal(log, error, settings.server)
         return 1

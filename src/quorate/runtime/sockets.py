@@ -20,13 +20,13 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from quorate.base.units import SECOND
-from quorate.interfaces import Log
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.steps import NOTABLE_NS
 from quorate.runtime.transports import prepare_socket, write
 from quorate.sched.budget import Budgets
 from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.supervisor import CONNECTION
 from quorate.wire.client_table import ClientTable
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
@@ -36,7 +36,6 @@ FINE_TICK_NS: Final = 10_000_000
 LINGER_NS: Final = SECOND
 LINGER_BYTES: Final = 16 << 20
 WRITE_HIGH_BYTES: Final = 256 << 10
-_CALLER: Final = "runtime/sockets.py"
 
 
 class Socket:
@@ -68,7 +67,7 @@ class Socket:
         self.endpoint = endpoint
         endpoint.wants_write = self._wants_write
         endpoint.reading_changed = self._reading_changed
-        endpoint.handler_failed = self.group.handler_failed
+        endpoint.handler_failed = self.group.loop.supervisor.request_failed
         if self.group.clients is not None:
             self.group.clients.opened(endpoint, self.started_ns)
         if self.transport is not None:
@@ -230,10 +229,9 @@ class Socket:
 class SocketGroup:
     """The sockets of one listener or dialer."""
 
-    def __init__(self, loop: UvLoop, limits: Limits, log: Log, budgets: Budgets | None = None) -> None:
+    def __init__(self, loop: UvLoop, limits: Limits, budgets: Budgets | None = None) -> None:
         self.loop = loop
         self.limits = limits
-        self.log = log
         self.stats = TransportStats(budgets)
         self.sockets: dict[Socket, None] = {}
         self.emptied: Callable[[], None] | None = None
@@ -351,16 +349,12 @@ class SocketGroup:
 
     def on_exception(self, sock: Socket, error: Exception) -> None:
         """Handle an unexpected exception on a socket: abort that connection, and keep serving the others."""
-        self.log.error(_CALLER, "connection handler failed", error=repr(error), remote_addr=self._peer_of(sock))
+        self.loop.supervisor.failed(CONNECTION, "closing the connection", error, remote_addr=self._peer_of(sock))
         sock.abort()
 
     def _peer_of(self, sock: Socket) -> str:
         endpoint = sock.endpoint
         return endpoint.peer if isinstance(endpoint, (ServerConnection, Http1Connection)) else ""
-
-    def handler_failed(self, path: bytes, error: Exception) -> None:
-        text = path.decode("utf-8", "replace")
-        self.log.error(_CALLER, "handler failed", path=text, error=repr(error))
 
     def abort_all(self) -> None:
         for sock in list(self.sockets):

@@ -12,7 +12,6 @@ import pytest
 
 from quorate.http.debug import add_log_level
 from quorate.http.mux import Mux, Request, Response
-from quorate.interfaces import NullLog
 from quorate.proto.auth_pb2 import UserAddOptions
 from quorate.proto.rpc_pb2 import AuthUserAddRequest
 from tests.compat.members import running_single
@@ -125,7 +124,7 @@ def test_only_root_changes_log_level_when_auth_is_enabled() -> None:
         server.auth.role_add(name)
         server.auth.user_grant_role(name, name)
     levels: list[str] = []
-    mux = Mux(NullLog())
+    mux = Mux(server.loop.supervisor)
     add_log_level(mux, server, levels.append)
 
     def ask(user: str) -> int:

@@ -18,6 +18,7 @@ from quorate.http.mux import Mux, Request, Response
 from quorate.interfaces import Completion, NullLog
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.shared.state import ServingState
+from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -64,7 +65,7 @@ class FakeServer:
 
 
 def ask(server: FakeServer, target: str, method: str = "GET") -> Response:
-    mux = Mux(NullLog())
+    mux = Mux(FakeLoop().supervisor)
     Health(NullLog(), server).register(mux)  # type: ignore[arg-type]
     answers: list[Response] = []
     mux.answer(Request(method, target, {}), answers.append)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from quorate.interfaces import NullLog
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.sched.limits import Limits
@@ -17,7 +16,7 @@ class Connector:
         self.limits = Limits(max_receive_bytes=2**31 - 1)
         self.limits.max_assembly_bytes = 2**31 - 1
         self.limits.keepalive_ns = 0
-        self.group = SocketGroup(loop, self.limits, NullLog())
+        self.group = SocketGroup(loop, self.limits)
 
     async def connect(self, host: str, port: int) -> ClientConnection:
         """Open a connection. Calls can be made at once, and are sent when the server's preface has arrived."""

@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.interfaces import NullLog
 from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.runtime.steps import Steps
 from quorate.sched.limits import ITERATION_NS, Limits
@@ -55,7 +54,7 @@ class FakeListener:
         aio = SimpleNamespace(call_later=lambda delay, call: None)
         loop = SimpleNamespace(monotonic_ns=self.clock, at_iteration_end=self.ends.append, steps=Steps(), aio=aio)
         self.scheduler = loop.scheduler = Scheduler(self.clock, None, None, None)
-        self.group = SocketGroup(loop, Limits(), NullLog())
+        self.group = SocketGroup(loop, Limits())
         self.served = []
         self.sockets = [Socket(self.group, self.connection(kind, str(number))) for number in range(count)]
         for sock in self.sockets:

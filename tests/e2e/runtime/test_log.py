@@ -16,8 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.bugs import stack_of
 from quorate.runtime.log.outputs import FileOutput, JournalOutput, Output, RotatingOutput, Rotation, open_outputs
-from quorate.runtime.log.zap import ZapLog, stack_of
+from quorate.runtime.log.zap import ZapLog
 from tests.support.oracle import ROOT
 
 
@@ -248,7 +249,7 @@ raise RuntimeError("two\\nlines")
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=env, check=False)
     assert done.returncode == 1
     lines = [json.loads(line) for line in done.stderr.splitlines()]
-    assert [line["level"] for line in lines] == ["warn", "warn", "fatal", "fatal"]
+    assert [line["level"] for line in lines] == ["warn", "error", "error", "fatal"]
     assert (lines[0]["msg"], lines[0]["error"]) == ("a library says", "ZeroDivisionError: division by zero")
     assert lines[3]["error"] == "RuntimeError: two\nlines"
     assert lines[3]["stacktrace"].startswith("Traceback")

@@ -48,7 +48,7 @@ def get_version(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int
     answered: asyncio.Future[tuple[int, str]] = loop.aio.create_future()
     reply = WholeReply(1 << 16, lambda status, _body, error: answered.set_result((status, error)))
     request = request_of(b"GET", "http://h", "/version", [])
-    dialer = PeerDialer(loop, NullLog(), SECOND, lambda: tls)
+    dialer = PeerDialer(loop, SECOND, lambda: tls)
     dialer.dial(url, Exchange(loop.monotonic_ns, request, reply, 10 * SECOND))
     try:
         return loop.aio.run_until_complete(asyncio.wait_for(answered, 20))
@@ -137,7 +137,7 @@ def test_hanging_dns_lookup_does_not_block_other_lookups(loop: UvLoop, monkeypat
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     refused: asyncio.Queue[str] = asyncio.Queue()
-    dialer = PeerDialer(loop, NullLog(), 60 * SECOND, lambda: PLAIN)
+    dialer = PeerDialer(loop, 60 * SECOND, lambda: PLAIN)
     for _ in range(50):
         reply = WholeReply(0, lambda _status, _body, error: refused.put_nowait(error))
         dialer.dial("http://gone.invalid:1", Exchange(loop.monotonic_ns, b"", reply, SECOND))
@@ -203,7 +203,7 @@ def test_peer_connections_use_configured_source_address(loop: UvLoop) -> None:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        dialer = PeerDialer(loop, NullLog(), SECOND, lambda: PLAIN, "127.0.0.9")
+        dialer = PeerDialer(loop, SECOND, lambda: PLAIN, "127.0.0.9")
         reply = WholeReply(0, lambda *_: None)
         dialer.dial(url, Exchange(loop.monotonic_ns, b"", reply, SECOND))
         accept = loop.aio.run_in_executor(None, listener.accept)

@@ -345,7 +345,7 @@ def test_large_requests_and_responses_pass_over_tls(authority: Authority, tmp_pa
             for number in range(8):
                 client.put(f"k{number}", value)
             assert [pair.value for pair in client.range("k", prefix=True).kvs] == [value] * 8
-    assert "handler failed" not in member.log_path.read_text()
+    assert "internal error" not in member.log_path.read_text()
 
 
 def test_connection_closes_cleanly_on_close_notify_eof_or_bad_record(authority: Authority, tmp_path: Path) -> None:

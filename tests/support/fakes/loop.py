@@ -26,6 +26,10 @@ class FakeTimer(Timer):
         self.call = None
 
 
+class UnexpectedBug(BaseException):
+    """Not an `Exception`, so that the member cannot survive it."""
+
+
 class FakeLoop(Loop):
     """Queues callbacks, timers and storage-thread jobs until the test calls a method such as `step` or `advance`.
 
@@ -43,6 +47,7 @@ class FakeLoop(Loop):
         self.work_ns = work_ns
         self.on_fatal = on_fatal
         self.fatal_error: BaseException | None = None
+        self.bugs: list[tuple[str, BaseException]] | None = None  # a test that expects some sets this to a list
         self.rng = random.Random(seed)
         self.ready: deque[Callable[[], None]] = deque()
         self.timers: list[FakeTimer] = []  # a heap
@@ -78,6 +83,11 @@ class FakeLoop(Loop):
         self.fatal_error = error
         if self.on_fatal == "raise":
             raise error
+
+    def report_bug(self, part: str, effect: str, error: BaseException, fields: dict[str, object]) -> None:
+        if self.bugs is None:
+            raise UnexpectedBug(part) from error
+        self.bugs.append((part, error))
 
     # -- methods with which tests run the loop
 

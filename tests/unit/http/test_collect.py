@@ -10,7 +10,6 @@ from quorate.http import collect
 from quorate.http.collect import Metrics
 from quorate.http.health import HealthStats
 from quorate.http.mux import Mux, Request, Response
-from quorate.interfaces import NullLog
 from quorate.wire.rpc import Router
 from tests.support.fakes.loop import MS
 from tests.support.node import Node
@@ -29,7 +28,7 @@ class MetricsEndpoint:
         metrics = Metrics(
             server, router, list, HealthStats(), {}, lambda: self.process, lambda: ([], 0, 0), lambda: steps
         )
-        self.mux = Mux(NullLog())
+        self.mux = Mux(self.node.loop.supervisor)
         metrics.register(self.mux)
         self.responses: list[Response] = []
 
@@ -86,7 +85,7 @@ def test_scrape_never_gets_a_page_started_before_its_request(
 
 def test_collection_failure_returns_500_to_every_waiting_scrape() -> None:
     endpoint = MetricsEndpoint()
-    endpoint.process = {"no_such_family": 1}
+    endpoint.process, endpoint.node.loop.bugs = {"no_such_family": 1}, []
     endpoint.scrape(1)
     endpoint.scrape(2)
     endpoint.node.loop.settle()

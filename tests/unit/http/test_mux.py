@@ -6,6 +6,7 @@ from quorate.http.front import ClientFront
 from quorate.http.mux import AccessController, Mux, Reply, Request, Response
 from quorate.interfaces import NullLog
 from quorate.wire.web import Field, HttpReply, HttpRequest
+from tests.support.fakes.loop import FakeLoop
 
 
 class RecordedReply(HttpReply):
@@ -40,7 +41,9 @@ def broken(request: Request, reply: Reply) -> None:
 
 
 def make_mux() -> Mux:
-    mux = Mux(NullLog())
+    loop = FakeLoop()
+    loop.bugs = []
+    mux = Mux(loop.supervisor)
     mux.add("/hello", hello)
     mux.add("/broken", broken)
     return mux

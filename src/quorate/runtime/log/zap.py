@@ -18,12 +18,11 @@ import logging
 import sys
 import threading
 import time
-import traceback
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Final
 
-from quorate.base.python_variables import crash_advice
+from quorate.base.bugs import BugLog, stack_of
 from quorate.base.units import SECOND
 from quorate.interfaces import Log, Moment
 from quorate.runtime.log.outputs import Output
@@ -155,17 +154,6 @@ def _time_text(time_ns: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S.", parts) + f"{rest // 1000:06d}{zone}"
 
 
-def crash_fields(error: BaseException) -> dict[str, str]:
-    """Return the fields of the log line for an unexpected exception."""
-    advice = {"advice": text} if (text := crash_advice()) else {}
-    return {"error": f"{type(error).__name__}: {error}", **advice, "stacktrace": stack_of(error)}
-
-
-def stack_of(error: BaseException) -> str:
-    """Return the traceback of an error as the text of a stacktrace field."""
-    return "".join(traceback.format_exception(error)).rstrip()
-
-
 class _Python(logging.Handler):
     """Forwards records of Python's `logging`, such as asyncio's report of an exception that was never retrieved."""
 
@@ -187,22 +175,20 @@ def install(log: ZapLog) -> None:
     """Send uncaught exceptions, Python warnings and the log records of libraries to `log`."""
     import warnings
 
-    caller = "etcdmain/main.go"
+    caller, bugs = "etcdmain/main.go", BugLog(log.error)
 
     def uncaught(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
         if issubclass(kind, KeyboardInterrupt):
             return
-        log.fatal(caller, "uncaught exception", **crash_fields(error.with_traceback(trace)))
+        BugLog(log.fatal).report("core", "exiting", error.with_traceback(trace))
 
     def in_thread(args: threading.ExceptHookArgs) -> None:
         if args.exc_value is not None:
-            uncaught(args.exc_type, args.exc_value, args.exc_traceback)
+            bugs.report("thread", "a thread has ended", args.exc_value)
 
     def unraisable(args: sys.UnraisableHookArgs) -> None:
         if args.exc_value is not None:
-            what = f"{type(args.exc_value).__name__}: {args.exc_value}"
-            fields: dict[str, object] = {"error": what, "where": repr(args.object)}
-            log._line("warn", caller, "ignored exception", fields)
+            bugs.report("finalizer", "ignoring it", args.exc_value)
 
     def warning(message: object, category: type[Warning], *_: object, **__: object) -> None:
         if log.threshold <= LEVELS["debug"]:
