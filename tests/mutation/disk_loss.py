@@ -97,7 +97,7 @@ DISK_LOSS: Final = (
         "learner-never-promoted",
         "A member that has joined stays a learner.",
         _seeds(2, "grow"),
-        (Edit("sim/disk_loss/machine.py", "admits_members = self.site.plan.auto", "admits_members = False"),),
+        (Edit("member/assembly.py", "admits_members = host.auto_membership", "admits_members = False"),),
     ),
     Fault(
         "founder-waits-for-leader",

@@ -9,6 +9,8 @@ import pytest
 
 from quorate.errors import RpcError
 from quorate.interfaces import Completion, Disk, Log, NullLog
+from quorate.member.assembly import Assembly
+from quorate.member.host import Host
 from quorate.membership.cluster import Cluster
 from quorate.mvcc import store
 from quorate.proto.rpc_pb2 import (
@@ -24,7 +26,6 @@ from quorate.raft.types import (
     Entry,
 )
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
-from quorate.server.core import Server
 from quorate.server.kv.txn import is_read_only
 from quorate.server.shared.config import ServerConfig
 from quorate.server.shared.entry import DELETE_RANGE, PUT, TXN
@@ -65,6 +66,13 @@ def new_disk(seed: int = 0) -> SimDisk:
     return disk
 
 
+class FixtureHost(Host):
+    """Keeps what a test may want to inspect."""
+
+    def attach(self, server, components, services):
+        self.components = components
+
+
 class Node:
     """A single-member cluster on a simulated disk. To restart it, create another `Node` with the same disk."""
 
@@ -87,18 +95,19 @@ class Node:
             initial_cluster={"m1": ["http://127.0.0.1:2380"]}, peer_urls=["http://127.0.0.1:2380"]
         )
         options.replay_old_database = replay_old_database
-        self.components = Bootstrap(self.loop, self.disk, self.log, self.config, options).run()
-        self.server = Server(self.components)
-        self.server.load()
+        host = FixtureHost(self.loop, self.disk, self.log, self.config, options)
+        self.assembly = Assembly(host)
+        self.server = self.assembly.load()
+        self.components, self.router = host.components, self.assembly.router
 
     def start(self) -> Node:
-        self.server.start()
+        self.assembly.run(self.server)
         self.loop.run_until(lambda: self.server.members.published)
         return self
 
     def stop(self) -> None:
         stopped: list[bool] = []
-        self.server.stop(lambda: stopped.append(True))
+        self.assembly.stop(lambda: stopped.append(True))
         self.loop.run_until(lambda: bool(stopped))
 
     # -- requests that run the loop until the response arrives
@@ -155,6 +164,11 @@ class ClusterBootstrap(Bootstrap):
 
     def _initial_cluster(self) -> Cluster:
         return Cluster.from_initial(self.log, self.options.initial_cluster, "t", self.config.max_learners)
+
+
+class ClusterHost(FixtureHost):
+    def boot(self):
+        return ClusterBootstrap(self.loop, self.disk, self.log, self.config, self.options).run()
 
 
 def log_of(node: Node) -> list[Entry]:

@@ -5,11 +5,9 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from quorate.interfaces import Log, NullLog
+from quorate.member.assembly import Assembly
 from quorate.peer.exchange import Dialer, Dialled, Exchange, Field, WholeReply, request_of
-from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
-from quorate.peer.versions import Identity
-from quorate.peer.web import PeerWeb
 from quorate.proto.rpc_pb2 import (
     PutRequest,
 )
@@ -23,7 +21,7 @@ from quorate.wire.http1 import Http1Connection
 from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import MS, SECOND, member_loop
-from tests.support.node import Answer, ClusterBootstrap
+from tests.support.node import Answer, ClusterHost
 
 NAMES = ("m1", "m2", "m3")
 
@@ -92,6 +90,18 @@ class VirtualDialer(Dialer):
         self.cluster.connections.append(VirtualConnection(self.cluster, dialled, server, {self.name, target}))
 
 
+class PeerHost(ClusterHost):
+    def network(self, dialer, identity):
+        return Network(self.loop, self.cluster.log if self.config.name == NAMES[0] else self.log, dialer, identity)
+
+    def peer_routes(self, presence):
+        return FunctionHandler(self.cluster.handle_probe)
+
+    def serve_peers(self, network, handler):
+        cluster, name = self.cluster, self.config.name
+        cluster.handlers[name], cluster.servers[name], cluster.networks[name] = handler, network.server, network
+
+
 class PeerCluster:
     def __init__(self, max_pending_bytes: int = 1 << 30, log: Log | None = None, memory_bytes: int = 0) -> None:
         """Create the cluster. If `log` is given, the first member's peer network writes its log lines to it."""
@@ -131,29 +141,11 @@ class PeerCluster:
         config.snapshot_catchup_entries = 5
         options = BootstrapOptions(initial_cluster=self.urls, peer_urls=self.urls[name])
         config.max_client_memory_bytes = 16 * self.max_pending_bytes  # pending proposals may use 1/16 of this limit
-        parts = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
-        identity = Identity(parts.member_id, parts.cluster.cluster_id, self.urls[name])
-        log = self.log if name == NAMES[0] else NullLog()
-        network = Network(self.loop, log, VirtualDialer(self, name), identity)
-        parts.transport = network
-        for member_id, urls in parts.first_peers.items():
-            if member_id != parts.member_id:
-                network.add_peer(member_id, urls)
-        server = Server(parts)
-        server.load()
-        network.start(server)
-        web = PeerWeb(
-            self.loop,
-            identity,
-            server,
-            FunctionHandler(self._handle_probe),
-        )
-        self.handlers[name] = PeerHandler(self.loop, self.disks[name], NullLog(), network, "d/member/snap", web)
-        self.servers[name] = server
-        self.networks[name] = network
-        server.start()
+        host = PeerHost(self.loop, self.disks[name], NullLog(), config, options)
+        host.cluster, host.dialer = self, VirtualDialer(self, name)
+        Assembly(host).start()
 
-    def _handle_probe(self, request: HttpRequest, reply: HttpReply) -> None:
+    def handle_probe(self, request: HttpRequest, reply: HttpReply) -> None:
         now = datetime.fromtimestamp((self.loop.time_ns() - self.clock_lag_ns) / SECOND, UTC)
         reply.respond(
             self.probe_status if b"probing" in request.target else 404,

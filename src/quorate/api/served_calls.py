@@ -56,7 +56,7 @@ def state_error(state: ServingState, path: bytes, raw: bytes | None) -> RpcError
     if state.error is not None and not is_served(state.value, path, raw):
         return state.error
     # Not etcd's plain "no leader", after which the Go client ends its watches.
-    return None if is_served(ENABLING_AUTH if state.lacks_auth else state.phase, path, raw) else errors.NOT_READY
+    return None if is_served(ENABLING_AUTH if state.only_status else state.phase, path, raw) else errors.NOT_READY
 
 
 def refuse_while_waiting(state: ServingState, call: ServerCall) -> None:

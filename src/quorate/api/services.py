@@ -36,7 +36,7 @@ class Services:
         self.autopilot = AutopilotService(server)
         self.lock = LockService(server, self.kv)
         self.election = ElectionService(server, self.kv)
-        self.health = HealthService()
+        self.health = HealthService(server.state)
         self.insight = InsightService(server)
         self.clients = ClientsService(server)
 
@@ -51,7 +51,7 @@ class Services:
         guard, server = self.guard, self._server
         server.contact.on_lost = guard.close_leaderless
         server.contact.is_required = guard.requires_leader
-        server.state.on_change.append(self.watch.follow_state)
+        server.state.on_change += [self.watch.follow_state, self.health.follow_state]
         self.kv.register(router, guard)
         self.watch.register(router, guard)
         self.lease.register(router, guard)

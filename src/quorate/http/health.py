@@ -19,12 +19,13 @@ from quorate.interfaces import Completion, Log
 from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
-from quorate.server.shared.state import ENABLING_AUTH, STARTING
+from quorate.server.shared.state import CLOSING, ENABLING_AUTH, STARTING
 
 ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 _NOT_READY: Final = {
     STARTING: "waiting until this member has announced itself to its cluster",
     ENABLING_AUTH: "waiting until authentication is enabled",
+    CLOSING: "this member is stopping",
 }
 _CALLER: Final = "etcdhttp/health.go"
 

@@ -16,11 +16,6 @@ from quorate.http.health import Health
 from quorate.http.mux import AccessController, Mux
 from quorate.http.saturation import Saturation
 from quorate.http.version import Versions
-from quorate.interfaces import Disk
-from quorate.peer.handler import PeerHandler
-from quorate.peer.metrics import samples
-from quorate.peer.network import Network
-from quorate.peer.web import PeerWeb
 from quorate.runtime.listeners import Listeners
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import UvLoop
@@ -73,16 +68,12 @@ class Handlers:
         )
         self._profiles = Profiles(sys.argv, loop.aio.call_soon_threadsafe)
 
-    def for_peers(self, network: Network, disk: Disk, presence: HttpHandler) -> HttpHandler:
-        """Return the handler for peer URLs."""
-        server = self._server
+    def for_peers(self, presence: HttpHandler) -> HttpHandler:
+        """Return the handler for the requests to peer URLs that are not Raft's."""
         mux = Mux(self._loop.supervisor)
         self._versions.register_peer(mux)
         mux.mount(REPORT_PATH, presence)
-        web = PeerWeb(self._loop, network.identity, server, mux)
-        handler = PeerHandler(self._loop, disk, self._log, network, server.config.snap_dir, web)
-        self.metrics.peers = lambda: samples(network, handler, server.cluster)
-        return handler
+        return mux
 
     def for_metrics(self) -> HttpHandler:
         """Return the handler for --listen-metrics-urls."""

@@ -1,22 +1,33 @@
-"""Start a member in a simulated process: the production server, services and lessor, with a simulated peer network."""
+"""Start a member in a simulated process: the production assembly, on a simulated host."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from quorate.api.services import Services
+from quorate.auto_membership.calls import PATH
 from quorate.base.start_error import StartError
+from quorate.member.assembly import Assembly
+from quorate.member.host import Host
 from quorate.membership.member import hex_id, member_json
+from quorate.peer.exchange import Dialer
+from quorate.peer.handler import PeerHandler
+from quorate.peer.network import Network
+from quorate.peer.versions import Identity
 from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.boot.join import Answer, PeerProbe
 from quorate.server.core import Server
+from quorate.server.shared.components import ServerComponents
+from quorate.server.shared.config import ServerConfig
+from quorate.sim.calls import drain
+from quorate.sim.clients import PASSWORD
 from quorate.sim.messages import PeerNet
 from quorate.sim.node import Node
 from quorate.sim.tuning import draw_settings
-from quorate.sim.wires import WireTransport
+from quorate.sim.wires import Port, WireTransport
 from quorate.sim.world import World
 from quorate.storage.wal import WalOptions
-from quorate.wire.rpc import Router
+from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
 
 
 class SimBootstrap(Bootstrap):
@@ -56,6 +67,70 @@ class RemoteMembers(PeerProbe):
         return None
 
 
+class SimHost(Host):
+    """A simulated process. Its clients reach the member before it is ready too, as after a start without quorum."""
+
+    handler: HttpHandler  # of the peer port
+
+    def __init__(self, world: World, node: Node, config: ServerConfig, options: BootstrapOptions) -> None:
+        super().__init__(node.loop, node.disk, node.lines, config, options)
+        self.world = world
+        self.node = node
+        self.probe = RemoteMembers(world, node)
+
+    def start(self, port: Port) -> None:
+        node, phases = self.node, self.world.phases
+        self.port = self.dialer = port
+        assembly = node.assembly = Assembly(self)
+        node.router = assembly.router
+        phases.add(assembly.state.phase)
+        assembly.state.on_change.append(lambda: phases.add(assembly.state.phase))
+        assembly.start()
+
+    def boot(self) -> ServerComponents:
+        bootstrap = SimBootstrap(self.loop, self.disk, self.log, self.config, self.options, self.probe)
+        bootstrap.segment_bytes = self.world.plan.segment_bytes
+        return bootstrap.run()
+
+    def attach(self, server: Server, components: ServerComponents, _services: Services) -> None:
+        self.node.server, self.node.components = server, components
+
+    def peer_routes(self, presence: HttpHandler) -> HttpHandler:
+        def route(request: HttpRequest, reply: HttpReply) -> None:
+            if request.path() == PATH.encode():
+                presence.handle(request, reply)
+            else:
+                reply.respond(200 if b"probing" in request.target else 404, [], b"")
+
+        return FunctionHandler(route)
+
+    def serve_peers(self, network: Network, handler: PeerHandler) -> None:
+        network.flush_sockets, self.handler = self.port.flush, handler
+
+    def removed(self) -> None:
+        self.node.removed()
+
+    def left(self) -> None:
+        self.node.leave()
+
+    def drain_clients(self, limit_ns: int, then: Callable[[], None]) -> None:
+        drain(self.node, self.loop.monotonic_ns() + limit_ns, then)
+
+
+class _ObservedHost(SimHost):
+    """Shows the member and its Raft messages to the observer."""
+
+    def network(self, dialer: Dialer, identity: Identity) -> Network:
+        return (WireTransport if self.world.plan.raft_over_connections else PeerNet)(self.port, dialer, identity)
+
+    def attach(self, server: Server, components: ServerComponents, services: Services) -> None:
+        super().attach(server, components, services)
+        node = self.node
+        node.member_id, node.on_end = server.member_id, self.port.die
+        self.world.member_names[node.member_id] = node.name
+        self.world.observer.booted(node)
+
+
 def boot(world: World, node: Node) -> None:
     """Start a member on the process's event loop. The process may exit immediately."""
     try:
@@ -86,28 +161,7 @@ def _start(world: World, node: Node) -> None:
     )
     if plan.small_share:
         draw_settings(config, options, node.rng, plan.small_share)
-    bootstrap = SimBootstrap(node.loop, node.disk, node.lines, config, options, RemoteMembers(world, node))
-    bootstrap.segment_bytes = plan.segment_bytes
-    node.components = None
-    node.server = None
-    components = bootstrap.run()
-    transport = (
-        WireTransport(world, node, components) if plan.raft_over_connections else PeerNet(world, node, components)
-    )
-    transport.reset_peers(
-        components.first_peers or {member.id: member.peer_urls for member in components.cluster.member_list()}
-    )
-    components.transport = transport
-    node.member_id = components.member_id
-    world.member_names[node.member_id] = node.name
-    node.components = components
-    node.server = Server(components)
-    node.server.load()
-    node.router = Router()
-    services = Services(node.server, plan.watch_progress_ns)
-    services.register(node.router)
-    node.server.on_removed = node.removed
-    world.observer.booted(node)
-    transport.start(node.server)
-    node.on_end = transport.port.die
-    node.server.start()
+    host = _ObservedHost(world, node, config, options)
+    host.watch_progress_ns = plan.watch_progress_ns
+    host.root_password = PASSWORD.encode() if plan.root_password else b""
+    host.start(Port(world, node, lambda: host.handler))

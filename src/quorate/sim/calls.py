@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from quorate.base.units import MILLISECOND
@@ -30,7 +31,17 @@ _SLOW_BYTES: Final = 400 << 10  # the size counted per message for a slow client
 _PUT: Final = b"/etcdserverpb.KV/Put"
 _PORTION_BYTES: Final = 100
 _READ_NS: Final = 2_000_000
+_DRAIN_POLL_NS: Final = 10 * MILLISECOND
 _NOTICE_NS: Final = 200 * MILLISECOND  # until a client notices that a connection is gone
+
+
+def drain(node: Node, end_ns: int, then: Callable[[], None]) -> None:
+    """As a listener does, end a stopping member's bidirectional streams at once, and its other calls at `end_ns`."""
+    for call in list(node.calls):
+        assert isinstance(call, ServerEnd)
+        if node.loop.monotonic_ns() >= end_ns or node.router.methods[call.path].kind == "bidi_stream":
+            call.break_off()
+    node.loop.later(_DRAIN_POLL_NS, partial(drain, node, end_ns, then) if node.calls else then)
 
 
 class Rpc:
@@ -150,7 +161,7 @@ class ServerEnd(ServerCall):
         """The call has reached the node."""
         if self.ended:
             return
-        if self.node.server is None:
+        if self.node.server is None or self.node.stopping:
             self.break_off()
             return
         method = self.node.router.methods[self.path]

@@ -84,6 +84,10 @@ class Event(Timer):
         self.call = None
 
 
+class PlantedBugError(Exception):
+    """The only internal error that does not fail a run, if the member survives it."""
+
+
 class NodeLoop(Loop):
     """The loop of one process, from its start to its death."""
 
@@ -154,6 +158,15 @@ class NodeLoop(Loop):
     def fatal(self, error: BaseException) -> None:
         self.die()
         self._on_stop(error)
+
+    def report_bug(self, part: str, _effect: str, error: BaseException, _fields: dict[str, object]) -> None:
+        """Fail the run in an event of its own, so that no handler of the member can hide the bug."""
+
+        def fail() -> None:
+            raise AssertionError(f"a member has survived a bug in {part}: {error!r}") from error
+
+        if not isinstance(error, PlantedBugError):
+            self.clock.later(0, fail)
 
     # -- Control by the simulator
 

@@ -6,6 +6,7 @@ import random
 from collections import deque
 from typing import Final
 
+from quorate.server.shared.state import PHASES
 from quorate.sim.clock import Clock
 from quorate.sim.history import ClientRecords
 from quorate.sim.membership import Membership
@@ -33,8 +34,13 @@ class Environment:
         self.history = ClientRecords()
         self.model = Model(plan.server_config("").min_lease_ttl_s)
         self.membership = Membership(MAX_LEARNERS)
+        self.phases: set[int] = set()  # that any member has been in
         self.listening: dict[str, str] = {}
         """The name of the node that listens at each URL."""
+
+    def phase_counts(self) -> dict[str, int]:
+        """Return statistics that are 1 for each phase that the run has reached, and 0 for the others."""
+        return {f"runs with {name}": int(phase in self.phases) for phase, name in enumerate(PHASES)}
 
     def stream(self, name: str) -> random.Random:
         """Return an independent random stream derived from the seed and `name`."""

@@ -103,6 +103,10 @@ class Nemesis:
                 self._pause_disks(self.rng.choice((living, [self._leader_or(node)])))
             case "bad-disk":
                 self._bad_disk(node)
+            case "moved-files":
+                self.world.say(f"{node.name}'s files are moved until it restarts")
+                node.disk.moved = True
+                self._later(2 * SECOND, 6 * SECOND, lambda: node.stop(node.start) if node.disk.moved else None)
             case "clock-jump":
                 node.loop.wall_offset_ns += self.rng.choice((-3600, -5, 5, 3600)) * SECOND
             case "transfer":

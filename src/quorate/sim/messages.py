@@ -16,12 +16,12 @@ from typing import Final
 
 from quorate.base.units import MICROSECOND
 from quorate.interfaces import Timer
+from quorate.peer.exchange import Dialer
+from quorate.peer.versions import Identity
 from quorate.raft.codec import decode_message, encode_message
 from quorate.raft.types import ENTRY_NORMAL, MSG_APP, MSG_PROP, MSG_SNAP, Message
-from quorate.server.shared.components import ServerComponents
 from quorate.sim.node import Node
-from quorate.sim.wires import WireTransport
-from quorate.sim.world import World
+from quorate.sim.wires import Port, WireTransport
 
 _BYTE_NS: Final = 10 * MICROSECOND  # time to send one buffered byte
 _PROPOSAL_DIVISOR: Final = 8  # proposals are accepted while at most 1/8 of the buffer is used
@@ -30,8 +30,8 @@ _PROPOSAL_DIVISOR: Final = 8  # proposals are accepted while at most 1/8 of the 
 class PeerNet(WireTransport):
     """A member's end of the network to its peers."""
 
-    def __init__(self, world: World, node: Node, components: ServerComponents) -> None:
-        super().__init__(world, node, components)
+    def __init__(self, port: Port, dialer: Dialer, identity: Identity) -> None:
+        super().__init__(port, dialer, identity)
         self._empty_ns: dict[int, int] = {}  # when each member's send buffer will be empty
         self._waiting: Timer | None = None  # fires when the buffer has capacity again
 

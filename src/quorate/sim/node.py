@@ -11,8 +11,9 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.units import MICROSECOND, MILLISECOND, SECOND
+from quorate.base.units import MICROSECOND, SECOND
 from quorate.interfaces import Log
+from quorate.member.assembly import Assembly
 from quorate.server.core import Server
 from quorate.server.shared.components import ServerComponents
 from quorate.sim.clock import NodeLoop
@@ -21,7 +22,7 @@ from quorate.sim.environment import Environment, Violation
 from quorate.sim.tuning import draw_thresholds
 from quorate.wire.rpc import Router
 
-_STOP_NS: Final = 20_000 * MILLISECOND  # a stop that takes longer has failed
+_STOP_NS: Final = 30 * SECOND  # a stop that takes longer has failed
 
 
 class ChargedDisk(SimDisk):
@@ -101,6 +102,7 @@ class Node:
         self.joining = False  # not one of the initial members
         self.loop = NodeLoop(environment.clock, self.rng, self._stopped)
         self.loop.dead = True
+        self.assembly: Assembly | None = None
         self.components: ServerComponents | None = None
         self.server: Server | None = None
         self.router = Router()
@@ -142,20 +144,20 @@ class Node:
         assert self.components is not None
         return self.server, self.components
 
+    @property
+    def stopping(self) -> bool:
+        return self.assembly is not None and self.assembly.then_stopped is not None
+
     def removed(self) -> None:
-        """Handle the member's notice that it was removed: stop it shortly afterwards."""
-        if self.gone:
-            return
+        """Handle the member's notice that it was removed."""
         self._environment.say(f"{self.name} is removed")
         self.gone = True
-        loop = self.loop
-        self._environment.clock.later(500 * MILLISECOND, lambda: self._leave(loop))
 
-    def _leave(self, loop: NodeLoop) -> None:
+    def leave(self) -> None:
+        """Stop a member that has left its cluster."""
         if self.member_id not in self._environment.membership.removed:
             raise Violation(f"{self.name} left the cluster although it was not removed")
-        if self.alive and self.loop is loop:
-            self.kill()
+        self.stop(lambda: None)
 
     def _stopped(self, error: BaseException) -> None:
         """The process exited on its own."""
@@ -164,7 +166,10 @@ class Node:
             self._environment.say(f"{self.name} loses power in the midst of {error}")
             self._power_cut()
             return
-        if self.disk.failed:
+        if self.disk.moved and isinstance(error, FileNotFoundError):
+            self.kill()
+            return
+        if self.disk.failed and isinstance(error, OSError):
             self._environment.say(f"{self.name} stops: {error}")
             if self._environment.plan.cut_after_failure:
                 self._power_cut()
@@ -198,8 +203,8 @@ class Node:
 
     def stop(self, then: Callable[[], None]) -> None:
         """Stop the process as SIGTERM does: it transfers leadership, finishes its work and closes its files."""
-        server, loop = self.server, self.loop
-        if server is None or server.state.is_stopping():
+        assembly, loop = self.assembly, self.loop
+        if assembly is None or self.server is None or self.stopping:
             return
         self._environment.say(f"{self.name} is told to stop")
 
@@ -216,7 +221,7 @@ class Node:
                 raise Violation(f"{self.name} did not stop")
             over()
 
-        loop.call(lambda: server.stop(stopped))
+        self._environment.clock.later(0, lambda: loop.call(lambda: assembly.stop(stopped)))
         self._environment.clock.later(_STOP_NS, late)
 
     def _power_cut(self) -> None:
@@ -238,6 +243,7 @@ class Node:
         if self.on_end is not None:
             self.on_end(silently)
             self.on_end = None
+        self.disk.moved = False
         self.server = None
         self.components = None
         for break_off in list(self.calls.values()):
@@ -248,7 +254,7 @@ class Node:
         """Clear the machine's faults and make sure that the process is running."""
         self.disk.stall = 0.0
         self.disk.slow_ns = self.disk.paused_until_ns = 0
-        if self.disk.erred:
+        if self.disk.erred or self.disk.moved:
             self.crash()
         self.disk.failed = False
         self.disk.no_faults()

@@ -23,7 +23,8 @@ _GENERAL: Final = (
 _FAILOVER: Final = ("kill-leader", "refuse", "reset")
 _DISKS: Final = ("slow-fsyncs", "pause-disks", "cut-slow-leader")
 _PROPOSALS: Final = ("late-proposals", "unseen-proposals")
-NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS, *_PROPOSALS)
+_MEMBER: Final = ("moved-files",)
+NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS, *_PROPOSALS, *_MEMBER)
 """The kinds of faults, which `faults` implements."""
 
 DISK_CHECKS: Final = ("all-pause", "leader-stalls", "all-slow")
@@ -95,12 +96,14 @@ class Plan:
         self.faults += [name for name in _DISKS if rng.random() < share / 2]
         self.disk_check = rng.choice(("", *DISK_CHECKS))
         self.faults += [name for name in _PROPOSALS if rng.random() < share]
+        self.faults += [name for name in _MEMBER if rng.random() < share / 2]
         self.plain_share = 0.0  # of the processes that lack Quorate's extensions, like upstream etcd
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
         self.small_share = 0.0  # of each process's thresholds; see `tuning`
         self.tokens = ""  # "simple" or "jwt"; "" leaves authentication disabled
+        self.root_password = False  # the members enable authentication before they serve
         self.token_ttl_s = 300
         self.auth_gap_ns = 0  # the average time between changes of users and roles
         self.lag_ns = 0  # how late one follower receives its peers' messages, besides the other faults
@@ -155,6 +158,7 @@ class Plan:
         self.auth_gap_ns = rng.choice((200, 400, 800)) * MILLISECOND
         self.lagging_share = rng.choice((0.2, 0.5))
         self.lag_ns = rng.choice((0, 200, 200, 400, 400)) * MILLISECOND
+        self.root_password = rng.random() < 0.3
 
     def use_autopilot(self) -> None:
         """Turn autopilot on, with quotas that the workload fills within seconds, and slow defragmentations."""

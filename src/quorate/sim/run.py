@@ -239,6 +239,7 @@ class Run(World):
             "durability checks": observer.durable_checks,
             "faults": sum(self.nemesis.counts.values()),
             **observer.autopilot_counts(),
+            **self.phase_counts(),
         }
 
     def summary(self) -> str:

@@ -15,23 +15,19 @@ from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.peer.exchange import Dialer, Dialled
-from quorate.peer.handler import PeerHandler
 from quorate.peer.network import Network
 from quorate.peer.renewals import MSG_RENEW
 from quorate.peer.versions import EXTENSIONS, Identity
-from quorate.peer.web import PeerWeb
 from quorate.raft.types import Message
 from quorate.sched.limits import Limits
 from quorate.server.cluster.leasing import RenewCallback
-from quorate.server.core import Server
-from quorate.server.shared.components import ServerComponents
 from quorate.sim.environment import Violation
 from quorate.sim.network import Link
 from quorate.sim.node import Node
 from quorate.sim.world import World
 from quorate.wire.endpoint import Endpoint, TransportStats
 from quorate.wire.http1 import Http1Connection
-from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
+from quorate.wire.web import HttpHandler
 
 _RETRANSMIT_NS: Final = 200 * MILLISECOND  # retransmission delay
 _DIAL_NS: Final = 2 * SECOND
@@ -231,7 +227,7 @@ class Port(Dialer):
     def accept(self, caller: Port, dialled: Dialled) -> None:
         name = caller.node.name
         connection = Http1Connection(self._handler(), Limits(), self.loop.monotonic_ns, f"{name}:1", TransportStats())
-        connection.handler_failed = _failed
+        connection.handler_failed = self.loop.supervisor.request_failed
         accepted, dialing = End(self, connection), End(caller, dialled)
         accepted.other, dialing.other = dialing, accepted
         caller.loop.call(dialing.pump)
@@ -245,38 +241,20 @@ class Port(Dialer):
         self.ends.clear()
 
 
-def _failed(path: bytes, error: Exception) -> None:
-    raise AssertionError(f"the handler of {path!r} failed") from error
-
-
 class WireTransport(Network):
     """The production peer transport, with outgoing Raft messages reported to the observer.
 
     A `plain` process treats its peers as upstream etcd does: it announces no extensions, uses none, and ignores marks.
     """
 
-    def __init__(self, world: World, node: Node, components: ServerComponents) -> None:
-        self.port = Port(world, node, self._answering)
-        identity = Identity(components.member_id, components.cluster.cluster_id, [node.url])
+    def __init__(self, port: Port, dialer: Dialer, identity: Identity) -> None:
+        self.port, world, node = port, port.world, port.node
         self.plain = world.plan.plain_share > 0 and node.rng.random() < world.plan.plain_share
         if self.plain:
             identity.headers.remove(EXTENSIONS)
-        super().__init__(node.loop, node.lines, self.port, identity)
-        self.flush_sockets = self.port.flush
+        super().__init__(node.loop, node.lines, dialer, identity)
         self.world = world
         self.node = node
-        self._handler: PeerHandler | None = None
-
-    def start(self, server: Server) -> None:
-        """Begin to talk and to listen."""
-        node = self.node
-        web = PeerWeb(node.loop, self.identity, server, FunctionHandler(answer_probe))
-        self._handler = PeerHandler(node.loop, node.disk, node.lines, self, "d/member/snap", web)
-        super().start(server)
-
-    def _answering(self) -> PeerHandler:
-        assert self._handler is not None
-        return self._handler
 
     def send(self, messages: list[Message]) -> None:
         for message in messages:
@@ -312,8 +290,3 @@ def refuse_connections(world: World, node: Node, others: list[str]) -> list[Link
     world.network.refusing.update(links)
     reset_connections(node, others)
     return links
-
-
-def answer_probe(request: HttpRequest, reply: HttpReply) -> None:
-    """Answer the requests that the peer handlers pass on."""
-    reply.respond(200 if b"probing" in request.target else 404, [], b"")

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from quorate.api.services import Services
 from quorate.errors import RpcError
 from quorate.interfaces import Disk
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import Permission
 from quorate.server.shared.config import ServerConfig
-from quorate.wire.rpc import Router
 from tests.support.node import Node
 from tests.unit.api.fakes import FakeCall
 
@@ -35,8 +33,7 @@ class SimulatedMember:
         self.node.start()
         self.server = self.node.server
         self.loop = self.node.loop
-        self.router = Router()
-        Services(self.server).register(self.router)
+        self.router = self.node.router
 
     def restart(self) -> SimulatedMember:
         """Stop the member and start it again on the same simulated disk."""

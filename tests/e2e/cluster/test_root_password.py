@@ -7,7 +7,7 @@ import pytest
 from quorate.base.start_error import StartError
 from quorate.client import BlockingClient
 from quorate.client.errors import EtcdError
-from quorate.runtime.startup.root_user import read_password
+from quorate.runtime.startup.root_password import read_password
 from tests.e2e.cluster.automatic import automatic, lose_volumes, probe, wait_until_ready
 from tests.support.cluster import Cluster, cluster
 from tests.support.ports import free_port

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from quorate import errors
 from quorate.errors import RpcError
 from quorate.interfaces import NullLog
+from quorate.member.assembly import Assembly
 from quorate.membership.version import SERVER_VERSION, Version
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest
 from quorate.raft.codec import decode_message, encode_message
@@ -20,7 +21,7 @@ from quorate.server.shared.lease_lists import LeaseView
 from quorate.server.shared.transport import Transport
 from tests.support.fakes.disk import SimDisk
 from tests.support.fakes.loop import MS, member_loop
-from tests.support.node import Answer, ClusterBootstrap
+from tests.support.node import Answer, ClusterHost
 
 NAMES = ("m1", "m2", "m3")
 LATENCY_NS = MS
@@ -48,7 +49,11 @@ class FakeTransport(Transport):
         self.peers.pop(member_id, None)
 
     def removal_reporters(self) -> set[int]:
-        informed = [each for each in self.peers if self.member_id in self.cluster.servers[each].cluster.removed]
+        informed = [
+            each
+            for each, server in self.cluster.servers.items()
+            if each in self.peers and self.member_id in server.cluster.removed
+        ]
         return {each for each in informed if self.cluster.linked(self.member_id, each)}
 
     def active_since_ns(self, member_id: int) -> int:
@@ -91,6 +96,14 @@ class FakeTransport(Transport):
             then(errors.TIMEOUT_DUE_TO_CONNECTION_LOST)
 
 
+class FakeTransportHost(ClusterHost):
+    def boot(self):
+        components = super().boot()
+        components.transport = FakeTransport(self.cluster, components.member_id)
+        components.transport.peers = components.peers_to_dial()
+        return components
+
+
 class SimulatedCluster:
     def __init__(self, advance: bool = True) -> None:
         self.loop = member_loop(3)
@@ -110,17 +123,13 @@ class SimulatedCluster:
         config.client_urls = [f"http://{name}:2379"]
         config.initial_election_tick_advance = self.advance
         options = BootstrapOptions(initial_cluster=self.urls, peer_urls=self.urls[name])
-        components = ClusterBootstrap(self.loop, self.disks[name], NullLog(), config, options).run()
-        net = FakeTransport(self, components.member_id)
-        net.peers = {
-            member_id: urls for member_id, urls in components.first_peers.items() if member_id != components.member_id
-        }
-        components.transport = net
-        server = Server(components)
-        server.load()
+        host = FakeTransportHost(self.loop, self.disks[name], NullLog(), config, options)
+        host.cluster = self
+        assembly = Assembly(host)
+        server = assembly.load()
         self.servers[server.member_id] = server
-        self.components[server.member_id] = components
-        server.start()
+        self.components[server.member_id] = host.components
+        assembly.run(server)
         return server
 
     def linked(self, one: int, other: int) -> bool:

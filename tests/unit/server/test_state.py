@@ -3,7 +3,6 @@
 import itertools
 import re
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -18,8 +17,7 @@ from tests.support.node import Node
 
 
 @pytest.mark.parametrize("autopilot", [False, True])
-def test_building_a_server_and_its_services_starts_nothing(autopilot, monkeypatch):
-    monkeypatch.setattr("tests.support.node.Server", Mock())
+def test_building_a_server_and_its_services_starts_nothing(autopilot):
     node = Node(config=ServerConfig(autopilot=autopilot))
     node.loop.advance(SECOND)
     timers = node.loop.timers_created
@@ -33,8 +31,9 @@ def test_member_goes_from_waiting_to_stopped():
     seen = [state.value]
     state.on_change.append(lambda: seen.append(state.value))
     node.start().stop()
-    assert seen == [states.WAITING, states.STARTING, states.SERVING, states.DRAINING, states.HALTED, states.STOPPED]
-    with pytest.raises(AssertionError, match="cannot follow"):
+    assert " ".join(states.PHASES[each] for each in seen) == "WAITING STARTING SERVING CLOSING DRAINING HALTED STOPPED"
+    assert [getattr(states, name) for name in states.PHASES] == list(states.TRANSITIONS)
+    with pytest.raises(AssertionError, match="SERVING cannot follow STOPPED"):
         state.enter(states.SERVING)
 
 
@@ -46,7 +45,7 @@ def test_endings_in_any_order_stop_the_member_once(ready, pause_ns):
         server = node.server
         server.readiness.needs_auth = not ready
         node.start()
-        endings = [lambda: server.stop(lambda: stopped.append(1)), server.leave, lambda: server.detach("db")]
+        endings = [lambda: node.assembly.stop(lambda: stopped.append(1)), server.leave, lambda: server.detach("db")]
         endings.append(server.raft.close)
         for number in order:
             endings[number]()

@@ -1,5 +1,5 @@
 """What a member does before it is ready.
 
 `cgroup` and `memory` read its CPU and memory limits, and `heap` tunes the allocator. `waiting` and `probes` answer
-clients and probes. `archive` reads the backups of a member without data, and `root_user` enables authentication.
+clients and probes. `archive` reads the backups of a member without data, and `root_password` its first password.
 """

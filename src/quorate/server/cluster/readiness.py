@@ -22,20 +22,21 @@ from quorate.server.shared.state import DIVERGED, ENABLING_AUTH, NO_QUORUM, OTHE
 
 
 class Readiness:
-    """The owner of the client ports sets the public attributes before the server starts."""
+    """`member.assembly` sets `needs_auth` and the callbacks."""
 
     def __init__(
         self, components: ServerComponents, raft: RaftLoop, applier: Applier, members: Members, auth: AuthStore
     ) -> None:
         self.needs_auth = False  # it may also learn that authentication was disabled while it was down
         self.open_ports: Callable[[], None] | None = None
+        self.on_ready: Callable[[], None] | None = None
+        self.opened_ports = False
         self._components = components
         self._state = components.state
         self._raft = raft
         self._applier = applier
         self._members = members
         self._auth = auth
-        self._open = False
 
     def update(self) -> None:
         """Follow a change of the leader, or of the applied state."""
@@ -46,21 +47,28 @@ class Readiness:
             state.enter(ENABLING_AUTH)
         elif self._members.published:
             state.enter(SERVING)
+            if self.on_ready is not None:
+                self.on_ready()
         else:
-            state.enter(NO_QUORUM if self._open and self._raft.leader == 0 else STARTING)
+            state.enter(NO_QUORUM if self.opened_ports and self._raft.leader == 0 else STARTING)
 
     def open_if_stuck(self, leaderless: bool) -> None:
         """Open the client ports of a member that does not become ready."""
         components, applier = self._components, self._applier
         left_out = self._state.value in (OTHER_HISTORY, DIVERGED)
-        if self.open_ports is None or self._open or self._state.phase != STARTING or not (leaderless or left_out):
+        if (
+            self.open_ports is None
+            or self.opened_ports
+            or self._state.phase != STARTING
+            or not (leaderless or left_out)
+        ):
             return
         own = components.cluster.member(components.member_id)
         if own is None or not own.client_urls or applier.membership.removed:
             return
         if applier.applied_index < self._raft.committed_index or applier.behind():
             return
-        self._open = True
+        self.opened_ports = True
         self.update()
         if not left_out:
             text = "no leader; serving only status, member list and serializable reads until the cluster has quorum"

@@ -18,32 +18,40 @@ STARTING: Final = 1  # it has not published its attributes through the Raft log 
 ENABLING_AUTH: Final = 2  # it must not serve until authentication is enabled
 NO_QUORUM: Final = 3  # it has opened its client ports before it was ready, and has no leader
 SERVING: Final = 4
-DRAINING: Final = 5  # it refuses new requests, and finishes the others
-REMOVED: Final = 6  # the same, but it has left the cluster, so those requests have failed
-HALTED: Final = 7  # Raft takes no new Ready, and the work in flight finishes
-FILES_GONE: Final = 8  # it takes no part in Raft: see `maintenance.lost_files`
-STOPPED: Final = 9  # every later event is ignored
+CLOSING: Final = 5  # it accepts no connections; its clients and its backup agent finish their calls
+DRAINING: Final = 6  # it refuses new requests, and finishes the others
+REMOVED: Final = 7  # the same, but it has left the cluster, so those requests have failed
+HALTED: Final = 8  # Raft takes no new Ready, and the work in flight finishes
+FILES_GONE: Final = 9  # it takes no part in Raft: see `maintenance.lost_files`
+STOPPED: Final = 10  # every later event is ignored
 
 # The faults.
-OTHER_HISTORY: Final = 10  # set by `history.guard`
-DIVERGED: Final = 11  # set by autopilot
-NOT_COMPARED: Final = 12  # likewise
+OTHER_HISTORY: Final = 11  # set by `history.guard`
+DIVERGED: Final = 12  # set by autopilot
+NOT_COMPARED: Final = 13  # likewise
 
-_ENDINGS: Final = [DRAINING, REMOVED, FILES_GONE, STOPPED]
+PHASES: Final = [
+    "WAITING", "STARTING", "ENABLING_AUTH", "NO_QUORUM", "SERVING",
+    "CLOSING", "DRAINING", "REMOVED", "HALTED", "FILES_GONE", "STOPPED",
+]  # fmt: skip
+"""The name of each phase."""
+
+_ENDINGS: Final = [CLOSING, DRAINING, REMOVED, FILES_GONE, STOPPED]
 
 TRANSITIONS: Final[dict[int, list[int]]] = {
-    WAITING: [STARTING],
+    WAITING: [STARTING, STOPPED],
     STARTING: [ENABLING_AUTH, NO_QUORUM, SERVING, *_ENDINGS],
     ENABLING_AUTH: [STARTING, NO_QUORUM, SERVING, *_ENDINGS],
     NO_QUORUM: [STARTING, ENABLING_AUTH, SERVING, *_ENDINGS],
     SERVING: _ENDINGS,
+    CLOSING: [DRAINING, FILES_GONE, STOPPED],
     DRAINING: [HALTED, FILES_GONE, STOPPED],
     REMOVED: [HALTED, FILES_GONE, STOPPED],
     HALTED: [FILES_GONE, STOPPED],
     FILES_GONE: [STOPPED],
     STOPPED: [],
 }
-"""The phases that may follow each phase. `cluster.readiness` leads up to SERVING, and `Server` from there."""
+"""The phases that may follow each phase. `cluster.readiness` leads up to SERVING, and `member.assembly` from there."""
 
 _PRECEDENCE: Final = [OTHER_HISTORY, FILES_GONE, DIVERGED, NOT_COMPARED]
 
@@ -53,6 +61,7 @@ NAMES: Final = {
     ENABLING_AUTH: "starting",
     NO_QUORUM: "no_quorum",
     SERVING: "serving",
+    CLOSING: "stopping",
     DRAINING: "stopping",
     REMOVED: "removed",
     HALTED: "stopping",
@@ -72,14 +81,14 @@ class ServingState:
         self.value = WAITING  # the first of `_PRECEDENCE` that holds, or else the phase
         self.error: RpcError | None = None  # explains a value from `_PRECEDENCE`
         self.phase = WAITING
-        self.lacks_auth = False  # in ENABLING_AUTH, and while it stops from there
+        self.only_status = False  # in ENABLING_AUTH, while it stops from there, and if it closes before it is ready
         self.waits_for = waits_for  # explains WAITING; `Probes` calls it in another thread
         self.on_change: list[Callable[[], None]] = []
         self._errors: dict[int, RpcError] = {}
 
     def is_stopping(self) -> bool:
         """Return whether the member begins no more work that needs Raft."""
-        return self.phase > SERVING
+        return self.phase > CLOSING
 
     def stop_error(self) -> RpcError:
         """Return the error for such work."""
@@ -97,10 +106,10 @@ class ServingState:
         """Go to a phase, unless the member is in it already."""
         if phase == self.phase:
             return
-        assert phase in TRANSITIONS[self.phase], f"phase {phase} cannot follow phase {self.phase}"
+        assert phase in TRANSITIONS[self.phase], f"{PHASES[phase]} cannot follow {PHASES[self.phase]}"
+        if phase <= CLOSING:
+            self.only_status = phase == ENABLING_AUTH or (phase == CLOSING and self.phase != SERVING)
         self.phase = phase
-        if phase <= SERVING:
-            self.lacks_auth = phase == ENABLING_AUTH
         if phase == FILES_GONE:
             self._errors[phase] = errors.FILES_GONE
         self._changed()

@@ -54,8 +54,8 @@ def _stop(world: World, members: list[Node]) -> dict[str, int]:
         indexes[name] = server.applier.applied_index
 
     for node in members:
-        server = node.member()[0]
-        server.stop(partial(stopped, node.name, server))
+        assert node.assembly is not None
+        node.assembly.stop(partial(stopped, node.name, node.member()[0]))
     world.wait(30 * SECOND, lambda: len(indexes) == len(members))
     return indexes
 

@@ -1,36 +1,32 @@
-"""A member's process, assembled as in `runtime.member`, on a machine whose disk can be replaced."""
+"""A member's process on a machine whose disk can be replaced."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
-from quorate.auto_membership.calls import PATH
-from quorate.auto_membership.presence import Gate, Presence
+from quorate.api.services import Services
 from quorate.auto_membership.report import COPY, DAMAGED
 from quorate.auto_membership.startup import Startup
 from quorate.auto_membership.state import load_state
 from quorate.base.start_error import StartError
 from quorate.base.units import MILLISECOND, SECOND
-from quorate.errors import CorruptError, LostEntriesError
+from quorate.errors import LostEntriesError
 from quorate.peer.exchange import Dialled
-from quorate.peer.handler import PeerHandler
-from quorate.peer.network import Network
-from quorate.peer.versions import Identity
-from quorate.peer.web import PeerWeb
 from quorate.server.boot.bootstrap import BootstrapOptions
 from quorate.server.boot.join import Answer
 from quorate.server.core import Server
 from quorate.server.history.quarantine import CopyError
 from quorate.server.shared.components import ServerComponents
-from quorate.sim.boot import RemoteMembers, SimBootstrap
+from quorate.sim.boot import RemoteMembers, SimHost
 from quorate.sim.disk_loss import files
 from quorate.sim.disk_loss.archive import Archive
 from quorate.sim.disk_loss.ledger import Volume, has_flipped_value
 from quorate.sim.disk_loss.site import Site
 from quorate.sim.environment import Violation
 from quorate.sim.node import ChargedDisk, Node
-from quorate.sim.wires import Port, answer_probe
-from quorate.wire.web import FunctionHandler, HttpHandler, HttpReply, HttpRequest
+from quorate.sim.wires import Port
+from quorate.wire.web import HttpHandler
 
 RAN_AS_ORIGINAL: Final = "copies that ran while their original was silent"
 
@@ -63,6 +59,26 @@ class _Probe(RemoteMembers):
         return super()._answer(url, path) if self._world.resolves(url) else None
 
 
+class _Host(SimHost):
+    node: Machine
+
+    def serve_while_waiting(self, peers: HttpHandler) -> Callable[[], None]:
+        def stop() -> None:
+            for end in list(self.port.ends):
+                end.cut()
+
+        self.handler = peers
+        return stop
+
+    def boot(self) -> ServerComponents:
+        self.node.before_boot()
+        return super().boot()
+
+    def attach(self, server: Server, components: ServerComponents, services: Services) -> None:
+        super().attach(server, components, services)
+        self.node.booted(server)
+
+
 class Machine(Node):
     """A name and a peer URL, across restarts and disks."""
 
@@ -79,9 +95,7 @@ class Machine(Node):
         self.cut_in_boot = False  # the power fails while the next server starts
         self.down_until_ns = 0
         self.options = BootstrapOptions()
-        self.startup: Startup | None = None
         self._archive: Archive | None = None
-        self._handler: HttpHandler
         self._config = site.plan.server_config(member_name or name)
         self._config.max_learners = 1
         self._disks = 0
@@ -101,6 +115,10 @@ class Machine(Node):
         self._new_volume()
         self.disk = ChargedDisk(self.site.stream(self.volume.name))
         self.disk.sync_ns = self.site.plan.sync_ns
+
+    @property
+    def startup(self) -> Startup | None:
+        return None if self.assembly is None else self.assembly.startup
 
     @property
     def is_copy(self) -> bool:
@@ -158,59 +176,33 @@ class Machine(Node):
 
     def _begin(self) -> None:
         site = self.site
-        self._port = site.ports[self.url] = _Port(site, self, lambda: self._handler)
-        self.on_end = self._close
         urls = self.advertised or self._listed[self._config.name]
         self.options = BootstrapOptions(dict(self._listed), "sim", urls, self.new_cluster, self.force_flag)
         self.options.replay_old_database = site.plan.auto
         self.options.backend.batch_interval_ns = site.plan.batch_interval_ns
-        if site.plan.auto:
-            self._archive = Archive(site, self) if site.plan.archive else None
-            startup = Startup(self.loop, self.disk, self.lines, self._config, self.options, self._archive)
-            startup.begin()
-            self.startup = startup
-            if self.startup.must_wait():
-                self._wait(self.startup)
-                return
-        self._start_server()
-
-    def _wait(self, startup: Startup) -> None:
-        self._handler = startup.rounds
-        startup.rounds.run(self._port, self._start_server)
-
-    def _close(self, silently: bool) -> None:
-        self.site.ports.pop(self.url).die(silently)
-        self.down_until_ns = self.site.clock.now_ns + self.rng.randrange(_RESTART_NS)
-
-    def _start_server(self) -> None:
-        site, startup, options = self.site, self.startup, self.options
-        if startup is not None:
-            startup.rounds.stop()
-            for end in list(self._port.ends):
-                end.cut()
-            startup.configure()
-            self._check_decision()
-        if self.cut_in_boot:
-            self.cut_in_boot = False
-            self.disk.stop_at(self.rng.randrange(1, 60))
-        bootstrap = SimBootstrap(self.loop, self.disk, self.lines, self._config, options, _Probe(site, self))
-        bootstrap.segment_bytes = site.plan.segment_bytes
+        host = _Host(site, self, self._config, self.options)
+        host.auto_membership, host.probe = site.plan.auto, _Probe(site, self)
+        host.backups = self._archive = Archive(site, self) if site.plan.auto and site.plan.archive else None
+        port = site.ports[self.url] = _Port(site, self, lambda: host.handler)
+        self.on_end = self._close
         try:
-            components = bootstrap.run()
-        except CorruptError as error:
-            if startup is None or not startup.repair.damaged(error):
-                raise
-            self._wait(startup)
-            return
+            host.start(port)
         except StartError as error:
             if site.plan.auto or self.volume.keys:
                 raise Violation(f"the healthy member {self.volume.name} cannot start: {error}") from error
             site.log_line(self.name, "error", str(error), {})
             self.kill()
-            return
-        if startup is not None:
-            startup.started(components)
-        self._serve(components)
+
+    def _close(self, silently: bool) -> None:
+        self.site.ports.pop(self.url).die(silently)
+        self.down_until_ns = self.site.clock.now_ns + self.rng.randrange(_RESTART_NS)
+
+    def before_boot(self) -> None:
+        if self.startup is not None:
+            self._check_decision()
+        if self.cut_in_boot:
+            self.cut_in_boot = False
+            self.disk.stop_at(self.rng.randrange(1, 60))
 
     def _check_decision(self) -> None:
         site, options = self.site, self.options
@@ -230,44 +222,16 @@ class Machine(Node):
         elif options.assigned is not None:
             site.reach("joins")
 
-    def _serve(self, components: ServerComponents) -> None:
-        identity = Identity(components.member_id, components.cluster.cluster_id, self.options.peer_urls)
-        gate = Gate(self._port)
-        network = components.transport = Network(self.loop, self.lines, gate, identity)
-        network.flush_sockets = self._port.flush
-        for member_id, urls in components.peers_to_dial().items():
-            network.add_peer(member_id, urls)
-        server = Server(components)
-        server.load()
-        self.server, self.components, self.may_force = server, components, False
-        self._damaged_data = []
+    def booted(self, server: Server) -> None:
+        self.may_force, self._damaged_data = False, []
         if not self.is_copy:
             self.site.ledger.started(self.volume, server)
-        server.on_removed = self.removed
-        presence = Presence(server, components, gate, self.options, self.startup.file if self.startup else None)
-        server.autopilot.admits_members = self.site.plan.auto
-        network.start(server)
-        server.start()
-        presence.start()
-
-        def route(request: HttpRequest, reply: HttpReply) -> None:
-            (presence.handle if request.path() == PATH.encode() else answer_probe)(request, reply)
-
-        web = PeerWeb(self.loop, identity, server, FunctionHandler(route))
-        self._handler = PeerHandler(self.loop, self.disk, self.lines, network, self._config.snap_dir, web)
 
     def removed(self) -> None:
         if self.volume.member_id not in self.site.ledger.dismissed and not (self._original or self.volume).lost:
             raise Violation(f"the healthy member {self.volume.name} was told that it is removed")
-        self.loop.later(SECOND, self._record_removal)
 
-    def _record_removal(self) -> None:
-        if self.startup is None:
-            self._exit_removed()
-        else:
-            self.startup.file.removed(self._exit_removed)
-
-    def _exit_removed(self) -> None:
+    def leave(self) -> None:
         self.left = True
         self.site.reach("exits after removal")
         self.kill()

@@ -8,17 +8,15 @@ authentication first, all members therefore refuse the entry when they apply it.
 from __future__ import annotations
 
 import base64
-import os
 from functools import partial
 from typing import Final
 
 from google.protobuf.message import Message
 
 from quorate import errors
-from quorate.auth.password import MAX_BYTES, hash_password, matches
+from quorate.auth.password import hash_password, matches
 from quorate.auth.store import ROOT
-from quorate.base.start_error import StartError
-from quorate.errors import RpcError, path_error
+from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.auth_pb2 import User
 from quorate.server.core import Server
@@ -26,26 +24,7 @@ from quorate.server.shared import entry as kinds
 from quorate.storage.schema import AUTH_USERS
 
 FLAG: Final = "--initial-root-password-file"
-_CALLER: Final = "runtime/startup/root_user.py"
-_READ_BYTES: Final = 4096
-
-
-def read_password(path: str) -> bytes:
-    """Return the password in a file, without a byte order mark or final line breaks. Raises StartError."""
-    try:
-        with open(path, encoding="utf-8-sig", newline="") as file:
-            password = file.read(_READ_BYTES).rstrip("\r\n").encode()
-    except OSError as error:
-        problem = path_error("open", path, error)
-    except UnicodeError:
-        problem = f"{path} is not UTF-8 text"
-    else:
-        if 0 < len(password) <= MAX_BYTES:
-            return password
-        problem = f"the password in {path} is longer than {MAX_BYTES} bytes" if password else f"{path} is empty"
-    failure = StartError(f"{FLAG}: {problem}")
-    failure.headline = "failed to read the root password"
-    raise failure
+_CALLER: Final = "member/root_user.py"
 
 
 class RootUser:
@@ -56,6 +35,7 @@ class RootUser:
         self._password = password
 
     def start(self) -> None:
+        """Begin once the member has published its attributes."""
         self._server.reads.when_current(self._decide, self._retry)
 
     def _retry(self, error: BaseException) -> None:
@@ -69,7 +49,9 @@ class RootUser:
         if server.auth.enabled:
             self._finish()
         else:
-            job = partial(hash_password, self._password, server.passwords.cost, os.urandom(16))
+            job = partial(
+                hash_password, self._password, server.passwords.cost, server.loop.random_bits(128).to_bytes(16)
+            )
             server.loop.compute(job, self._hashed)
 
     def _stored(self) -> User:
