@@ -88,7 +88,7 @@ COMPARISON: Final = (
     one_edit(
         "promoted-in-dispute", "A learner is promoted on request while its possible sources differ.",
         _volumes("dispute_ends"),
-        "server/core.py", "bool(self.autopilot.comparer.dispute(member_id))", "False",
+        "server/core.py", "self.autopilot.is_disputed", "None",
     ),
     # -- Which members hash
     one_edit(

@@ -84,7 +84,7 @@ VOLUMES: Final = (
     one_edit(
         "replaced-while-voters-differ", "The leader removes a damaged member although the other voters differ.",
         _test("other_voters_differ"),
-        "auto_membership/admission.py", "self._server.autopilot.comparer.check_voters(member_id)", '""',
+        "auto_membership/admission.py", "self._server.autopilot.check_voters(member_id)", '""',
     ),
     one_edit(
         "diverged-member-replaced", "A diverged member is replaced automatically once its files are damaged.",

@@ -110,7 +110,7 @@ def test_defragmentation_starts_only_for_latest_request_from_current_leader() ->
 
     def poll(**fields: int):
         own = {"cluster_id": server.cluster_id, "member_id": server.member_id, "term": server.raft.term}
-        return agent.respond(Poll(**{**own, **fields}))
+        return agent.receive(Poll(**{**own, **fields}))
 
     outdated, latest = poll().ticket, poll().ticket
     for wrong in ({"term": server.raft.term - 1}, {"term": server.raft.term + 1}, {"member_id": 1}, {"cluster_id": 1}):
@@ -362,7 +362,7 @@ def test_small_quota_causes_no_compaction_if_the_other_quotas_are_unknown() -> N
     report = cluster.server.autopilot.agent.report()
     report.quota = report.in_use // 2
     current = Round(1, 0, [], {report.member_id: report}, upstream=[node.member_id for node in cluster.followers])
-    assert cluster.server.autopilot._space.check_quotas(current) == [report.member_id]
+    assert cluster.server.autopilot.actions.space.check_quotas(current) == [report.member_id]
 
 
 def test_writes_that_have_stopped_cause_no_early_compaction() -> None:

@@ -36,9 +36,9 @@ def refused(op: Op) -> bool:
     return op.error is not None
 
 
-def leaked(value: bytes = VALUE) -> Cluster:
+def leaked(value: bytes = VALUE, cluster: Cluster | None = None) -> Cluster:
     """Return a cluster in which a client has created keys until it was refused."""
-    cluster = Cluster()
+    cluster = cluster or Cluster()
     cluster.put("/other/key")
     warnings, number = set(), 0
     while True:

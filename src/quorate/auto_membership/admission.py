@@ -35,15 +35,22 @@ class Admission:
         self._server = server
         self._network = network
         self._dialer = dialer
+        self.part = server.loop.supervisor.part("auto-membership", self._failed, self._step)
+        self._reset(-REJOIN_NS)
+
+    def _failed(self) -> None:
+        self._reset(self._server.loop.monotonic_ns())  # a removal may be in flight
+
+    def _reset(self, removed_ns: int) -> None:
         self._joiners: dict[int, PeerReport] = {}  # in order of arrival, so that one who is refused delays no other
         self._refusals: dict[int, str] = {}
         self._leading_ns = _NEVER  # since when it leads; before that, the other members had no reason to send to it
-        self._removed_ns = -REJOIN_NS
+        self._removed_ns = removed_ns
         self._busy = False
 
     def start(self) -> None:
         """Begin to act on requests whenever this member leads."""
-        self._step()
+        self.part.run(self._step)
 
     def asked_by(self, caller: PeerReport) -> str:
         """Note a request to join or to be replaced. Return why the caller's previous one was refused, or ""."""
@@ -58,7 +65,7 @@ class Admission:
         server = self._server
         if server.state.is_stopping():
             return
-        server.loop.later(STEP_NS, self._step)
+        server.loop.later(STEP_NS, self.part.guard(self._step))
         if not self._leads():
             self._joiners, self._leading_ns = {}, _NEVER
             return
@@ -67,16 +74,19 @@ class Admission:
             self._busy = True
             joiner = self._joiners.pop(next(iter(self._joiners)))
             # A linearizable read shows that there is a quorum, and that the member list is current.
-            server.reads.when_current(partial(self._confirm, joiner), lambda error: self._end(joiner, error.text))
+            failed = self.part.guard(lambda error: self._end(joiner, error.text))
+            server.reads.when_current(self.part.guard(partial(self._confirm, joiner)), failed)
 
     def _confirm(self, joiner: PeerReport) -> None:
         urls = urls_to_confirm(joiner, self._server.cluster.member_list())
-        ask_all(self._server.loop, self._dialer, urls, PeerReport(RUNNING), partial(self._change, joiner))
+        ask_all(
+            self._server.loop, self._dialer, urls, PeerReport(RUNNING), self.part.guard(partial(self._change, joiner))
+        )
 
     def _objection(self, member_id: int) -> str:
         if self._server.loop.monotonic_ns() < self._removed_ns + REJOIN_NS:
             return "another member is being replaced"
-        return self._server.autopilot.comparer.check_voters(member_id)
+        return self._server.autopilot.check_voters(member_id)
 
     def _change(self, joiner: PeerReport, reports: Reports) -> None:
         server = self._server
@@ -89,6 +99,7 @@ class Admission:
         members, max_learners = server.cluster.member_list(), server.config.max_learners
         decision = decide_admission(joiner, members, max_learners, reports, heard, self._objection)
 
+        @self.part.guard
         def changed(text: str, member_id: int, error: RpcError | None) -> None:
             if error is None:
                 server.log.info(CALLER, text, name=joiner.name, member_id=hex_id(member_id))

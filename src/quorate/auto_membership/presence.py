@@ -125,11 +125,12 @@ class Presence(HttpHandler):
             return self._report() if (caller.phase, caller.member_id) == (RUNNING, server.member_id) else None
         if caller.moving and caller.cluster_id == server.cluster_id:
             self._movers.add(caller.peer_urls)
-        # An original at an abandoned URL must not join the clones.
-        note = "the cluster is moving to new addresses" if self._abandoned() else self._admission.asked_by(caller)
+        note: str | None = "the cluster is moving to new addresses"
+        if not self._abandoned():  # an original at an abandoned URL must not join the clones
+            note = self._admission.part.run(self._admission.asked_by, caller)
         return replace(
             self._report(),
-            note=note,
+            note=f"{server.config.name} has had an internal error; see its log" if note is None else note,
             members=server.cluster.member_list(),
             leading=server.raft.leading,
             ready=server.members.published,

@@ -211,7 +211,7 @@ class PeerWeb(HttpHandler):
         except DecodeError:
             reply.error(400, "error unmarshalling request")
             return
-        report = None if self._server.state.is_stopping() else self._server.autopilot.agent.respond(poll)
+        report = None if self._server.state.is_stopping() else self._server.autopilot.agent.receive(poll)
         if report is None:
             reply.error(412, "the poll is for another member or term, or this member is stopping")
         else:

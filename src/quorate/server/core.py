@@ -35,7 +35,6 @@ from quorate.server.apply.applier import Applier
 from quorate.server.apply.auth import AuthApplier
 from quorate.server.apply.proposals import Proposals
 from quorate.server.apply.state_machine import StateMachine
-from quorate.server.autopilot.create_gate import CreateGate
 from quorate.server.autopilot.driver import Autopilot
 from quorate.server.cluster.leasing import Leasing
 from quorate.server.cluster.members import Members
@@ -147,9 +146,8 @@ class Server(RaftEvents):
         self.contact = LeaderContact(components, self.raft, self.reads.linearizable)
         self.readiness = Readiness(components, self.raft, self.applier, self.members, self.auth)
         self._auto_compaction = AutoCompaction(components, self.proposer)
-        gate = CreateGate(components, self.proposer, self.reads)
         self.autopilot = Autopilot(
-            components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers, gate
+            components, self.raft, self.applier, self.proposer, self.members, quota, self.transfers, self.reads
         )
         self._corruption = Corruption(components, self.proposer, self.reads)
         self._lost_files = LostFiles(components, self.raft, self.detach)
@@ -174,7 +172,7 @@ class Server(RaftEvents):
         applier.machine.on_full = self.proposer.raise_no_space
         applier.membership.on_conf_change = self.members.changed
         applier.membership.on_version = self.versions.changed
-        self.members.is_disputed = lambda member_id: bool(self.autopilot.comparer.dispute(member_id))
+        self.members.is_disputed = self.autopilot.is_disputed
         self.snapshots.events = self.raft
         self.raft.proposals.admission.overdue.on_due = self.raft.admit_overdue
         self.backend.before_commit = self._before_commit
@@ -275,8 +273,8 @@ class Server(RaftEvents):
         self.transfers.settle()
         self.access.tick(config.request_timeout_ticks)
         self._auto_compaction.tick(self.store.current_rev, not self.raft.leading)
-        self.autopilot.tick()
-        self._notes.tick(late_ns)
+        self.autopilot.supervised_tick()
+        self._notes.part.run(self._notes.tick, late_ns)
         self._corruption.tick(self.raft.leading)
         self._lost_files.tick()
         if self._drain_until_ns > 0:
@@ -318,7 +316,7 @@ class Server(RaftEvents):
         # A transfer to a voter that hangs is aborted after one election timeout, and the next voter needs time too.
         self._drain_until_ns = self.loop.monotonic_ns() + max(DRAIN_NS, 2 * self.config.election_ns)
         self._corruption.stop()
-        self.autopilot.tick()  # stops its scans
+        self.autopilot.supervised_tick()  # stops its scans
         self.transfers.hand_over()
         self._maybe_stop()
 

@@ -12,12 +12,14 @@ from collections.abc import Callable
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.rpc_pb2 import LeaseGrantRequest, LeaseKeepAliveRequest, MoveLeaderRequest
 from quorate.sim.clients import Client, Script, Task
+from quorate.sim.clock import PlantedBugError
 from quorate.sim.convergence import become_equal
 from quorate.sim.node import Node
 from quorate.sim.operators import Operators
 from quorate.sim.wires import refuse_connections, reset_connections
 from quorate.sim.world import World
 
+_BUGS_MAX = 3  # in each process
 _DOWN_NS = 2 * SECOND
 
 
@@ -107,6 +109,8 @@ class Nemesis:
                 self.world.say(f"{node.name}'s files are moved until it restarts")
                 node.disk.moved = True
                 self._later(2 * SECOND, 6 * SECOND, lambda: node.stop(node.start) if node.disk.moved else None)
+            case "bug":
+                self._plant_bug(self.rng.choice((node, self._leader_or(node))))
             case "clock-jump":
                 node.loop.wall_offset_ns += self.rng.choice((-3600, -5, 5, 3600)) * SECOND
             case "transfer":
@@ -275,6 +279,14 @@ class Nemesis:
         node.disk.failed = True
         what = self.rng.choice(("sync", "write", "sync", "open", "rename", "allocate"))
         node.disk.fail(what, self.rng.choice((errno.EIO, errno.ENOSPC)), after=self.rng.randrange(20))
+
+    def _plant_bug(self, node: Node) -> None:
+        """Fail a part of autopilot, but not so often that its backoff would outlast the run."""
+        if node.server is not None and sum(node.loop.supervisor.counts.values()) < _BUGS_MAX:
+            autopilot = node.server.autopilot
+            part = self.rng.choice((autopilot.rounds_part, autopilot.actions_part))
+            self.world.say(f"{node.name} has a bug in autopilot")
+            node.loop.call(lambda: part.fail(PlantedBugError()))
 
     # -- The cluster
 

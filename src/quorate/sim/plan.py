@@ -23,7 +23,7 @@ _GENERAL: Final = (
 _FAILOVER: Final = ("kill-leader", "refuse", "reset")
 _DISKS: Final = ("slow-fsyncs", "pause-disks", "cut-slow-leader")
 _PROPOSALS: Final = ("late-proposals", "unseen-proposals")
-_MEMBER: Final = ("moved-files",)
+_MEMBER: Final = ("moved-files", "bug")
 NEMESES: Final = (*_GENERAL, *_FAILOVER, *_DISKS, *_PROPOSALS, *_MEMBER)
 """The kinds of faults, which `faults` implements."""
 

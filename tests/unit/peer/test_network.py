@@ -999,8 +999,8 @@ def test_only_the_leader_serves_lease_requests_on_the_peer_port(cluster: PeerClu
     requester.leasing.renew(77, lambda ttl, error: got.append((ttl, error)))
     cluster.loop.run_until(lambda: len(got) == 2)
     assert got[1] == (60, None)
+    leader = cluster.leader()  # the partitioned member may not have stepped down yet
     cluster.partitioned.clear()
-    leader = cluster.leader()
     assert cluster.ask(leader, b"GET", "/downgrade/enabled", [], b"") == (200, b"false")
     assert cluster.ask(leader, b"GET", "/members/hashkv", [], b'{"revision":99999}')[0] == 400
     assert cluster.ask(leader, b"POST", "/members/promote/1", [], b"") == (404, b"membership: ID not found\n")

@@ -18,10 +18,11 @@ Reading order:
     create_gate every member's side: refuses to create keys under those prefixes
     alarms      disarms NOSPACE
     leadership  moves leadership when `fitness` says so
+    actions     combines defrag, space, alarms and leadership
     hashing     has members hash their keys; `base.comparison` decides whether they are equal
     data_status every member's side: asks for comparisons, and stops serving if its data is in doubt
     comparer    the leader's side: chooses the members that hash, and gives the verdicts
     recheck     a diverged member's own comparison, under a leader that does not compare
     promotion   promotes learners
-    driver      runs the rounds
+    driver      runs the rounds, and restarts each part after a bug
 """

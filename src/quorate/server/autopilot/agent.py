@@ -20,6 +20,7 @@ from functools import partial
 
 from quorate.errors import reason_of
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Poll
+from quorate.sched.supervisor import Part
 from quorate.server.apply.applier import Applier
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.create_gate import CreateGate
@@ -34,11 +35,14 @@ from quorate.server.shared.components import ServerComponents
 class Agent:
     """Reports this member's state, and runs its automatic defragmentations."""
 
-    def __init__(self, components: ServerComponents, applier: Applier, quota: Quota, gate: CreateGate) -> None:
+    def __init__(
+        self, components: ServerComponents, part: Part, applier: Applier, quota: Quota, gate: CreateGate
+    ) -> None:
         self.meter = Meter(components)
         self.moves = MoveLimit()
-        self.status = DataStatus(components)
+        self.status = DataStatus(components, part)
         self._components = components
+        self._part = part
         self._applier = applier
         self._quota = quota
         self._gate = gate
@@ -57,6 +61,16 @@ class Agent:
         self._disk_free = self._free_space()  # measured again after each poll, in the storage thread
         self._measuring = False
 
+    def reset(self) -> None:
+        """End the work in progress, after a bug. The records that keep actions from being repeated stay."""
+        run, self._run = self._run, None
+        self._nonce = self._components.store.compactor.owed = 0
+        self._committing = self._measuring = False
+        self.status.reset()
+        self.meter = Meter(self._components)
+        if run is not None:
+            run.give_up("autopilot has had an internal error")
+
     @property
     def defragmenting(self) -> bool:
         """Whether this member defragments on a leader's command."""
@@ -66,30 +80,40 @@ class Agent:
         """Return whether this member is in a leader's term, and has applied an entry of it."""
         return term == self._components.node.raft.term == self._applier.applied_term
 
-    def respond(self, poll: Poll) -> MemberReport | None:
-        """Obey a poll's command, if any, and return a report. Return None if the poll is refused."""
+    def receive(self, poll: Poll) -> MemberReport | None:
+        """Return the response to a poll, or None if it is refused. An outvoted member stops serving in any case."""
         components = self._components
         if poll.cluster_id != components.cluster.cluster_id or poll.member_id != components.member_id:
             return None
+        try:
+            if poll.verdict.outvoted and self.accepts_polls(poll.term):
+                self.status.accept(poll.verdict)
+        except Exception as error:
+            components.loop.fatal(error)
+        return self._part.run(self.respond, poll)
+
+    def respond(self, poll: Poll) -> MemberReport | None:
+        """Obey a poll's command, if any, and return a report. Return None if the poll is from another term."""
+        components = self._components
         if not self.accepts_polls(poll.term):
             return None
         self.moves.learn(components.loop.monotonic_ns(), poll.last_move)
         if poll.HasField("verdict"):
             self.status.accept(poll.verdict)
         if poll.HasField("growth") and components.config.limit_prefix_growth:
-            self._gate.accept(list(poll.growth.prefixes))
+            self._gate.part.run(self._gate.accept, list(poll.growth.prefixes))
         commanded = poll.ticket != 0 and (poll.ticket, poll.term) == (self._nonce, self._nonce_term)
         if commanded and components.config.autopilot and not self._quota.defragmentations:
             self._size_before = components.backend.size()
             self._deleted_before = components.store.compactor.bytes_deleted
-            self._run = DefragmentRun(components, self._quota, partial(self._finished, poll.ticket))
+            self._run = DefragmentRun(components, self._quota, self._part.guard(partial(self._finished, poll.ticket)))
             self._run.start()
         self._nonce, self._nonce_term = components.loop.random_bits(63) + 1, poll.term
         report = self.report()
         report.ticket = self._nonce
         if not self._measuring:
             self._measuring = True
-            components.loop.work(self._free_space, self._measured)
+            components.loop.work(self._free_space, self._part.guard(self._measured))
         return report
 
     def _free_space(self) -> int:
@@ -98,7 +122,9 @@ class Agent:
         except OSError:
             return 0
 
-    def _measured(self, free: int | None, _error: BaseException | None) -> None:
+    def _measured(self, free: int | None, error: BaseException | None) -> None:
+        if error is not None:
+            raise error
         self._measuring = False
         self._disk_free = free or 0
 
@@ -149,7 +175,7 @@ class Agent:
             return True
         if compactor.bytes_deleted != self._committed and not self._committing:
             self._committing = True
-            self._components.backend.commit(partial(self._note_commit, compactor.bytes_deleted))
+            self._components.backend.commit(self._part.guard(partial(self._note_commit, compactor.bytes_deleted)))
         return self._committing
 
     def pace_compaction(self) -> None:

@@ -12,6 +12,7 @@ from quorate.base.units import human_bytes
 from quorate.errors import RpcError
 from quorate.proto.autopilot_peer_pb2 import MemberReport
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
@@ -24,8 +25,9 @@ from quorate.server.shared.entry import ALARM
 class Disarmer:
     """Proposes to disarm alarms, each at most once at a time."""
 
-    def __init__(self, components: ServerComponents, proposer: Proposer, journal: Journal) -> None:
+    def __init__(self, components: ServerComponents, part: Part, proposer: Proposer, journal: Journal) -> None:
         self._cluster = components.cluster
+        self._part = part
         self._alarms = components.alarms
         self._proposer = proposer
         self._journal = journal
@@ -71,4 +73,4 @@ class Disarmer:
 
         self._in_flight[member_id] = [then]
         request = AlarmRequest(action=AlarmRequest.DEACTIVATE, memberID=member_id, alarm=AlarmType.NOSPACE)
-        self._proposer.propose(ALARM, request, applied)
+        self._proposer.propose(ALARM, request, self._part.guard(applied))

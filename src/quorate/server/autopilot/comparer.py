@@ -19,6 +19,7 @@ from quorate.base.comparison import Comparison, Sample, agrees, any_differ
 from quorate.base.gotext import format_duration
 from quorate.base.units import SECOND
 from quorate.proto.autopilot_peer_pb2 import MemberReport, Verdict
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.hashing import PAUSE_FACTOR, Hashing, fresh_revision, may_hash
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
@@ -43,8 +44,9 @@ def _sample(report: MemberReport | None, committed: int) -> Sample:
 class Comparer:
     """Runs one comparison at a time."""
 
-    def __init__(self, components: ServerComponents, journal: Journal) -> None:
+    def __init__(self, components: ServerComponents, part: Part, journal: Journal) -> None:
         self._components = components
+        self._part = part
         self._journal = journal
         self.reset()
 
@@ -109,7 +111,7 @@ class Comparer:
         compacted = max(each.compact_revision for each in reports.values())
         rev = min((each.revision for each in reports.values() if each.revision >= compacted), default=0)
         advance = partial(self._advance, reports, healthy, compacted)
-        self._attempt = Hashing(components, samples, fresh_revision(rev, compacted), advance)
+        self._attempt = Hashing(components, self._part, samples, fresh_revision(rev, compacted), advance)
         advance(self._attempt)
 
     def _advance(self, reports: dict[int, MemberReport], healthy: list[int], compacted: int, attempt: Hashing) -> None:

@@ -8,6 +8,7 @@ In every doubt the write is proposed. So is one without permission, which then f
 from __future__ import annotations
 
 from collections import deque
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -19,6 +20,7 @@ from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.proto.autopilot_peer_pb2 import GrowingPrefix
 from quorate.proto.rpc_pb2 import PutRequest, RequestOp, TxnRequest
+from quorate.sched.supervisor import Part
 from quorate.server.audit.origin import OnBehalf
 from quorate.server.consensus.proposer import Proposer
 from quorate.server.kv.key_write import KeyWrite
@@ -55,10 +57,11 @@ class _Held:
 class CreateGate:
     """While it has work to do, `submit` is the proposer's gate, and gets all clients' writes."""
 
-    def __init__(self, components: ServerComponents, proposer: Proposer, reads: Reads) -> None:
+    def __init__(self, components: ServerComponents, part: Part, proposer: Proposer, reads: Reads) -> None:
         self.prefixes: list[GrowingPrefix] = []
         self.refusals = 0
         self._components = components
+        self.part = part
         self._proposer = proposer
         self._reads = reads
         self._decided_ns = 0
@@ -91,6 +94,11 @@ class CreateGate:
         elif now_ns - self._decided_ns >= EXPIRY_NS:
             self.accept([])
 
+    def reset(self) -> None:
+        """Drop the decision, after a bug. The held writes are then proposed."""
+        self.prefixes = []
+        self._update_gate()
+
     def _update_gate(self) -> None:
         needed = any(each.limited or self._writes < SAMPLED_WRITES for each in self.prefixes)
         self._proposer.gate = self.submit if needed or self._held else None
@@ -99,15 +107,7 @@ class CreateGate:
 
     def submit(self, kind: int, request: object, raw: bytes, done: Completion) -> None:
         """Like `Proposer.submit`, but the write may be held, and refused."""
-        self._writes += 1
-        if self._writes == SAMPLED_WRITES:
-            self._update_gate()
-        connection = done.peer()
-        growing = self._created_under(_put_keys(request))
-        suspect = False
-        if growing is not None and self._reads.authorizer.txn_error(done, _as_txn(request)) is None:
-            _vote(growing, done)
-            suspect = growing.limited
+        connection, suspect = done.peer(), bool(self.part.run(self._is_suspect, request, done))
         budget = self._components.budgets.proposals
         if not suspect and connection not in self._held:
             self._proposer.submit_ungated(kind, request, raw, done)
@@ -121,6 +121,16 @@ class CreateGate:
             if suspect:
                 self._reads.linearizable(partial(self._confirmed, connection, held))
 
+    def _is_suspect(self, request: object, done: Completion) -> bool:
+        self._writes += 1
+        if self._writes == SAMPLED_WRITES:
+            self._update_gate()
+        growing = self._created_under(_put_keys(request))
+        if growing is None or self._reads.authorizer.txn_error(done, _as_txn(request)) is not None:
+            return False
+        _vote(growing, done)
+        return growing.limited
+
     def _confirmed(self, connection: str, held: _Held, error: RpcError | None) -> None:
         held.waiting, held.error = False, error
         while (queue := self._held.get(connection)) and not queue[0].waiting:
@@ -129,21 +139,21 @@ class CreateGate:
             if not queue:
                 del self._held[connection]
             first.done.guarded(self._release)(first)
-        self._update_gate()
+        self.part.run(self._update_gate)
 
     def _release(self, held: _Held) -> None:
-        error = held.error or (self._refusal(_as_txn(held.request), held.done) if held.suspect else None)
+        error = held.error or (self.part.run(self._refusal, held) if held.suspect else None)
         if error is None:
             self._proposer.submit_ungated(held.kind, held.request, held.raw, held.done)
         else:
             held.done.fail(error)
 
-    def _refusal(self, request: TxnRequest, done: Completion) -> RpcError | None:
-        if self._reads.authorizer.txn_error(done, request) is not None:
+    def _refusal(self, held: _Held) -> RpcError | None:
+        request = _as_txn(held.request)
+        if self._reads.authorizer.txn_error(held.done, request) is not None:
             return None
-        planning = Planning(self._components.store, request, False)
-        planning.step(COMPARED_MAX)
-        planning.close()
+        with closing(Planning(self._components.store, request, False)) as planning:
+            planning.step(COMPARED_MAX)
         growing = self._created_under([key for op in planning.steps.ops for key in _put_keys(op.request_put)])
         if growing is None or not growing.limited:
             return None

@@ -20,6 +20,7 @@ from typing import Final
 
 from quorate.base.units import HOUR, SECOND
 from quorate.proto.autopilot_peer_pb2 import Verdict
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.hashing import may_hash
 from quorate.server.autopilot.recheck import RETRY_NS, Recheck
 from quorate.server.history.quarantine import DIVERGED, NEW, Quarantine
@@ -40,17 +41,22 @@ _RESOLVE: Final = (
 class DataStatus:
     """Whether this member's data is in doubt. Other classes only read the attributes."""
 
-    def __init__(self, components: ServerComponents) -> None:
+    def __init__(self, components: ServerComponents, part: Part) -> None:
         self.kind = ""  # or NEW or DIVERGED
         self.request_id = components.loop.time_ns()  # a verdict must quote it; it changes when the data is replaced
         self.only_restarted = True  # there was no verdict and no snapshot since the start
         self._components = components
+        self._part = part
         self._file = Quarantine(components.disk, components.config.snap_dir)
         self._reason = ""
         self._disputed = False  # by the latest verdict
         self._due_ns = 0
+        self.reset()
+
+    def reset(self) -> None:
+        """Begin again to wait and to recheck. The status stays."""
         self._unheard_ticks = 0  # while it could accept polls, since the last one that had a verdict
-        self._recheck = Recheck(components)
+        self._recheck = Recheck(self._components, self._part)
 
     def load(self) -> None:
         """Resume the stored status, or begin as a new member."""
@@ -97,7 +103,7 @@ class DataStatus:
         settled = verdict.agrees and not self._disputed
         self._due_ns = self._components.loop.monotonic_ns() + (INTERVAL_NS if settled else RETRY_NS)
         if verdict.outvoted:
-            self._recheck = Recheck(self._components)
+            self.reset()
             self._become(DIVERGED, f"its keys differ from those of a quorum ({verdict.outvoted}). {_RESOLVE}")
         elif self.kind == NEW and verdict.dispute:
             self._become(NEW, f"it is new, and {verdict.dispute}. {_RESOLVE}")

@@ -16,6 +16,7 @@ from quorate.mvcc.record_sample import RecordSample
 from quorate.mvcc.watch.group import prefix_end
 from quorate.proto.autopilot_peer_pb2 import GrowingPrefix, GrowthDecision
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.growth_rule import LIMIT_PERCENT, WARN_PERCENT, GrowthRule, Usage
@@ -32,8 +33,9 @@ OVERHEAD_MAX: Final = 3.0  # beyond this, something other than keys fills the da
 class Growth:
     """Finds the growing prefixes while this member leads."""
 
-    def __init__(self, components: ServerComponents, agent: Agent, journal: Journal) -> None:
+    def __init__(self, components: ServerComponents, part: Part, agent: Agent, journal: Journal) -> None:
         self._components = components
+        self._part = part
         self._agent = agent
         self._journal = journal
         self.reset()
@@ -102,8 +104,8 @@ class Growth:
     def _scan(self, sample: RecordSample) -> None:
         if sample is not self._sample:
             return
-        resume = partial(self._scan, sample)
-        self._scanning = False  # if a step raises, the next round tries again
+        resume = self._part.guard(partial(self._scan, sample))
+        self._scanning = False
         if not sample.ready(resume):
             self._scanning = True
         elif sample.step():

@@ -8,6 +8,7 @@ from typing import Final
 from quorate.base.comparison import UPSTREAM_HASH_BYTES, Sample
 from quorate.base.units import MINUTE
 from quorate.errors import RpcError
+from quorate.sched.supervisor import Part
 from quorate.server.shared.components import ServerComponents
 from quorate.server.shared.peer_hash import PeerHash
 
@@ -30,12 +31,18 @@ class Hashing:
     """Adds hashes to `samples`, in their order. Calls `then` whenever all members that were asked have responded."""
 
     def __init__(
-        self, components: ServerComponents, samples: dict[int, Sample], rev: int, then: Callable[[Hashing], None]
+        self,
+        components: ServerComponents,
+        part: Part,
+        samples: dict[int, Sample],
+        rev: int,
+        then: Callable[[Hashing], None],
     ) -> None:
         self.samples = samples
         self.remaining = list(samples)  # not asked yet
         self.took_ns = 0  # the shortest hash, because a member may have hung
         self._components = components
+        self._part = part
         self._rev = rev
         self._then = then
         self._waiting: list[int] = []
@@ -50,7 +57,7 @@ class Hashing:
             if member_id == components.member_id:
                 self._hash_locally()
             else:
-                components.transport.hash_kv(member_id, self._rev, HASH_LIMIT_NS, self._responded)
+                components.transport.hash_kv(member_id, self._rev, HASH_LIMIT_NS, self._part.guard(self._responded))
 
     def skip_disconnected(self) -> None:
         for member_id in list(self._waiting):
@@ -62,7 +69,7 @@ class Hashing:
             self._responded(PeerHash(self._components.member_id, "", current_rev, found, compact_rev))
 
         try:
-            self._components.store.hash_by_rev(self._rev, done)
+            self._components.store.hash_by_rev(self._rev, self._part.guard(done))
         except RpcError as error:
             error.__traceback__ = None
             self._responded(PeerHash(self._components.member_id, error.text))

@@ -76,6 +76,12 @@ class Journal:
         """Record the outcome of an action that is a Raft proposal or a leadership transfer."""
         self.end(entry, "failed" if error else "done", error.text if error else "")
 
+    def abandon(self, *actions: str) -> None:
+        """Record that the outcome of these kinds of running actions will not be seen."""
+        for entry in self.actions:
+            if entry.outcome == "running" and entry.action in actions:
+                self.end(entry, "unknown", "autopilot has had an internal error")
+
     def warn(self, kind: str, member_id: int, text: str) -> None:
         """Raise a warning for the current round."""
         key, now_ns = (kind, member_id), self._loop.monotonic_ns()

@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.proto.autopilot_peer_pb2 import MemberReport
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.agent import Agent
 from quorate.server.autopilot.fitness import SLOW_CPU, SPAN_NS, Fitness, Verdict
 from quorate.server.autopilot.journal import Journal
@@ -24,8 +25,11 @@ FRESH_NS: Final = 5 * SECOND  # a target has responded to a poll that was sent w
 class Leadership:
     """The leader's side of `fitness`."""
 
-    def __init__(self, components: ServerComponents, agent: Agent, transfers: Transfers, journal: Journal) -> None:
+    def __init__(
+        self, components: ServerComponents, part: Part, agent: Agent, transfers: Transfers, journal: Journal
+    ) -> None:
         self._components = components
+        self._part = part
         self._agent = agent
         self._transfers = transfers
         self._journal = journal
@@ -72,7 +76,7 @@ class Leadership:
         verdict = self._fitness.decide(now_ns, voters, ready)
         if verdict is not None:
             action = self._journal.begin("move-leader", verdict.reason, verdict.target_id, self._explain(verdict))
-            self._transfers.move(verdict.target_id, partial(self._journal.proposed, action))
+            self._transfers.move(verdict.target_id, self._part.guard(partial(self._journal.proposed, action)))
 
     def _is_healthy(self, member_id: int, now_ns: int) -> bool:
         fresh = member_id in self._healthy_ns and now_ns - self._healthy_ns[member_id] < FRESH_NS

@@ -13,6 +13,7 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from quorate.proto.autopilot_peer_pb2 import GrowthDecision, MemberReport, Poll, Verdict
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.agent import Agent
 from quorate.server.shared.alarm import NOSPACE
 from quorate.server.shared.components import ServerComponents
@@ -45,6 +46,20 @@ class Round:
         return any(each.compacting or each.compact_revision < compact_rev for each in self.reports.values())
 
 
+def send_empty_polls(components: ServerComponents, term: int) -> None:
+    """Stand in for the rounds while they are down after a bug.
+
+    New members then keep waiting for their comparison, instead of taking the leader for one that does not compare.
+    Prefix limits end, because nothing could lift them.
+    """
+    for member_id in components.cluster.members:
+        if member_id != components.member_id:
+            poll = Poll(term=term, verdict=Verdict(), growth=GrowthDecision())
+            poll.cluster_id, poll.member_id = components.cluster.cluster_id, member_id
+            limit_ns = components.config.request_timeout_ns
+            components.transport.poll_member(member_id, poll.SerializeToString(), limit_ns, lambda _status, _body: None)
+
+
 class Poller:
     """Runs one round at a time, and passes it to `then` when it ends.
 
@@ -55,6 +70,7 @@ class Poller:
     def __init__(
         self,
         components: ServerComponents,
+        part: Part,
         agent: Agent,
         then: Callable[[Round], None],
         on_response: Callable[[Round, int, MemberReport | None], None],
@@ -63,6 +79,7 @@ class Poller:
     ) -> None:
         self.round: Round | None = None  # in progress
         self._components = components
+        self._part = part
         self._agent = agent
         self._then = then
         self._on_response = on_response
@@ -88,10 +105,10 @@ class Poller:
                 growth=self._growth(),
             )
             if member_id == components.member_id:
-                self._note(current, member_id, self._agent.respond(poll))
+                self._note(current, member_id, self._agent.receive(poll))
             else:
                 self._in_flight.add(member_id)
-                then = partial(self._responded, current, member_id)
+                then = self._part.guard(partial(self._responded, current, member_id))
                 components.transport.poll_member(
                     member_id, poll.SerializeToString(), components.config.request_timeout_ns, then
                 )

@@ -11,6 +11,7 @@ from quorate.base.units import SECOND
 from quorate.errors import RpcError
 from quorate.membership.member import Member
 from quorate.proto.autopilot_pb2 import AutopilotAction
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.comparer import Comparer
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
@@ -23,8 +24,11 @@ RETRY_NS: Final = 1 * SECOND
 class Promotion:
     """Promotes one learner at a time."""
 
-    def __init__(self, components: ServerComponents, members: Members, comparer: Comparer, journal: Journal) -> None:
+    def __init__(
+        self, components: ServerComponents, part: Part, members: Members, comparer: Comparer, journal: Journal
+    ) -> None:
         self._components = components
+        self._part = part
         self._members = members
         self._comparer = comparer
         self._journal = journal
@@ -47,7 +51,7 @@ class Promotion:
             if learner.client_urls and learner.id in fit and serves and self._comparer.admits(learner.id):
                 self._promoting = True
                 action = self._journal.begin("promote", "caught-up", learner.id, f"learner {learner.name}")
-                self._members.promote(learner.id, partial(self._promoted, action))
+                self._members.promote(learner.id, self._part.guard(partial(self._promoted, action)))
                 return
 
     def _promoted(self, action: AutopilotAction, error: RpcError | None) -> None:

@@ -11,6 +11,7 @@ from typing import Final
 
 from quorate.base.comparison import Sample, agrees, equal_to
 from quorate.base.units import MINUTE, SECOND
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot.hashing import PAUSE_FACTOR, Hashing, fresh_revision, may_hash
 from quorate.server.shared.components import ServerComponents
 
@@ -20,9 +21,10 @@ RETRY_NS: Final = 10 * MINUTE  # between comparisons that find no agreement
 class Recheck:
     """Makes attempts, with exponential backoff, until it has `passed`."""
 
-    def __init__(self, components: ServerComponents) -> None:
+    def __init__(self, components: ServerComponents, part: Part) -> None:
         self.passed = False
         self._components = components
+        self._part = part
         self._hashing: Hashing | None = None
         self._use_stored = False
         self._needed_rev = 0
@@ -45,7 +47,7 @@ class Recheck:
                 if 2 * len(voters) <= len(components.cluster.voters()):
                     return
             samples = {each: Sample() for each in (components.member_id, *voters)}
-            self._hashing = Hashing(components, samples, rev, self._advance)
+            self._hashing = Hashing(components, self._part, samples, rev, self._advance)
             self._hashing.ask()
 
     def _advance(self, hashing: Hashing) -> None:

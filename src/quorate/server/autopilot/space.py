@@ -18,6 +18,7 @@ from quorate.proto.autopilot_pb2 import AutopilotAction
 from quorate.proto.autopilot_peer_pb2 import MemberReport
 from quorate.proto.rpc_pb2 import CompactionRequest
 from quorate.sched.scheduler import CLIENT
+from quorate.sched.supervisor import Part
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.journal import Journal
 from quorate.server.autopilot.poll import Round
@@ -32,8 +33,9 @@ RETRY_NS: Final = 2 * SECOND  # after a failed compaction
 class Space:
     """The leader's quota warnings and compactions."""
 
-    def __init__(self, components: ServerComponents, proposer: Proposer, journal: Journal) -> None:
+    def __init__(self, components: ServerComponents, part: Part, proposer: Proposer, journal: Journal) -> None:
         self._components = components
+        self._part = part
         self._proposer = proposer
         self._journal = journal
         self._scan: Reclaimable | None = None
@@ -102,7 +104,7 @@ class Space:
         if writes is not self._writes:
             return
         if writes.step():
-            self._components.loop.scheduler.submit(CLIENT, partial(self._sample, writes))
+            self._components.loop.scheduler.submit(CLIENT, self._part.guard(partial(self._sample, writes)))
             return
         name, percent = writes.top()
         self._prefix = f" {percent}% of the recently written bytes went to {quote(name)}." if name else ""
@@ -154,7 +156,7 @@ class Space:
         action = self._journal.begin("compact", policy.QUOTA, 0, detail)
         self._proposing = True
         request = CompactionRequest(revision=scan.revision)
-        self._proposer.propose_leading(COMPACTION, request, partial(self._compacted, action))
+        self._proposer.propose_leading(COMPACTION, request, self._part.guard(partial(self._compacted, action)))
         return True
 
     def _compacted(self, action: AutopilotAction, error: RpcError | None) -> None:
@@ -190,13 +192,13 @@ class Space:
         self._scanning = False
         if scan is None or scan.stale() or scan.done(self._wanted, self._last_rev):
             return
-        if not scan.ready(self._scan_step):
+        if not scan.ready(self._part.guard(self._scan_step)):
             self._scanning = True
             return
         scan.step(self._wanted, self._last_rev)
         if not scan.done(self._wanted, self._last_rev):
             self._scanning = True
-            self._components.loop.scheduler.submit(CLIENT, self._scan_step)
+            self._components.loop.scheduler.submit(CLIENT, self._part.guard(self._scan_step))
 
 
 def _usage(size: int, report: MemberReport) -> str:

@@ -29,6 +29,9 @@ class RevisionTimes:
 
     def __init__(self, notes_max: int = NOTES_MAX) -> None:
         self._notes_max = notes_max
+        self.clear()
+
+    def clear(self) -> None:
         self._times_ns: list[int] = []  # since 1970
         self._revisions: list[int] = []
         self._looked_ns = 0  # when the current revision was last observed
@@ -99,6 +102,7 @@ class RevisionNotes:
 
     def __init__(self, components: ServerComponents, raft: RaftLoop, reads: Reads) -> None:
         self.times = RevisionTimes()
+        self.part = components.loop.supervisor.part("diagnostics", self.times.clear, self.pause)
         self._loop = components.loop
         self._member_id = components.member_id
         self._store = components.store
