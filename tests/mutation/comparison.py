@@ -53,7 +53,7 @@ COMPARISON: Final = (
     one_edit(
         "not-compared-after-start", "A member that restarts with a flipped value is not compared.",
         Seeds(1, "--scenario disk-loss --members 3 --faults flip"),
-        _STATUS, "= 0\n        self._unheard_ticks = 0  #", "= 1 << 62\n        self._unheard_ticks = 0  #",
+        _STATUS, "= 0\n        self.reset()", "= 1 << 62\n        self.reset()",
     ),
     one_edit(
         "not-compared-daily", "Running members are never compared again.",
@@ -78,7 +78,7 @@ COMPARISON: Final = (
     one_edit(
         "diverged-member-overwritten", "A snapshot replaces the data of a diverged member.",
         _volumes("keeps_its_data"),
-        _DRIVER, "self.agent.status.kind == DIVERGED or self.comparer.has_diverged(member_id)", "False",
+        _DRIVER, "return self.agent.status.kind == DIVERGED or", "return False and",
     ),
     one_edit(
         "new-member-serves-in-dispute", "A new member serves while its possible sources differ.",

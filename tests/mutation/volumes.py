@@ -185,7 +185,7 @@ VOLUMES: Final = (
     one_edit(
         "clones-admit-originals", "Clones admit or replace a member at an abandoned URL.",
         _address_test("admit_no_member"),
-        _PRESENCE, "if self._abandoned() else", "if False else",
+        _PRESENCE, "if not self._abandoned():", "if True:",
     ),
     one_edit(
         "swap-never-corrected", "Members that have swapped their addresses keep their old entries.",

@@ -9,7 +9,7 @@ from quorate.api.snapshot import BLOB_BYTES, LARGE_BYTES, MAX_WAIT_NS
 from quorate.membership.version import Downgrade
 from quorate.proto import health_pb2
 from quorate.proto import rpc_pb2 as pb
-from quorate.server.shared.state import CLOSING, DIVERGED
+from quorate.server.shared.state import CLOSING, DIVERGED, SERVING, STARTING
 from tests.unit.api.fakes import CONNECTION_BYTES, ApiHarness, text_of
 
 CLUSTER, MAINTENANCE = "/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/"
@@ -337,7 +337,8 @@ def test_health_watch_reports_each_change_once(api):
     call, state = api.stream(HEALTH + "Watch", b""), api.server.state
     for reason in ("it differs", "it still differs", ""):
         state.set_fault(DIVERGED, reason)
-    state.enter(CLOSING)
+    for phase in (STARTING, SERVING, CLOSING):
+        state.enter(phase)
     assert [response.status for response in call.take(health_pb2.HealthCheckResponse)] == [1, 2, 1, 2]
     assert api.answer(HEALTH + "Check", b"", health_pb2.HealthCheckResponse).status == 2
 
