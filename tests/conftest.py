@@ -34,7 +34,7 @@ FIRST = (
     "mutation/test_edits.py", "e2e/docs/test_migrating.py",
 )  # fmt: skip
 
-pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips"]
+pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips", "tests.support.strict_members"]
 
 oracle.use_fork_server = sys.platform == "linux"
 

@@ -14,7 +14,7 @@ from typing import Any
 import grpc
 
 from quorate.proto.rpc_pb2 import HashKVRequest, MemberListRequest, PutRequest, StatusRequest
-from tests.support.oracle import Member
+from tests.support.oracle import Member, close_all
 from tests.support.rpc import unary
 from tests.support.waiting import until
 
@@ -63,8 +63,7 @@ class Cluster:
             member.wait_healthy()
 
     def close(self) -> None:
-        for member in self.members:
-            member.close()
+        close_all(self.members)
 
     # -- Operations on the cluster
 

@@ -16,8 +16,8 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Any
 
@@ -25,6 +25,7 @@ import pytest
 
 import quorate
 from tests.support.forking import SOURCE, Run, start_forked
+from tests.support.internal_errors import LogCheck
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -136,7 +137,7 @@ LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")
 class Member:
     """A server process. `kind` is "quorate", "upstream", or an upstream version from "3.4" to "3.7".
 
-    It forms a one-member cluster unless `initial_cluster` is set.
+    It forms a one-member cluster unless `initial_cluster` is set. A crash or an internal error fails the test.
     """
 
     def __init__(
@@ -160,6 +161,11 @@ class Member:
         self.http_listen_port = 0  # if set, this port serves HTTP, and the client port serves only gRPC
         self.log_path = f"{self.owned}/log"
         self.process: subprocess.Popen[bytes] | Run | None = None
+        self.errors = LogCheck(f"member {name}", self.log_path)
+
+    def expect_errors(self, *texts: str) -> None:
+        """From now on, allow the internal errors and crashes whose record contains one of the texts."""
+        self.errors.expected += texts
 
     @property
     def endpoint(self) -> str:
@@ -209,6 +215,7 @@ class Member:
 
     def start(self, wait: bool = True) -> Member:
         """Start the process and wait until it is healthy."""
+        self.errors.check(self.process and self.process.poll())
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         with open(self.log_path, "ab") as log:
             self.process = start_process([*self.launcher, *self.command_line()], env, self.owned, log, log)
@@ -266,6 +273,8 @@ class Member:
             process.kill()
             process.wait()
             raise
+        finally:
+            self.errors.check(process.returncode)
 
     def kill(self) -> None:
         """Stop the process with SIGKILL."""
@@ -285,9 +294,11 @@ class Member:
 
     def close(self) -> None:
         """Stop the process and remove its folder."""
-        if self.process is not None:
-            self.kill()
-        shutil.rmtree(self.owned, ignore_errors=True)
+        with ExitStack() as cleanup:
+            cleanup.callback(shutil.rmtree, self.owned, ignore_errors=True)
+            cleanup.callback(self.errors.close)
+            if self.process is not None:
+                self.kill()
 
     def etcdctl(
         self, *args: str, stdin: str | None = None, timeout: float = 30, env: dict[str, str] | None = None
@@ -303,6 +314,13 @@ class Member:
             env=environment(env),
             cwd=self.owned,
         )
+
+
+def close_all(members: Iterable[Member]) -> None:
+    """Close every member, even if the check of one fails."""
+    with ExitStack() as cleanup:
+        for member in reversed(list(members)):
+            cleanup.callback(member.close)
 
 
 @contextmanager

@@ -1,0 +1,116 @@
+"""Finds crashes and internal errors in the output of Quorate's processes. Every harness uses this check.
+
+A member survives most of its own bugs, so its responses alone do not reveal them. In a script, the check raises
+`InternalError`. Under pytest, `tests.support.strict_members` fails the test instead, so that no cleanup is interrupted.
+"""
+
+from __future__ import annotations
+
+import builtins
+import json
+import re
+import signal
+import tempfile
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+
+from quorate.base.bugs import HEADLINE
+
+CRASH_SIGNALS = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS)
+RECORDS_SHOWN = 3
+
+_RELAYED = re.compile(r'\{"level".*"msg":"output of the backup process","text":(".*")\}')
+_PATTERNS = (
+    rf'(?:"msg": ?"|\t){HEADLINE};',
+    r"Traceback \(most recent call last\):\r?\n(?: .*\n)*",  # the next line names the exception
+    r"Fatal Python error:",
+    r'"error":"(?P<type>[A-Z]\w+): .*"stacktrace":"Traceback',  # a library, such as asyncio, has logged an exception
+    rf'exited.*status"?:? ?-(?:{"|".join(str(each.value) for each in CRASH_SIGNALS)})\b',
+)
+_RECORD = re.compile(f"(?:{'|'.join(_PATTERNS)}).*")
+
+
+class InternalError(AssertionError):
+    """A process has crashed, or has logged an internal error that the test did not expect."""
+
+
+# The state that the pytest plugin uses.
+deferred: list[InternalError] | None = None  # if set, failures are appended here instead of being raised
+expected_by_test: list[str] = []
+open_logs: list[LogCheck] = []
+
+
+def find(output: str) -> list[str]:
+    """Return the records of internal errors and crashes, including those of child processes."""
+    output = _RELAYED.sub(lambda line: json.loads(line[1]), output)
+    found = [each for each in _RECORD.finditer(output) if not _is_io_error(each["type"] or "")]
+    return [output[output.rfind("\n", 0, each.start()) + 1 : each.end()] for each in found]
+
+
+def _is_io_error(name: str) -> bool:
+    return name.startswith("SSL") or issubclass(getattr(builtins, name, object), OSError)
+
+
+def check_output(name: str, output: str, status: int | None = None, expected: Sequence[str] = ()) -> None:
+    """Check the complete output of a process, and its exit status if it has exited."""
+    if records := _unexpected([*find(output), *_crash(status)], expected):
+        _fail(name, records, output.encode(errors="replace"))
+
+
+class LogCheck:
+    """Checks a growing log file, and reports each record once. Under pytest, it also runs after each test."""
+
+    def __init__(self, name: str, path: str | Path) -> None:
+        self.expected: list[str] = []
+        self._name = name
+        self._path = Path(path)
+        self._offset = 0
+        self._lock = threading.Lock()
+        open_logs.append(self)
+
+    def check(self, status: int | None = None) -> None:
+        """Check the new lines, and the exit status of a process that has just exited."""
+        self.report(*find(self._new_lines()), *_crash(status))
+
+    def report(self, *records: str) -> None:
+        """Fail unless all of the records are expected."""
+        if unexpected := _unexpected(records, self.expected):
+            _fail(self._name, unexpected, self._path.read_bytes() if self._path.exists() else b"")
+
+    def close(self, status: int | None = None) -> None:
+        """Check for the last time. Call this before removing the file."""
+        if self in open_logs:
+            open_logs.remove(self)
+            self.check(status)
+
+    def _new_lines(self) -> str:
+        with self._lock:
+            size = self._path.stat().st_size if self._path.exists() else 0
+            if size < self._offset:  # the test has emptied the log
+                self._offset = 0
+            if size == self._offset:
+                return ""
+            with self._path.open("rb") as file:
+                file.seek(self._offset)
+                lines, end, _ = file.read().rpartition(b"\n")
+            self._offset += len(lines) + len(end)
+            return (lines + end).decode(errors="replace")
+
+
+def _crash(status: int | None) -> list[str]:
+    return [f"the process died of {each.name}" for each in CRASH_SIGNALS if status == -each]
+
+
+def _unexpected(records: Sequence[str], expected: Sequence[str]) -> list[str]:
+    return [record for record in records if not any(text in record for text in (*expected, *expected_by_test))]
+
+
+def _fail(name: str, records: list[str], log: bytes) -> None:
+    with tempfile.NamedTemporaryFile(prefix="quorate-failed-", suffix=".log", delete=False) as kept:
+        kept.write(log)
+    shown = "\n".join(records[:RECORDS_SHOWN]).replace("\\n", "\n").replace('\\"', '"')
+    error = InternalError(f"{name} crashed or logged an internal error; its log is kept in {kept.name}\n{shown}")
+    if deferred is None:
+        raise error
+    deferred.append(error)

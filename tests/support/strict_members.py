@@ -1,0 +1,68 @@
+"""A pytest plugin that fails a test if `tests.support.internal_errors` finds something, or if a thread raises.
+
+It also checks every member that runs in a thread of the test process. The tests of users do not load it.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from unittest.mock import patch
+
+import pytest
+
+from quorate.runtime.embedded import MemberThread
+from tests.support import internal_errors
+from tests.support.internal_errors import LogCheck
+
+_failures: list[internal_errors.InternalError] = []
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "expect_errors(*texts): allows the internal errors that contain one of the texts"
+    )
+    config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
+    internal_errors.deferred = _failures
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    internal_errors.expected_by_test[:] = [text for mark in item.iter_markers("expect_errors") for text in mark.args]
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(call: pytest.CallInfo[None]):
+    """Check the members that still run too, so that the bug of a shared member fails the test that has caused it."""
+    report = yield
+    if call.when != "setup":
+        for log in list(internal_errors.open_logs):
+            log.check()
+    if _failures:
+        text = "\n\n".join(str(_failures.pop(0)) for _ in range(len(_failures)))
+        if report.failed:
+            report.sections.append(("internal errors", text))
+        else:
+            report.outcome, report.longrepr = "failed", text
+            vars(report).pop("wasxfail", None)
+    return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _check_embedded_members() -> Iterator[None]:
+    """Check a copy of each embedded member's log, because the log itself may go anywhere."""
+    run = MemberThread._run
+
+    def run_checked(thread: MemberThread) -> None:
+        log = thread.loop.log
+        write = log.write
+        with (
+            tempfile.NamedTemporaryFile(prefix="quorate-test-", buffering=0) as copy,
+            closing(LogCheck("an embedded member", copy.name)),
+            patch.object(log, "write", lambda line: (copy.write(line), write(line))),
+        ):
+            run(thread)
+
+    with patch.object(MemberThread, "_run", run_checked):
+        yield
