@@ -22,6 +22,8 @@ ALLOWED = [
     ("tests/compat/gateway/test_streams.py", "upstream streams in both directions only over HTTP/2"),
     # The deployment tests run in environments with a private /tmp, which hides a checkout in the host's /tmp.
     ("tests/e2e/deploy/", "the environment that would be installed is in /tmp"),
+    # Containers often lack loop devices, the right to mount, or a file system's driver.
+    ("tests/e2e/runtime/test_power_cuts.py", "cannot mount a loop device"),
     # This test needs a machine without journald, so it is skipped where journald is running.
     ("tests/compat/etcd/test_log_lines.py", "journald is running"),
     # Shell completion is always tested with bash. zsh, fish and PowerShell are tested only if they are installed.
