@@ -2,11 +2,14 @@
 
 With QUORATE_REPEATABLE=1, as in CI, Hypothesis tries the same examples in every run. It has no deadline, because the
 machine may be busy.
+
+QUORATE_SHUFFLE=SEED runs the files, and the tests of each file, in a random order that depends only on the seed.
 """
 
 import fcntl
 import gc
 import os
+import random
 import signal
 import sys
 from collections.abc import Iterator
@@ -127,9 +130,17 @@ def _upstream_variants(items: list[pytest.Item]) -> list[pytest.Item]:
     return [item for item in e2e if has_parameter(item, "upstream") and item.nodeid.partition("[")[0] in of_quorate]
 
 
+def _shuffled_position(test: str, seed: str) -> list[float]:
+    """Return a sort key. A file's tests stay together, and keep their order if the file runs alone."""
+    return [random.Random(f"{seed} {name}").random() for name in (test.partition("::")[0], test)]
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Order the tests, mark the long-running ones as `long`, and skip those marked `slow` unless QUORATE_SLOW=1."""
-    items.sort(key=lambda item: _below_tests(item.path) not in FIRST)
+    if seed := os.environ.get("QUORATE_SHUFFLE"):
+        items.sort(key=lambda item: _shuffled_position(item.nodeid, seed))
+    else:
+        items.sort(key=lambda item: _below_tests(item.path) not in FIRST)
     for item in _upstream_variants(items):
         item.add_marker(pytest.mark.slow)
     skip = pytest.mark.skip(reason="takes minutes; QUORATE_SLOW=1 (make slow) runs it")
