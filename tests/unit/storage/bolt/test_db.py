@@ -84,12 +84,15 @@ def test_read_only_open_does_not_create_a_missing_file() -> None:
 
 def test_read_only_database_rejects_write_transactions() -> None:
     disk, db = sample_db()
-    clone = open_bytes(disk.files["db"].content(), read_only=True)
+    content, clone_disk = disk.files["db"].content(), MemoryDisk()
+    clone_disk.put("db", content)
+    clone = Db.open(clone_disk, "db", NullLog(), read_only=True)
     assert plain_db(clone) == plain_db(db)
     assert_clean(clone)
     with pytest.raises(AssertionError, match="reading only"):
         clone.begin_write()
-    assert len(disk.files["db"].content()) == len(disk.files["db"].content())
+    clone.close()
+    assert clone_disk.files["db"].content() == content
 
 
 def test_only_one_write_transaction_can_be_open() -> None:
