@@ -45,6 +45,7 @@ from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
 from quorate.proto import rpc_pb2 as pb
+from tests.support.internal_errors import check_output
 from tests.support.oracle import KIND_NAMES, Member, upstream_binary
 from tests.support.waiting import until
 
@@ -59,11 +60,19 @@ class Measured:
     """A process whose peak memory, with that of its children, is sampled."""
 
     def __init__(self, *command: object) -> None:
-        quiet = subprocess.DEVNULL
-        self.process = subprocess.Popen(list(map(str, command)), env=ENVIRONMENT, stdout=quiet, stderr=quiet)
+        self._log = tempfile.TemporaryFile("w+")  # noqa: SIM115 - `wait` closes it
+        self.process = subprocess.Popen(list(map(str, command)), env=ENVIRONMENT, stdout=self._log, stderr=self._log)
         self.peak = 0
         self.sampling = True
         threading.Thread(target=self._sample, daemon=True).start()
+
+    def wait(self) -> int:
+        """Wait for the exit, check the output, and return the exit status."""
+        status = self.process.wait()
+        with self._log as log:
+            log.seek(0)
+            check_output("the measured command", log.read(), status)
+        return status
 
     def _sample(self) -> None:
         with suppress(psutil.NoSuchProcess):
@@ -92,7 +101,7 @@ def agent(member: Member, archive: Path, *flags: str) -> Iterator[Measured]:
         yield measured
     finally:
         measured.process.terminate()
-        measured.process.wait()
+        measured.wait()
 
 
 def head(archive: Path) -> Head:
@@ -161,7 +170,7 @@ async def put_p99_ms(member: Member) -> float:
 def timed(*command: object) -> tuple[float, int]:
     """Return the seconds and the peak memory of a command."""
     begun_s, measured = time.perf_counter(), Measured(*command)
-    assert measured.process.wait() == 0, command
+    assert measured.wait() == 0, command
     return time.perf_counter() - begun_s, measured.peak
 
 

@@ -29,6 +29,7 @@ from bench.adverse.members import AdverseCluster, AdverseMember, prepared_cluste
 from bench.builds import current_etcd, etcd_command
 from bench.kubernetes.__main__ import positive
 from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, exit_status, memory_of, start_all, workspace
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import KIND_NAMES, upstream_binary
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -113,7 +114,7 @@ def grpc_proxy(testbed: Testbed, member: AdverseMember) -> Iterator[str]:
         with socket.socket() as client:
             return client.connect_ex(("127.0.0.1", port)) == 0
 
-    with subprocess.Popen(command, cwd=testbed.folder, stderr=subprocess.DEVNULL) as process:
+    with checked_log("grpc-proxy") as log, subprocess.Popen(command, cwd=testbed.folder, stderr=log) as process:
         try:
             until(listens, why="grpc-proxy did not start")
             yield f"127.0.0.1:{port}"

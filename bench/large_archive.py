@@ -42,6 +42,7 @@ from quorate.base.snapshot_file import import_zstd
 from quorate.client import BlockingClient
 from quorate.ops.backup.agent.upkeep import SURVEYED_PER_S
 from quorate.proto import rpc_pb2 as pb
+from tests.support.internal_errors import check_output
 from tests.support.oracle import Member, running
 
 ROWS = ("restore", "list", "doctor", "verify", "agent")
@@ -164,9 +165,9 @@ class Runner:
                 peak_kb = int(Path(f"/proc/{process.pid}/status").read_text().split("VmHWM:")[1].split()[0])
             time.sleep(0.02)
         wall_s, cpu_s, output = time.perf_counter() - begun_s, sum(os.times()[2:4]) - cpu_s, self._log.read_text()
+        check_output(arguments[0], output, process.returncode)
         if arguments[0] == "doctor":  # it may find that no agent is running
             assert self._bucket.counts["GET"], output
-            assert "Traceback" not in output, output
         else:
             assert (process.returncode, str(revision) in output.replace(",", "")) == (0, True), output
         return f"{wall_s:.1f} s ({cpu_s:.1f} s CPU), {peak_kb * 1024 / 1e6:.0f} MB; {describe(self._bucket.counts)}"
@@ -191,7 +192,8 @@ class Runner:
             steady, steady_s = write_until(lambda _, elapsed_s: elapsed_s >= STEADY_S)
         finally:
             process.terminate()
-            process.wait()
+            status = process.wait()
+            check_output("the backup agent", self._log.read_text(), status)
         test -= _scaled(steady, test_s / steady_s)
         segment = Counter(GET=1, downloaded=850, uploaded=600)  # the averages of a restore
         day = _scaled(steady, DAY_S / steady_s) + _scaled(test, 48) + _scaled(segment, 24 * 1800)

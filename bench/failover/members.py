@@ -84,9 +84,11 @@ class Deployment:
         self.launch(member)
 
     def close(self) -> None:
-        self.cluster.close()
-        if self._proxies is not None:
-            self._proxies.close()
+        try:
+            self.cluster.close()
+        finally:
+            if self._proxies is not None:
+                self._proxies.close()
 
     def load(self, prefix: str, members: list[Member]) -> Generator:
         """Start clients that write keys with this prefix through these members."""

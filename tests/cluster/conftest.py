@@ -4,6 +4,9 @@ import os
 
 import pytest
 
+from tests.cluster.nodes import STATE
+from tests.support.log_follower import following
+
 
 def pytest_addoption(parser):
     parser.addoption(
@@ -42,3 +45,9 @@ def pytest_runtest_logreport(report):
 @pytest.fixture(scope="session", autouse=True)
 def kind(request):
     return request.param
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _check_members():
+    with following(STATE, "*/log/pods/*etcd*/*/*.log"):
+        yield

@@ -2,10 +2,13 @@
 
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.containers.sandbox import remove_containers
+from tests.containers.shell import sh
+from tests.support.log_follower import following
 
 
 def pytest_runtest_setup() -> None:
@@ -15,6 +18,7 @@ def pytest_runtest_setup() -> None:
 
 @pytest.fixture
 def containers() -> Iterator[None]:
-    """Remove all pods, containers and volumes after the test."""
-    yield
+    """Check the containers' logs, and remove all pods, containers and volumes after the test."""
+    with following(Path(sh("podman info --format={{.Store.GraphRoot}}")), "*-containers/*/userdata/ctr.log"):
+        yield
     remove_containers()

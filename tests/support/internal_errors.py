@@ -12,21 +12,26 @@ import re
 import signal
 import tempfile
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import IO
 
 from quorate.base.bugs import HEADLINE
 
 CRASH_SIGNALS = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, signal.SIGSYS)
 RECORDS_SHOWN = 3
 
-_RELAYED = re.compile(r'\{"level".*"msg":"output of the backup process","text":(".*")\}')
+_CONTAINER_PREFIX = re.compile(r"^\S+ std(?:out|err) [FP] ", re.MULTILINE)
+_RELAYED = re.compile(r'\{"level":"warn",[^{\n]*"msg":"output of the backup process","text":("(?:[^"\\\n]|\\.)*")\}')
+_SIGNAL_NUMBERS = "|".join(str(each.value) for each in CRASH_SIGNALS)
 _PATTERNS = (
     rf'(?:"msg": ?"|\t){HEADLINE};',
     r"Traceback \(most recent call last\):\r?\n(?: .*\n)*",  # the next line names the exception
     r"Fatal Python error:",
+    rf"exited, code=(?:killed|dumped), status=(?:{_SIGNAL_NUMBERS})/",  # systemd's report
     r'"error":"(?P<type>[A-Z]\w+): .*"stacktrace":"Traceback',  # a library, such as asyncio, has logged an exception
-    rf'exited.*status"?:? ?-(?:{"|".join(str(each.value) for each in CRASH_SIGNALS)})\b',
+    rf'exited.*status"?:? ?-(?:{_SIGNAL_NUMBERS})\b',  # a member's report about a child process
 )
 _RECORD = re.compile(f"(?:{'|'.join(_PATTERNS)}).*")
 
@@ -43,7 +48,7 @@ open_logs: list[LogCheck] = []
 
 def find(output: str) -> list[str]:
     """Return the records of internal errors and crashes, including those of child processes."""
-    output = _RELAYED.sub(lambda line: json.loads(line[1]), output)
+    output = _RELAYED.sub(lambda line: json.loads(line[1]), _CONTAINER_PREFIX.sub("", output))
     found = [each for each in _RECORD.finditer(output) if not _is_io_error(each["type"] or "")]
     return [output[output.rfind("\n", 0, each.start()) + 1 : each.end()] for each in found]
 
@@ -64,38 +69,52 @@ class LogCheck:
     def __init__(self, name: str, path: str | Path) -> None:
         self.expected: list[str] = []
         self._name = name
-        self._path = Path(path)
-        self._offset = 0
+        self._path = path
+        self._last_line = b""  # of those that are checked
+        self._offset = 0  # of that line
         self._lock = threading.Lock()
         open_logs.append(self)
 
     def check(self, status: int | None = None) -> None:
-        """Check the new lines, and the exit status of a process that has just exited."""
-        self.report(*find(self._new_lines()), *_crash(status))
+        """Check the new lines, and the exit status of a process that has exited."""
+        with self._lock:
+            if self in open_logs:
+                self.report(*find(self._new_lines()), *_crash(status))
 
     def report(self, *records: str) -> None:
         """Fail unless all of the records are expected."""
         if unexpected := _unexpected(records, self.expected):
-            _fail(self._name, unexpected, self._path.read_bytes() if self._path.exists() else b"")
+            _fail(self._name, unexpected, self._read(0))
 
     def close(self, status: int | None = None) -> None:
         """Check for the last time. Call this before removing the file."""
-        if self in open_logs:
-            open_logs.remove(self)
+        try:
             self.check(status)
+        finally:
+            with self._lock, suppress(ValueError):
+                open_logs.remove(self)
 
     def _new_lines(self) -> str:
-        with self._lock:
-            size = self._path.stat().st_size if self._path.exists() else 0
-            if size < self._offset:  # the test has emptied the log
-                self._offset = 0
-            if size == self._offset:
-                return ""
-            with self._path.open("rb") as file:
-                file.seek(self._offset)
-                lines, end, _ = file.read().rpartition(b"\n")
-            self._offset += len(lines) + len(end)
-            return (lines + end).decode(errors="replace")
+        data = self._read(self._offset)
+        if not data.startswith(self._last_line):  # the test has emptied the log
+            self._offset, self._last_line, data = 0, b"", self._read(0)
+        data = data[: data.rfind(b"\n") + 1]
+        lines, last = data[len(self._last_line) :], data.rfind(b"\n", 0, -1) + 1
+        self._offset, self._last_line = self._offset + last, data[last:]
+        return lines.decode(errors="replace")
+
+    def _read(self, offset: int) -> bytes:
+        with suppress(FileNotFoundError), open(self._path, "rb") as file:
+            file.seek(offset)
+            return file.read()
+        return b""
+
+
+@contextmanager
+def checked_log(name: str) -> Iterator[IO[bytes]]:
+    """Provide a temporary file for the output of a process, and check it."""
+    with tempfile.NamedTemporaryFile(prefix="quorate-test-") as file, closing(LogCheck(name, file.name)):
+        yield file
 
 
 def _crash(status: int | None) -> list[str]:

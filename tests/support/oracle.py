@@ -25,7 +25,7 @@ import pytest
 
 import quorate
 from tests.support.forking import SOURCE, Run, start_forked
-from tests.support.internal_errors import LogCheck
+from tests.support.internal_errors import LogCheck, check_output
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
@@ -99,16 +99,19 @@ QUORATE_ETCDUTL = (sys.executable, "-m", "quorate.cli.etcdutl.main")
 QUORATE = (sys.executable, "-m", "quorate")
 
 
+def _programs() -> dict[str, Sequence[str]]:
+    return {"etcd": quorate_command(), "etcdctl": QUORATE_ETCDCTL, "etcdutl": QUORATE_ETCDUTL, "quorate": QUORATE}
+
+
 def start_process(
     command: Sequence[str], env: dict[str, str], cwd: str | Path, stdout: IO[Any], stderr: IO[Any]
 ) -> subprocess.Popen[bytes] | Run:
     """Start a command without input. In tests, but not in benchmarks, a fork server starts Quorate's commands."""
     words = list(map(str, command))
-    programs = {"etcd": quorate_command(), "etcdctl": QUORATE_ETCDCTL, "etcdutl": QUORATE_ETCDUTL, "quorate": QUORATE}
     can_fork = use_fork_server and env.get("PYTHONPATH") in ("", SOURCE)
     can_fork = can_fork and Path(words[0]).parent == Path(sys.executable).parent  # not another installation's command
     with open(os.devnull) as stdin:
-        for program, prefix in programs.items():
+        for program, prefix in _programs().items():
             if can_fork and words[: len(prefix)] == list(prefix):
                 return start_forked(program, words[len(prefix) :], env, str(cwd), stdin, stdout, stderr)
         return subprocess.Popen(words, stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd)
@@ -117,7 +120,7 @@ def start_process(
 def run(
     *words: str, timeout: float = 60, env: Mapping[str, str] | None = None, cwd: Path | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command to completion and capture its output. A nonzero exit status is not an error."""
+    """Run a command to completion and capture its output. A crash of Quorate is an error, but a failure is not."""
     with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
         process = start_process(words, environment(env), cwd or Path.cwd(), stdout, stderr)
         try:
@@ -127,7 +130,11 @@ def run(
             status = process.wait()
         stdout.seek(0)
         stderr.seek(0)
-        return subprocess.CompletedProcess(words, status, stdout.read(), stderr.read())
+        done = subprocess.CompletedProcess(words, status, stdout.read(), stderr.read())
+    for program, prefix in _programs().items():
+        if words[: len(prefix)] == tuple(prefix):
+            check_output(program, done.stderr, status)
+    return done
 
 
 # These flags keep etcdctl from timing out on a busy machine.
@@ -166,6 +173,15 @@ class Member:
     def expect_errors(self, *texts: str) -> None:
         """From now on, allow the internal errors and crashes whose record contains one of the texts."""
         self.errors.expected += texts
+
+    def check_errors(self) -> None:
+        """Fail after a crash or an internal error, or if Quorate has failed and the test has not seen it exit."""
+        unseen = self.kind == "quorate" and self.process is not None and self.process.returncode is None
+        status = self.process.poll() if self.process else None
+        self.errors.check(status)
+        if unseen and status is not None and status > 0:
+            fatal = [line for line in self.log().splitlines() if '"level":"fatal"' in line]
+            self.errors.report("\n".join([f"the process exited with status {status}", *fatal[-1:]]))
 
     @property
     def endpoint(self) -> str:
@@ -215,7 +231,7 @@ class Member:
 
     def start(self, wait: bool = True) -> Member:
         """Start the process and wait until it is healthy."""
-        self.errors.check(self.process and self.process.poll())
+        self.check_errors()
         env = environment({"PYTHONPATH": quorate_path(), **self.env})
         with open(self.log_path, "ab") as log:
             self.process = start_process([*self.launcher, *self.command_line()], env, self.owned, log, log)
@@ -278,7 +294,10 @@ class Member:
 
     def kill(self) -> None:
         """Stop the process with SIGKILL."""
-        self.stop(signal.SIGKILL)
+        try:
+            self.check_errors()
+        finally:
+            self.stop(signal.SIGKILL)
 
     def watchers(self) -> int:
         """Return how many watchers the server has."""

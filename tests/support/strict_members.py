@@ -5,8 +5,7 @@ It also checks every member that runs in a thread of the test process. The tests
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from unittest.mock import patch
 
@@ -49,19 +48,29 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]):
     return report
 
 
+class _EmbeddedCheck(LogCheck):
+    """Checks a copy of a log in memory, because an embedded member's log may go anywhere."""
+
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        self._write = write
+        self._copy = bytearray()
+        super().__init__("an embedded member", "")
+
+    def write(self, line: bytes) -> None:
+        self._copy += line
+        self._write(line)
+
+    def _read(self, offset: int) -> bytes:
+        return bytes(self._copy[offset:])
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _check_embedded_members() -> Iterator[None]:
-    """Check a copy of each embedded member's log, because the log itself may go anywhere."""
     run = MemberThread._run
 
     def run_checked(thread: MemberThread) -> None:
         log = thread.loop.log
-        write = log.write
-        with (
-            tempfile.NamedTemporaryFile(prefix="quorate-test-", buffering=0) as copy,
-            closing(LogCheck("an embedded member", copy.name)),
-            patch.object(log, "write", lambda line: (copy.write(line), write(line))),
-        ):
+        with closing(_EmbeddedCheck(log.write)) as check, patch.object(log, "write", check.write):
             run(thread)
 
     with patch.object(MemberThread, "_run", run_checked):

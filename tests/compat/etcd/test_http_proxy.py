@@ -23,6 +23,7 @@ from quorate.client import Client, TlsOptions
 from quorate.client.target import parse_target
 from quorate.ops.probe.scrape import scrape
 from tests.support.fakes.http_proxy import ProxyServer, Seen, proxy_server
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     QUORATE_ETCDCTL,
@@ -228,7 +229,7 @@ def test_grpc_proxy_uses_http_proxy_for_grpc_calls_but_not_for_metrics(server: M
     endpoint, port = f"0.0.0.0:{server.client_port}", free_port()
     command = [*quorate_command(), "grpc-proxy", "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
     env = environment({"PYTHONPATH": quorate_path(), "HTTP_PROXY": proxy.address, "HTTPS_PROXY": proxy.address})
-    with subprocess.Popen(command, env=env, stderr=subprocess.DEVNULL) as process:
+    with checked_log("grpc-proxy") as log, subprocess.Popen(command, env=env, stderr=log) as process:
         try:
             assert run(*QUORATE_ETCDCTL, f"--endpoints=:{port}", *LONG_TIMEOUT_FLAGS, "put", "k", "v").stdout == "OK\n"
             for path, metric in (("/metrics", b"etcd_server_has_leader"), ("/proxy/metrics", b"etcd_grpc_proxy_")):

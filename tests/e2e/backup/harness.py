@@ -25,6 +25,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage import schema
 from tests.support import in_process, oracle
 from tests.support.forking import Run, start_forked
+from tests.support.internal_errors import LogCheck
 from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
@@ -44,9 +45,7 @@ def quorate(*words: object) -> subprocess.CompletedProcess[str]:
     The exception is `backup run`. It runs until it fails, so it is started as a subprocess with a timeout.
     """
     texts = list(map(str, words))
-    done = run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else in_process.quorate(*texts)
-    assert "Traceback" not in done.stderr, done.stderr
-    return done
+    return run(*QUORATE, *texts, timeout=100) if texts[:2] == ["backup", "run"] else in_process.quorate(*texts)
 
 
 def succeeds(*words: object) -> str:
@@ -74,6 +73,7 @@ class AgentProcess:
         self._can_fork = oracle.use_fork_server and not default_intervals  # a fork server has imported the intervals
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
         self._log = archive.parent / f"agent-{id(self)}.log"
+        self.errors = LogCheck("the backup agent", self._log)
         self.process: subprocess.Popen[bytes] | Run | None = None
 
     def start(self) -> AgentProcess:
@@ -94,7 +94,9 @@ class AgentProcess:
         if process is None:
             return 0
         process.send_signal(number)
-        return process.wait(30)
+        status = process.wait(30)
+        self.errors.check(status)
+        return status
 
     def history(self) -> ArchiveHistory:
         store = open_store(str(self.archive))
@@ -129,7 +131,6 @@ def backing_up(archive: Path, endpoints: str, *flags: str, default_intervals: bo
         yield agent
     finally:
         agent.stop(signal.SIGKILL)
-    assert "Traceback" not in agent.log, agent.log
 
 
 def files_in(folder: Path) -> dict[Path, bytes]:

@@ -32,6 +32,7 @@ from quorate.ops.backup.store import CHUNK_BYTES, PART_BYTES, Store, open_store
 from tests.e2e.backup import s3
 from tests.e2e.backup.harness import short_intervals, succeeds
 from tests.e2e.backup.s3 import KEY_ID, S3, SECRET, FaultyS3, cut_off, limited, lose_response, refuse
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE, Member, environment, run, running, upstream_binary
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -99,7 +100,7 @@ def agent(member: Member, url: str, log_path: Path, *flags: str) -> Iterator[Non
         assert process.wait(60) == 0, log_path.read_text()
     finally:
         process.kill()
-        process.wait()
+        check_output("the backup agent", log_path.read_text(), process.wait())
     assert SECRET not in log_path.read_text()
 
 

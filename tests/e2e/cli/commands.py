@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE, environment
 
 
@@ -16,6 +17,7 @@ def run(
     done = subprocess.run(
         command, input=stdin, env=full, cwd=cwd, capture_output=True, text=True, check=False, timeout=100
     )
+    check_output("the command", done.stderr, done.returncode)
     return done.returncode, done.stdout, done.stderr
 
 

@@ -11,6 +11,8 @@ import pytest
 from tests.e2e.cli.commands import run
 from tests.support.oracle import ROOT, Member
 
+pytestmark = pytest.mark.expect_errors("ImportError: for another program")
+
 SCRIPTS = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]
 
 

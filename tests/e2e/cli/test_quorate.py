@@ -12,7 +12,7 @@ import subprocess
 import sys
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import psutil
@@ -22,6 +22,7 @@ from cryptography import x509
 from quorate.client import BlockingClient, TlsOptions
 from tests.e2e.cli.commands import QUORATE, output, run
 from tests.support import in_process
+from tests.support.internal_errors import LogCheck, checked_log
 from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ETCDUTL, environment
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -54,7 +55,10 @@ def stdout_of(result: tuple[int, str, str]) -> str:
 
 @contextmanager
 def started(*command: str) -> Iterator[subprocess.Popen[str]]:
-    with subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE, text=True) as process:
+    with (
+        checked_log("quorate") as log,
+        subprocess.Popen(command, env=environment(), stdout=subprocess.PIPE, stderr=log, text=True) as process,
+    ):
         try:
             yield process
         finally:
@@ -73,7 +77,7 @@ def server(folder: Path, url: str, *flags: str, launcher: tuple[str, ...] = ()) 
     urls = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer}"]
     urls += [f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}"]
     files = [f"--data-dir={folder / 'data'}", f"--log-outputs={log}"]
-    with started(*launcher, *QUORATE, "server", *urls, *files, *flags) as process:
+    with closing(LogCheck("the member", log)), started(*launcher, *QUORATE, "server", *urls, *files, *flags) as process:
         until(lambda: "ready to serve client requests" in log.read_text(), 60, log.read_text)
         yield process
 

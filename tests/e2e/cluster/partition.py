@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from contextlib import closing
 
 import psutil
 
@@ -174,5 +175,5 @@ class CuttableCluster(Cluster):
         return member
 
     def close(self) -> None:
-        super().close()
-        self.network.close()
+        with closing(self.network):
+            super().close()

@@ -29,6 +29,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.storage.wal import Wal
 from quorate.storage.wal_record import WalSnapshot
 from tests.support.cluster import Cluster, cluster
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE, Member, environment, run
 from tests.support.waiting import until
 
@@ -244,7 +245,7 @@ def test_the_backup_agent_continues_after_recover_has_discarded_archived_writes(
         revision = made.ctl_json(member, "put", "archived", "v")["header"]["revision"]
         restorable = rf"(?m)^\s*restorable .*\b{revision} "
         words = [*QUORATE, "backup", "run", str(tmp_path), f"--endpoints={member.url}"]
-        with subprocess.Popen(words, stderr=subprocess.DEVNULL, env=environment()) as agent:
+        with checked_log("the backup agent") as log, subprocess.Popen(words, stderr=log, env=environment()) as agent:
             try:
                 until(lambda: re.search(restorable, run(*QUORATE, "backup", "list", str(tmp_path)).stdout), 60)
             finally:

@@ -7,13 +7,13 @@ import json
 import os
 import re
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlsplit
 
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_process
 from tests.support.waiting import until
 
@@ -85,9 +85,9 @@ def console(endpoint: str, *flags: str) -> Iterator[Console]:
     """Run `etcdctl console` during a with block, and start a session."""
     command = [*QUORATE_ETCDCTL, f"--endpoints={endpoint}", "console", "--no-browser"]
     read, write = os.pipe()
-    with open(read) as stdout:
+    with open(read) as stdout, checked_log("the console") as log:
         with open(write, "w") as pipe:
-            process = start_process([*command, *flags], environment(), Path.cwd(), pipe, sys.__stderr__)
+            process = start_process([*command, *flags], environment(), Path.cwd(), pipe, log)
         try:
             served = Console(stdout)
             served.enter()

@@ -20,6 +20,7 @@ import pytest
 
 from quorate.client import BlockingClient, EtcdError, TlsOptions
 from tests.e2e.deploy.files import LoopbackPorts, certs, image_command, services, unit_settings
+from tests.support.internal_errors import LogCheck
 from tests.support.oracle import environment, quorate_command, quorate_path, upstream_binary
 
 pytestmark = pytest.mark.process
@@ -35,6 +36,7 @@ class DeployedMember:
         self.folder = folder
         self.settings = settings
         self.ca, self.cert, self.key = (str(pki / name) for name in ("ca.pem", "client.pem", "client-key.pem"))
+        self.errors = LogCheck("the member", folder / "log")
         self.process: subprocess.Popen[bytes] | None = None
 
     def value(self, name: str) -> str:
@@ -105,7 +107,7 @@ class DeployedMember:
             return process.wait(30)
         finally:
             process.kill()
-            process.wait()
+            self.errors.check(process.wait())
 
     def etcdctl(self, *args: str) -> str:
         """Run upstream etcdctl with the client's certificate."""

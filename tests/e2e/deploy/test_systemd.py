@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
@@ -16,6 +17,7 @@ from tests.e2e.deploy.files import DEPLOY
 from tests.e2e.deploy.machines import Machine, Site, unsupported_reason
 from tests.e2e.deploy.page import commands, healthy
 from tests.e2e.docs.samples import assert_sample
+from tests.support.internal_errors import check_output
 from tests.support.oracle import ROOT, upstream_release
 from tests.support.waiting import until
 
@@ -47,7 +49,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             assert_sample(run_as_operator(created.machines["etcd1"], step), "Enable authentication", PAGE, index)
         yield created
     finally:
-        created.close()
+        with closing(created):
+            for machine in created.machines.values():
+                check_output(f"member {machine.name}", machine.run("journalctl --all --output=cat --unit=etcd"))
 
 
 def certificate(site: Site) -> str:

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.e2e.deploy.page import commands
+from tests.support.internal_errors import LogCheck, check_output
 from tests.support.oracle import ROOT, environment, quorate_command, quorate_path
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -31,6 +32,8 @@ class Lab:
         path = f"{Path(quorate_command()[0]).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         self._env = environment({"PATH": path, "HOME": str(home), "PYTHONPATH": quorate_path()})
         self.directory = home / "quorate-lab"
+        self._logs = [LogCheck(f"member etcd{each}", self.directory / f"etcd{each}/log") for each in range(1, 7)]
+        self._logs.append(LogCheck("the backup agent", self.directory / "agent.log"))
         subprocess.run(["bash", "-ec", SETUP], cwd=ROOT, env=self._env, check=True, timeout=60)
         script = self.directory / "operator.sh"
         # Rewrite the script to use free ports: each documented port, such as 23791 or 2379${NAME#etcd}, becomes a
@@ -55,6 +58,9 @@ class Lab:
         )
         # pytest shows this transcript if the test fails.
         print(f"[{on}, {time.monotonic() - started:.1f} s] $ {script}\n{done.stdout}")
+        check_output("a command of the manual", done.stdout)
+        for log in self._logs:
+            log.check()
         return done.returncode, done.stdout
 
     def run(self, script: str, on: str = "etcd1") -> str:

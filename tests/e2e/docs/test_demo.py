@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.docs.samples import assert_sample
+from tests.support.log_follower import following
 from tests.support.oracle import ROOT, environment
 from tests.support.waiting import until
 
@@ -47,7 +48,8 @@ def finish(demo, folder):
 
 
 def test_demo_prints_what_the_readme_shows(demo, tmp_path):
-    output = finish(demo, tmp_path)
+    with following(tmp_path, "quorate-demo-*/*.log"):
+        output = finish(demo, tmp_path)
     assert demo.returncode == 0, output
     assert_sample(output, "The demonstration", "../README.md")
 

@@ -12,6 +12,7 @@ from tests.e2e.console.serving import console
 from tests.e2e.deploy.page import commands
 from tests.e2e.docs.samples import assert_sample
 from tests.support.cluster import cluster
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE, environment, run, start_process
 from tests.support.waiting import until
 
@@ -100,7 +101,8 @@ def test_backup_only_reads_and_adds_no_raft_entries_to_an_idle_cluster(etcd, tmp
             until(polls_without_an_entry)
         finally:
             agent.terminate()
-            agent.wait(60)
+            status = agent.wait(60)
+            check_output("the backup agent", log.read_text(), status)
     with calling_only(etcd, set()):
         assert_sample(shell(etcd, verify, tmp_path), "Back up continuously", PAGE)
 

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from quorate.cli.certs.command import make, parse
 from tests.compat.etcdctl.output import as_printed_by_3_5
+from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     QUORATE_ETCDCTL,
     QUORATE_ETCDUTL,
@@ -140,6 +141,7 @@ class Site:
             timeout=90,
             check=False,
         )
+        check_output("a command of the guide", done.stderr)
         return ScriptResult(done.returncode, done.stdout, done.stderr)
 
     def output_of(self, tool: str, script: str, stdin: str = "", env: dict[str, str] | None = None) -> str:

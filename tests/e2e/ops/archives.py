@@ -17,6 +17,7 @@ from quorate.ops.doctor.backup import list_archive
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.state import ClusterState
 from tests.support.doctor import NOW, healthy
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE, environment
 from tests.support.waiting import until
 
@@ -81,7 +82,7 @@ class FakeHistory:
 def agent(endpoint: str, folder: Path) -> Iterator[None]:
     """Run a backup agent, and wait until it has verified its first snapshot."""
     command = [*QUORATE, f"--endpoints={endpoint}", "backup", "run", str(folder)]
-    with subprocess.Popen(command, env=environment()) as process:
+    with checked_log("the backup agent") as log, subprocess.Popen(command, stderr=log, env=environment()) as process:
         try:
             until(lambda: any(each["last_verification"] for each in list_archive(open_store(str(folder))).histories))
             yield

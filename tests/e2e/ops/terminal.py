@@ -16,6 +16,8 @@ from types import TracebackType
 
 import pyte
 
+from tests.support.internal_errors import check_output
+
 
 class Terminal:
     """Runs a command in a pseudo-terminal during a `with` block. `raw` holds the command's unprocessed output."""
@@ -48,7 +50,7 @@ class Terminal:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         if self.process.poll() is None:
             self.process.kill()
-        self.process.wait()
+        check_output("the command", self.raw.decode(errors="replace"), self.process.wait())
         os.close(self._controller)
         os.close(self.device)
 

@@ -14,8 +14,10 @@ from pathlib import Path
 import pytest
 
 from quorate.version import VERSION
+from tests.support.internal_errors import check_output
 from tests.support.oracle import ROOT
 from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -87,14 +89,16 @@ def serves(env: Path, folder: Path) -> bool:
     flags += [f"--listen-peer-urls=http://127.0.0.1:{peer}", f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}"]
     flags += [f"--initial-cluster=default=http://127.0.0.1:{peer}"]
     etcdctl = [env / "bin" / "etcdctl", f"--endpoints=127.0.0.1:{port}", "--dial-timeout=30s", "--command-timeout=30s"]
-    server = subprocess.Popen([env / "bin" / "etcd", *flags], stderr=subprocess.PIPE, text=True, cwd=folder)
-    assert server.stderr is not None
+    log = folder / "log"
+    with log.open("wb") as file:
+        server = subprocess.Popen([env / "bin" / "etcd", *flags], stderr=file, cwd=folder)
     try:
-        assert any("ready to serve client requests" in line for line in server.stderr)
+        until(lambda: "ready to serve client requests" in log.read_text(), 120, log.read_text)
         return run(*etcdctl, "put", "k", "v") == "OK\n" and run(*etcdctl, "get", "k") == "k\nv\n"
     finally:
         server.terminate()
-        server.communicate(timeout=30)
+        status = server.wait(30)
+        check_output("the member", log.read_text(), status)
 
 
 @pytest.fixture(scope="module")

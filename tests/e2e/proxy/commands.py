@@ -9,6 +9,7 @@ import tempfile
 import weakref
 from pathlib import Path
 
+from tests.support.internal_errors import LogCheck
 from tests.support.oracle import environment, quorate_command, quorate_path, run, start_process, upstream_binary
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -52,6 +53,7 @@ class Proxy:
         self.folder = tempfile.mkdtemp(prefix="quorate-proxy-")
         weakref.finalize(self, shutil.rmtree, self.folder, ignore_errors=True)  # tests read the log after `close`
         self.log_path = f"{self.folder}/log"
+        self.errors = LogCheck(args[0], self.log_path)
         args = (args[0], "start", f"--listen-addr=127.0.0.1:{self.port}", *args[1:])
         with open(self.log_path, "wb") as log:
             full = environment({"PYTHONPATH": quorate_path(), **env})
@@ -90,3 +92,4 @@ class Proxy:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
+        self.errors.close(self.process.returncode)

@@ -14,6 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -43,7 +44,7 @@ def as_pid_1(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]
         yield process
     finally:
         process.kill()
-        process.wait()
+        check_output("PID 1", log.read_text(), process.wait())
 
 
 def member_flags(*more: str) -> list[str]:

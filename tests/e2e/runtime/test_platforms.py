@@ -20,6 +20,7 @@ from quorate.runtime.disk import OsDisk
 from quorate.runtime.process import raise_descriptor_limit
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember
+from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     QUORATE_ETCDCTL,
@@ -63,7 +64,7 @@ class Machine:
         words = [*quorate_command(), kind, "start", f"--endpoints={endpoint}", f"--listen-addr={address}"]
         with log.open("wb") as out:
             process = subprocess.Popen(words, cwd=self._folder, env=environment(self.env), stdout=out, stderr=out)
-        self._stack.callback(process.wait)
+        self._stack.callback(lambda: check_output(kind, log.read_text(), process.wait()))
         self._stack.callback(process.kill)
         until(lambda: "notifying init daemon" in log.read_text(), 60, log.read_text)
         return address

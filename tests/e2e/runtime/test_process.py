@@ -28,6 +28,7 @@ from quorate.runtime.loop import MemberLoop
 from quorate.runtime.process import notify_ready
 from quorate.runtime.settings import MemberSettings
 from quorate.server.shared.config import ServerConfig
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE_ETCDCTL, Member, quorate_command, quorate_path, run, upstream_binary
 from tests.support.ports import free_port
 from tests.support.waiting import until
@@ -162,6 +163,7 @@ def test_under_a_terminal_with_a_bare_environment_member_logs_only_json(tmp_path
         process.kill()
         process.wait()
         os.close(terminal)
+    check_output("the member", seen.decode())
     for line in seen.decode().splitlines():
         assert json.loads(line)["msg"]
 

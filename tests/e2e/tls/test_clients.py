@@ -21,6 +21,7 @@ from tests.e2e.deploy.files import certs
 from tests.e2e.deploy.page import commands
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.members import TlsMember, client_context, https_get, served, tls_member
+from tests.support.internal_errors import check_output
 from tests.support.oracle import QUORATE_ETCDCTL, environment, quorate_command, quorate_path, run, upstream_binary
 from tests.support.ports import free_port
 from tests.support.rpc import unary
@@ -350,7 +351,7 @@ def test_tls_settings_are_read_from_config_file(pki: Pki, tmp_path: Path) -> Non
         assert https_get(port, "/version", client_context(pki.authority, pki.client))[0] == 200
     finally:
         process.kill()
-        process.wait()
+        check_output("the member", (tmp_path / "log").read_text(), process.wait())
 
 
 def test_upstream_reads_the_revocation_list_of_the_manual(pki: Pki, tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, client_context, https_get, served
+from tests.support.internal_errors import check_output
 from tests.support.oracle import (
     LONG_TIMEOUT_FLAGS,
     environment,
@@ -112,7 +113,7 @@ def run(
         status = process.poll()
     finally:
         process.kill()
-        process.wait()
+        check_output("the member", log.read_text(), process.wait())
     text = log.read_text().replace(str(pki), "D").replace(str(folder), "T")
     for name, address in ports.items():
         text = text.replace(address, name)
