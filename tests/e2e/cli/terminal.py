@@ -8,6 +8,7 @@ import signal
 import subprocess
 from pathlib import Path
 
+from tests.support.internal_errors import check_output
 from tests.support.waiting import until
 
 
@@ -55,4 +56,5 @@ class TerminalProcess:
         if self.process.poll() is None:
             self.process.kill()
             self.process.wait()
+        check_output("the command", self.read(), self.process.returncode)
         os.close(self.terminal)

@@ -28,6 +28,7 @@ from quorate.console.serve import UNAUTHENTICATED_MAX
 from quorate.ops.probe.access import Access
 from quorate.proto.kv_pb2 import Event
 from tests.e2e.console.serving import ON_DEMAND, Console, console
+from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, running
 from tests.support.waiting import until
 
@@ -449,7 +450,10 @@ def test_browser_gets_a_private_file_that_holds_the_token(member: Member, tmp_pa
     browser.chmod(0o755)
     command = [*QUORATE_ETCDCTL, f"--endpoints={member.endpoint}", "console"]
     env = environment() | {"BROWSER": f"{browser} %s", "HOME": str(tmp_path)}
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env) as process:
+    with (
+        checked_log("the console") as log,
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=env) as process,
+    ):
         try:
             served = Console(process.stdout)
             until(seen.exists)
