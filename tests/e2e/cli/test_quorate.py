@@ -27,7 +27,8 @@ from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE_ETCDCTL, QUORATE_ET
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.process
+# These tests always run the source. Without `long`, `make check` would repeat exactly what `make test` has run.
+pytestmark = [pytest.mark.process, pytest.mark.long]
 
 STANDALONE = {"server": (sys.executable, "-m", "quorate.cli.etcd"), "ctl": QUORATE_ETCDCTL, "utl": QUORATE_ETCDUTL}
 
@@ -202,7 +203,6 @@ def test_du_adds_up_keys_outside_the_listed_prefixes(url: str, run_in_process: R
     assert keys[:3] == ["Largest of the other keys:", "  SIZE  KEY", "100 kB  filler"]
 
 
-@pytest.mark.long
 def test_doctor_du_and_top_print_json(url: str) -> None:
     flags = [f"--endpoints={url}", *LONG_TIMEOUT_FLAGS, "-w", "json"]
     assert json.loads(run(*QUORATE, "doctor", *flags)[1])["members"] == 1
@@ -230,7 +230,6 @@ def test_certs_prints_json(tmp_path: Path) -> None:
     assert second["warnings"] == ["m1 is no longer valid for 192.0.2.1"]
 
 
-@pytest.mark.long
 def test_benchmark_prints_one_json_object(url: str) -> None:
     env = {"ETCDCTL_ENDPOINTS": url}
     result = json.loads(output("-w", "json", "benchmark", "put", "--total=20", "--check-hashkv", "--sample", env=env))
@@ -249,7 +248,6 @@ def test_benchmark_applies_a_given_command_timeout(url: str) -> None:
     assert "[2]\tcontext deadline exceeded" in text
 
 
-@pytest.mark.long
 def test_benchmark_connects_with_tls_and_password(tmp_path: Path, run_in_process: RunInProcess) -> None:
     stdout_of(run_in_process("certs", "m1"))
     url, pki = f"https://127.0.0.1:{free_port()}", tmp_path / "pki/m1"

@@ -21,7 +21,8 @@ from tests.e2e.cli.terminal import TerminalProcess
 from tests.support.oracle import ROOT
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.process
+# These tests always run the source. Without `long`, `make check` would repeat exactly what `make test` has run.
+pytestmark = [pytest.mark.process, pytest.mark.long]
 
 READY = "ready to serve client requests"
 
@@ -79,7 +80,6 @@ def ctl(etcd: TerminalProcess, *words: str) -> str:
     return done.stdout
 
 
-@pytest.mark.long
 def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd: TerminalProcess) -> None:
     etcd.expect(READY)
     assert ctl(etcd, "put", "key0", "value") == "OK\n"
@@ -112,7 +112,6 @@ def test_member_on_terminal_serves_requests_logs_json_and_stops_on_sigterm(etcd:
         assert len(fields["ts"].partition(".")[2]) == 7, line
 
 
-@pytest.mark.long
 def test_member_on_terminal_keeps_data_after_sigkill_and_restart(etcd: TerminalProcess, tmp_path: Path) -> None:
     etcd.expect(READY)
     ctl(etcd, "put", "kept", "value")
