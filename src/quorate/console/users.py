@@ -14,9 +14,9 @@ from quorate.console.urls import range_json
 from quorate.errors import USER_NOT_FOUND
 from quorate.ops.keys.paging import Ranges
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.cluster import asks_for_users
 from quorate.proto.auth_pb2 import Permission
+from quorate.tls.validity import Validity
 
 T = TypeVar("T")
 USER_LOOKUP_TIMEOUT_S = 1.0  # timeout for confirming the user named in a client certificate

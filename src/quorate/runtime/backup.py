@@ -18,9 +18,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.backup_status import METRICS
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
-from quorate.ops.backup.status import METRICS
 from quorate.runtime.child import POLL_INTERVAL_NS, Child, spawn
 from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop

@@ -15,8 +15,8 @@ from typing import Final
 from quorate.base.units import SECOND
 from quorate.http.metrics import Labels
 from quorate.interfaces import Loop
-from quorate.ops.probe.certificates import Validity, authorities
 from quorate.runtime.settings import MemberSettings
+from quorate.tls.validity import Validity, authorities
 
 INTERVAL_NS: Final = 5 * SECOND
 

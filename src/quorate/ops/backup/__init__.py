@@ -9,7 +9,7 @@ Reading order:
 - Restoring: `succession` (which history), `timeline` (which revision had a time), `target` (choosing a point),
   `replay` (reading its objects), `database` (bbolt files), `restore`. `key_changes` finds a mistake.
 - Upkeep: `verify`, `policy`, `retention`.
-- Writing: `agent/`, and `status` (its metrics).
+- Writing: `agent/`.
 - Putting keys back on a running cluster: `undo/`.
 
 Only `agent/` and `undo/` talk to a cluster, and only as clients, so everything works with upstream etcd too. Times are

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from quorate.base.backup_status import METRICS
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_duration
 from quorate.ops.backup.progress import Progress as ShowProgress
 from quorate.ops.backup.progress import no_progress
 from quorate.ops.backup.records import address_of
-from quorate.ops.backup.status import METRICS
 from quorate.ops.doctor import thresholds
 from quorate.ops.doctor.finding import WARNING, Found
 from quorate.ops.doctor.split_brain import STARTED

@@ -13,9 +13,9 @@ from quorate.base.shell import shell_word
 from quorate.client.ranges import prefix_end, range_text
 from quorate.ops.doctor.finding import ERROR, WARNING, Found
 from quorate.ops.doctor.thresholds import CERTIFICATE_DAYS, CERTIFICATE_SHARE, URGENT_DAYS, URGENT_SHARE
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
+from quorate.tls.validity import Validity
 
 RENEW = "Renew the certificate. Members load new certificate files without a restart."
 RENEW_CLIENT = "Renew the certificate, and install it on every client that uses it."

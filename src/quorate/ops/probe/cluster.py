@@ -21,7 +21,6 @@ from quorate.errors import (
 )
 from quorate.ops.probe.access import Access, find_endpoints
 from quorate.ops.probe.autopilot import AUTOPILOT_STATUS, PREFIX_BYTES, PREFIX_WARNINGS
-from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.client_load import measure_clients
 from quorate.ops.probe.compare import (
     check_roles,
@@ -39,6 +38,7 @@ from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, undefined_alarms
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest
+from quorate.tls.validity import Validity, authorities
 
 WATCHED_S = 0.5  # how long to watch for a hot key, and the pause between repeated samples
 MAX_SAMPLING_S = 2.5  # how long to keep sampling a member that writes little

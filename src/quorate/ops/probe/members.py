@@ -11,13 +11,13 @@ from quorate.errors import (
     NOT_SUPPORTED_FOR_LEARNER,
 )
 from quorate.ops.probe.access import Access
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.metrics import (
     Metrics,
 )
 from quorate.ops.probe.scrape import scrape
 from quorate.ops.probe.serving import serving_state
 from quorate.ops.probe.state import MemberState
+from quorate.tls.validity import Validity
 
 
 class Clients:

@@ -7,7 +7,7 @@ import ssl
 from dataclasses import dataclass
 
 from quorate.client.target import Target, TlsOptions
-from quorate.ops.probe.certificates import Validity
+from quorate.tls.validity import Validity
 
 RESPONSE_TIMEOUT_S = 1.0  # a process that is not hung responds within this time
 TLS_TIMEOUT_S = 2.0  # the same, including a TLS handshake

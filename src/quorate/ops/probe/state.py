@@ -11,7 +11,6 @@ from quorate.errors import (
     WAITING,
 )
 from quorate.ops.probe.auth import AuthComparison, Conflict
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.metrics import (
     Growth,
@@ -22,6 +21,7 @@ from quorate.ops.probe.quorum import has_started, quorum_lost, spare_voters
 from quorate.ops.probe.serving import refuses_clients
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.autopilot_pb2 import AutopilotWarning
+from quorate.tls.validity import Validity
 
 
 @dataclass

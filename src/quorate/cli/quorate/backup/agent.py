@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
+from quorate.base.backup_status import metrics_text
 from quorate.cli.etcdctl.access import access_of
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdutl.context import ConsoleLog
@@ -19,7 +20,6 @@ from quorate.ops.backup.agent.agent import LOGIN_HINT, Agent
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.codec import parse_recipients
 from quorate.ops.backup.policy import parse_policy
-from quorate.ops.backup.status import metrics_text
 
 REQUEST_TIMEOUT_S: Final = 10.0
 

@@ -17,6 +17,7 @@ from contextlib import aclosing, suppress
 from typing import Any, Final
 
 from quorate import errors
+from quorate.base.backup_status import AgentStatus
 from quorate.base.throttle import Throttle
 from quorate.base.units import MINUTE
 from quorate.client.aio import Client
@@ -40,7 +41,6 @@ from quorate.ops.backup.policy import is_shorter, parse_policy
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.status import AgentStatus
 from quorate.ops.backup.store import DirectoryStore, open_store
 from quorate.ops.probe.access import Access
 

@@ -1,4 +1,4 @@
-"""The state of an agent, and its metrics. A member imports this module, so it imports nothing else of the package."""
+"""The state of a backup agent, and its metrics. The agent reports them, and its member serves them."""
 
 from __future__ import annotations
 
