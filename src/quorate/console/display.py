@@ -6,6 +6,7 @@ import json
 from dataclasses import replace
 from typing import Any
 
+from quorate.base import child_bugs
 from quorate.client import KeyValue
 from quorate.console.escaping import escape_stacked_marks
 from quorate.console.redact import masked, redact, with_repeated
@@ -36,6 +37,8 @@ def render_value(key: bytes, data: bytes, reveal: bool) -> Rendered:
         found = _readable(key, data, reveal)
         return replace(found, text=escape_stacked_marks(found.text))
     except Exception as error:
+        if not isinstance(error, RecursionError | MemoryError):  # a value may be too deep or too large
+            child_bugs.report("console", "showing a value without formatting", error)
         note = f"failed to render this value: {type(error).__name__}"
         return Rendered(HEX, hex_lines(data), note) if reveal else Rendered(TEXT, masked(data) + "\n", note)
 

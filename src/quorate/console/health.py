@@ -7,6 +7,7 @@ import time
 from dataclasses import asdict
 from typing import Any
 
+from quorate.base import child_bugs
 from quorate.console import autopilot, members
 from quorate.console.pool import Pool
 from quorate.ops.doctor.checks import CHECKS, run_checks
@@ -43,6 +44,7 @@ class Health:
         if self._recording is None or self._recording.done():
             self._recorder = Recorder(self._access)
             self._recording = asyncio.get_running_loop().create_task(self._record())
+            self._recording.add_done_callback(child_bugs.check_task)
 
     async def _record(self) -> None:
         async with self._recorder:

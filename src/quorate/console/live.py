@@ -11,6 +11,7 @@ import itertools
 from collections import deque
 from contextlib import suppress
 
+from quorate.base import child_bugs
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError, Watcher
 from quorate.console.browse import RESPONSE_TIMEOUT_S
 from quorate.console.past import Past
@@ -40,6 +41,7 @@ class Feed:
         self._lost = False  # true if events were compacted before they arrived, or the cluster was restored
         self._idle_timeout = asyncio.timeout(IDLE_TIMEOUT_S)
         self._task = asyncio.get_running_loop().create_task(self._follow())
+        self._task.add_done_callback(child_bugs.check_task)
 
     @property
     def ended(self) -> bool:

@@ -9,13 +9,18 @@ import threading
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from quorate.client import TlsOptions
+from starlette.requests import ClientDisconnect
+
+from quorate.base import child_bugs
+from quorate.client import EtcdError, TlsOptions
 from quorate.console.serve import Site, listen, serve
 from quorate.ops.probe.access import Access
+from quorate.tls import TlsError
 
 
 def main() -> None:
     """Read the settings from stdin, and serve the console until stdin closes."""
+    child_bugs.install("console", EtcdError, ClientDisconnect)
     settings = json.loads(sys.stdin.readline())
     path = settings["address_file"]
     threading.Thread(target=end_with_stdin, args=[path], daemon=True).start()
@@ -32,7 +37,10 @@ def main() -> None:
         site.cert_file, site.key_file = settings["cert"], settings["key"]
     site.command = f"etcdctl --endpoints={','.join(settings['advertised'])}"
     site.backup_url = settings.get("backup_url") or ""
-    serve(Access(endpoints, tls), site, lambda address: announce(address, path))
+    try:
+        serve(Access(endpoints, tls), site, lambda address: announce(address, path))
+    except (OSError, TlsError) as error:
+        sys.exit(f"failed to start the console: {error}")
 
 
 def announce(address: str, path: str) -> None:

@@ -7,6 +7,7 @@ import time
 from typing import Any
 from weakref import ref
 
+from quorate.base import child_bugs
 from quorate.client import Client, EtcdError
 from quorate.console.urls import quote_key
 from quorate.ops.keys.space import Level, Usage, measure
@@ -25,6 +26,7 @@ class SpaceScan:
         self.problem: EtcdError | None = None
         self._begun_s = self._ended_s = time.time()
         self._task = asyncio.get_running_loop().create_task(self._read(client))
+        self._task.add_done_callback(child_bugs.check_task)
 
     @property
     def done(self) -> bool:

@@ -21,7 +21,7 @@ from typing import Final
 from quorate.base.backup_status import METRICS
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
-from quorate.runtime.child import POLL_INTERVAL_NS, Child, spawn
+from quorate.runtime.child import MALFORMED, POLL_INTERVAL_NS, Child, spawn
 from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
@@ -33,9 +33,6 @@ MODULE: Final = "quorate.ops.backup.agent.sidecar"
 CALLER: Final = "backup/agent"
 FAMILIES: Final = {name: (kind, text) for _, name, kind, text in METRICS}
 PROBLEMS: Final = "quorate_backup_problems"
-LINE_BYTES: Final = 16 << 10  # a longer line is split
-LINES_PER_POLL: Final = 20
-READS_AFTER_EXIT: Final = 10  # enough for a traceback
 CONNECTIONS_PER_POLL: Final = 4
 CONNECTIONS_MAX: Final = 16
 # Counted in polls, so that a pause of the member itself is not blamed on the agent.
@@ -45,18 +42,12 @@ STOP_POLLS: Final = 5 * SECOND // POLL_INTERVAL_NS  # how long a shutdown waits 
 _COUNTERS: Final = tuple(field for field, _, kind, _ in METRICS if kind == "counter")
 
 
-def relay(log: Log, line: bytes) -> dict[str, float] | None:
-    """Log one line of a backup process. If the line is a status, return its values instead."""
+def _status_in(line: bytes) -> dict[str, float] | None:
     try:
-        message = json.loads(line)
-        if "status" in message:
-            return {field: float(message["status"][field]) for field, *_ in METRICS}
-        write = {"debug": log.debug, "info": log.info, "warn": log.warn, "error": log.error}[message["level"]]
-        write(CALLER, str(message["msg"]), **message["fields"])
-    except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
-        if text := line.decode(errors="replace").rstrip():
-            log.warn(CALLER, "output of the backup process", text=text)
-    return None
+        status = json.loads(line)["status"]
+        return {field: float(status[field]) for field, *_ in METRICS}
+    except MALFORMED:
+        return None
 
 
 def lacks_url(settings: MemberSettings) -> bool:
@@ -78,34 +69,36 @@ class BackupAgent(Child):
     """Supervises the agent, serves its connections, and keeps its metrics."""
 
     def __init__(self, settings: MemberSettings, log: Log, loop: UvLoop, router: Router, server: Server) -> None:
-        super().__init__("backup agent", log, loop)
+        super().__init__("backup agent", "backup", log, loop)
         self._settings = settings
         self._server = server
         self._aio = loop.aio
         self._listener = _RootListener(loop, router, budgets=server.budgets)
         self._listener.max_connections = CONNECTIONS_MAX
         self._connecting: set[asyncio.Task[None]] = set()
-        self._output = b""
         self._status = {field: 0.0 for field, *_ in METRICS}
         self._earlier = dict.fromkeys(_COUNTERS, 0.0)  # the counts of the processes that have exited
         self._silent_polls = 0
         self._down = False  # the agent has failed, and no new process has reported yet
         self._stop_polls = 0
         self._stopped: Callable[[], None] | None = None
-        self._wanted = False  # from `start` until `stop`
 
-    def start(self) -> None:
-        self._wanted = True
+    def launch(self) -> None:
         if not self._server.state.doubts_data():
-            super().start()
+            super().launch()
 
     def follow_state(self) -> None:
         """Run the agent only while the member's data is not in doubt, so that no such data reaches the archive."""
-        if self.process is not None and self._server.state.doubts_data():
+        if self.process is None:
+            self.part.run(self.launch)
+        elif self._server.state.doubts_data():
             self.process.kill()
-        elif self.process is None and self._wanted:
-            self.stop_monitoring()
-            self.start()
+
+    def reset(self) -> None:
+        self._finish_stop()
+        self._down = True
+        super().reset()
+        self._retire_status()
 
     def metrics(self) -> dict[str, float]:
         """Return the values of the metrics by name."""
@@ -134,7 +127,7 @@ class BackupAgent(Child):
             raise
         assert process.stdout is not None, "stdout is a pipe"
         os.set_blocking(process.stdout.fileno(), False)
-        self._output, self._silent_polls = b"", 0
+        self._silent_polls = 0
         self.log.info(CALLER, "started the backup agent", pid=process.pid)
         return process, stdin
 
@@ -143,8 +136,8 @@ class BackupAgent(Child):
             return
         self._silent_polls += 1
         self._accept(self.stdin)
-        for _ in range(1 if self.process.returncode is None else READS_AFTER_EXIT):
-            self._read(self.process.stdout.fileno())
+        for line in self.read_lines(self.process.stdout):
+            self._handle(line)
         if self._silent_polls >= SILENT_POLLS:
             self._status["active"] = 0
         if self._stopped is not None:
@@ -160,36 +153,46 @@ class BackupAgent(Child):
         if self._stop_polls:
             self._finish_stop()
             return False
-        self._status["active"] = 0
         if self._server.state.doubts_data():
             self.log.warn(CALLER, "stopped the backup agent, because this member's data is in doubt")
         else:
             self.log.warn(CALLER, "the backup agent exited; restarting it", status=status)
             self._status["errors"] += 1
             self._down = True
+        self._retire_status()
+        return True
+
+    def _retire_status(self) -> None:
+        self._status["active"] = 0
         for field in _COUNTERS:
             self._earlier[field] += self._status[field]
             self._status[field] = 0
-        return True
 
     def stop(self, then: Callable[[], None]) -> None:
         """If this agent is the one to upload, let it archive the last writes. Then call `then`."""
-        self._stopped, self._wanted = then, False
+        self._stopped, self.wanted = then, False
+        if not self.part.run(self._request_last_upload):
+            self._finish_stop()
+
+    def _request_last_upload(self) -> bool:
         if self.stdin is not None and (self._status["active"] or self._server.raft.leader == self._server.member_id):
             with suppress(OSError):
                 self.stdin.send(b"\n")
-                return
-        self._finish_stop()
+                return True
+        return False
 
     def _finish_stop(self) -> None:
         then, self._stopped = self._stopped, None
         if then is not None:
-            self.stop_monitoring()
-            if self.process is not None and self._silent_polls >= SILENT_POLLS:
-                self.process.kill()  # it would not notice that the member has exited
-            self.release()
+            self.loop.soon(then)  # outside this part, which would hide a bug in the rest of the shutdown
+            self.part.run(self._let_exit)
             self._listener.close()
-            then()
+
+    def _let_exit(self) -> None:
+        self.stop_monitoring()
+        if self.process is not None and self._silent_polls >= SILENT_POLLS:
+            self.process.kill()  # it would not notice that the member has exited
+        self.release()
 
     def _accept(self, stdin: socket.socket) -> None:
         with suppress(OSError):
@@ -210,15 +213,11 @@ class BackupAgent(Child):
         except (OSError, ValueError):
             sock.close()
 
-    def _read(self, descriptor: int) -> None:
-        with suppress(OSError):
-            self._output += os.read(descriptor, LINE_BYTES - len(self._output))
-        *lines, self._output = self._output.split(b"\n", LINES_PER_POLL)
-        if len(self._output) == LINE_BYTES:
-            lines, self._output = [self._output], b""
-        for line in lines:
-            if status := relay(self.log, line):
-                self._silent_polls, self._down = 0, False
-                # A new process reports zeros until it has read the archive. The last values are still true.
-                known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
-                self._status.update({field: status[field] for field in known})
+    def _handle(self, line: bytes) -> None:
+        if status := _status_in(line):
+            self._silent_polls, self._down = 0, False
+            # A new process reports zeros until it has read the archive. The last values are still true.
+            known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
+            self._status.update({field: status[field] for field in known})
+        else:
+            self.log_line(CALLER, line)

@@ -22,21 +22,31 @@ class Console(Child):
     """Supervises the console process."""
 
     def __init__(self, settings: MemberSettings, log: Log, loop: Loop) -> None:
-        super().__init__("console", log, loop)
+        super().__init__("console", "console", log, loop)
         self._settings = settings
         self._address_file = f"{settings.server.member_dir}/console"
 
     def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
-        started = spawn(MODULE, _config(self._settings, self._address_file))
+        process, stdin = spawn(MODULE, _config(self._settings, self._address_file), stderr=subprocess.PIPE)
+        assert process.stderr is not None, "stderr is a pipe"
+        os.set_blocking(process.stderr.fileno(), False)
         self.log.info(CALLER, "starting the console; its sign-in URL is in a file", path=self._address_file)
-        return started
+        return process, stdin
+
+    def poll(self) -> None:
+        if self.process is not None and self.process.stderr is not None:
+            for line in self.read_lines(self.process.stderr):
+                self.log_line(CALLER, line)
 
     def exited(self, status: int) -> bool:
-        """Restart the process if a signal killed it. If it exited on its own, it has printed the reason."""
+        """Restart the process after a signal or a bug. Otherwise it has printed why it cannot run."""
+        self.log.warn(CALLER, "the console process exited", status=status)
+        return status < 0 or self.bugs > 0
+
+    def release(self) -> None:
+        super().release()
         with suppress(OSError):
             os.unlink(self._address_file)
-        self.log.warn(CALLER, "the console process exited", status=status)
-        return status < 0
 
 
 def _config(settings: MemberSettings, address_file: str) -> dict[str, object]:

@@ -126,7 +126,8 @@ def _check_alone(settings: MemberSettings) -> None:
 
 def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
     """Restore the member if it has no data. Return whether it may start; if not, the reason has been logged."""
-    from quorate.runtime.backup import CALLER, relay
+    from quorate.runtime.backup import CALLER
+    from quorate.runtime.child import relay
     from quorate.runtime.disk import OsDisk
     from quorate.runtime.startup.archive import read_result, spawn_restore
     from quorate.storage.wal import has_segments
@@ -143,7 +144,7 @@ def restore_if_empty(settings: MemberSettings, log: Log) -> bool:
         log.error(CALLER, "failed to restore from the archive", error=str(error))  # noqa: TRY400
         return has_data
     with process, stdin:
-        error_text = read_result(process, lambda line: relay(log, line)).error
+        error_text = read_result(process, lambda line: relay(log, CALLER, "backup", line)).error
     if error_text and not has_data:
         log.error(CALLER, "the member has no data and was not restored; refusing to start", error=error_text)
     return not error_text or has_data

@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.base import child_bugs
 from quorate.base.fsync import sync_dir
 from quorate.base.units import human_bytes
 from quorate.cli.etcd.backup import STAGING
@@ -161,6 +162,7 @@ def _exit_with_member() -> None:
 
 def main() -> None:
     """Run the task that stdin describes."""
+    child_bugs.install("backup")
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     config = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_exit_with_member, daemon=True).start()

@@ -19,6 +19,7 @@ from datetime import timedelta
 from typing import IO, Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote
 
+from quorate.base import child_bugs
 from quorate.base.fsync import UNSUPPORTED, full_sync, sync_dir
 from quorate.base.units import human_bytes
 from quorate.errors import reason_of
@@ -354,6 +355,8 @@ class BucketStore(Store):
         except (KeyboardInterrupt, SystemExit, GeneratorExit):
             raise
         except BaseException as error:  # obstore also raises built-in exceptions, and a Rust panic is no Exception
+            if isinstance(error, ArithmeticError | AssertionError | AttributeError | LookupError | TypeError):
+                child_bugs.report("backup", "failing a request to the store", error)
             if action == "read" and is_missing_object(error):
                 raise MissingError(name) from None
             where = f"{name} in {self.url}" if name else self.url

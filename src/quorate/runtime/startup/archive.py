@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from quorate.interfaces import Log
 from quorate.membership.member import format_initial_cluster
-from quorate.runtime.backup import relay
-from quorate.runtime.child import spawn
+from quorate.runtime.backup import CALLER
+from quorate.runtime.child import relay, spawn
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 
@@ -97,4 +97,4 @@ class ArchiveProcess:
     def _follow(self, process: subprocess.Popen[bytes], stdin: socket.socket, then: Callable[[str, str], None]) -> None:
         on_loop = self._loop.aio.call_soon_threadsafe
         with suppress(RuntimeError), process, stdin:  # RuntimeError: the loop has been closed
-            on_loop(then, *read_result(process, lambda line: on_loop(relay, self._log, line)))
+            on_loop(then, *read_result(process, lambda line: on_loop(relay, self._log, CALLER, "backup", line)))

@@ -22,6 +22,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
+from quorate.base import child_bugs
 from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import MISSING, ArchiveHistory, load_history, with_records
@@ -186,6 +187,7 @@ def _restored(archive: Archive, history: ArchiveHistory, base: Snapshot, revisio
 
 def main() -> None:
     """Run the job on stdin."""
+    child_bugs.install("backup")
     os.nice(NICENESS)
     line = sys.stdin.buffer.readline()
     if not line.endswith(b"\n"):  # the agent was killed before it had sent the job

@@ -169,6 +169,8 @@ class Observer:
             calls = [self._client.lease_time_to_live(lease) for lease in wanted]
             answers = await asyncio.gather(*calls, return_exceptions=True)
             for lease, answer in zip(wanted, answers, strict=True):
+                if isinstance(answer, Exception) and not isinstance(answer, EtcdError | OSError):
+                    raise answer
                 if not isinstance(answer, BaseException):
                     time_us, revision = self._lookups.pop(lease)
                     if answer.grantedTTL > 0:

@@ -16,7 +16,9 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import Final
 
+from quorate.base import child_bugs
 from quorate.client.aio import Client
+from quorate.client.errors import EtcdError
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.settings import CALLER, TICK_S, AgentSettings
@@ -101,10 +103,12 @@ async def _run(agent: Agent, stdin: socket.socket) -> None:
         with suppress(OSError):
             if await loop.sock_recv(stdin, 1):
                 await _flush(agent)
-        running.cancel()
 
     running = asyncio.create_task(agent.run())
     helpers = [asyncio.create_task(_report(agent)), asyncio.create_task(wait_for_stop())]
+    for task in helpers:
+        task.add_done_callback(child_bugs.check_task)
+        task.add_done_callback(lambda _: running.cancel())
     with suppress(asyncio.CancelledError):
         await running
     for task in helpers:
@@ -113,6 +117,7 @@ async def _run(agent: Agent, stdin: socket.socket) -> None:
 
 def main() -> None:
     """Read the settings from stdin, and back up until the member stops."""
+    child_bugs.install("backup", EtcdError, ArchiveError)
     # An init system may signal all processes of the service at once. The agent must outlive the member's last write.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)  # the process of a test restore inherits this
