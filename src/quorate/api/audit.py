@@ -39,7 +39,7 @@ class AuditService:
         elif audit is None:
             call.complete(self._server.current_header())
         else:
-            audit.flush()
+            audit.run(audit.flush)
             audit.sink.search(request, call.guarded(partial(self._respond, call, request, bool(audit.rules))))
 
     def _refusal(self, call: ServerCall, request: AuditSearchRequest) -> RpcError | None:
@@ -73,7 +73,7 @@ def record_member_call(server: Server, call: ServerCall, member: int, urls: list
     """Record who asked for a membership change, which its Raft entry does not say."""
     audit = server.applier.audit
     if audit is not None:
-        audit.call(call, call.path.decode().rpartition("/")[2], member_target(member, urls), error)
+        audit.run(audit.call, call, call.path.decode().rpartition("/")[2], member_target(member, urls), error)
 
 
 def audited(server: Server, call: ServerCall, member: int, urls: list[str], then: Callback) -> Callback:

@@ -232,7 +232,7 @@ class _Login(OnBehalf):
         self._server.log.warn(_CALLER, "invalid authentication was requested", **fields)
         audit = self._server.applier.audit
         if audit is not None:
-            audit.failed_login(self.call, self._name, error)
+            audit.run(audit.failed_login, self.call, self._name, error)
 
     def _checked(self, right: bool, error: RpcError | None) -> None:
         if error is None and not right:

@@ -8,7 +8,7 @@ import os
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 
@@ -161,6 +161,25 @@ def test_full_disk_is_recorded_as_one_gap_without_partial_lines(
     sink.close()
     assert content(files.path) == [(2,), (3, 4, 2)]
     assert [call.kwargs["error"] for call in log.warn.mock_calls] == ["no space left on device"]
+
+
+def test_a_bug_in_the_writer_thread_is_reported_and_recorded_as_a_gap(
+    files: AuditFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "append", Mock(wraps=files.append, side_effect=[ZeroDivisionError, DEFAULT, DEFAULT]))
+    monkeypatch.setattr(sink_module, "RETRY_S", 0.01)
+    loop = Mock()
+    loop.aio.call_soon_threadsafe = lambda _soon, call: call()
+    sink = FileSink(files, loop, Mock())
+    sink.write(batch(2))
+    sink.write(batch(3))
+    sink.start()
+    until(lambda: sink.metrics()["quorate_audit_dropped_total"] == 2)
+    sink.write(batch(4))
+    until(lambda: sink.metrics()["quorate_audit_records_total"])
+    sink.close()
+    assert content(files.path) == [(2, 3, 2), (4,)]
+    assert (loop.supervisor.failed.call_count, sink.metrics()["quorate_audit_queued_bytes"]) == (1, 0)
 
 
 def test_blocked_audit_file_keeps_queue_bounded_and_delays_only_one_commit(

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from quorate.base.start_error import StartError
 from quorate.errors import INTERNAL, RESOURCE_EXHAUSTED, RpcError, reason_of
@@ -29,7 +29,7 @@ from quorate.runtime.audit.files import AuditFiles
 from quorate.runtime.audit.search import newest, search
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings, member_has_data
-from quorate.server.audit.lines import Position, gap_line
+from quorate.server.audit.lines import BUG, Position, gap_line
 from quorate.server.audit.recorder import Batch, Recorder, Sink
 from quorate.server.audit.rules import Rule, parse_rules, rule_warnings
 from quorate.server.core import Server
@@ -97,7 +97,7 @@ class FileSink(Sink):
         self._writing: tuple[float, Batch | _Loss] | None = None  # since when the thread has been writing what
         self._closing = False
         self._searches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._writer = threading.Thread(target=self._write_all, name="audit", daemon=True)
+        self._writer = threading.Thread(target=self._keep_writing, name="audit", daemon=True)
 
     def start(self) -> None:
         self._writer.start()
@@ -129,7 +129,7 @@ class FileSink(Sink):
     def before_commit(self) -> None:
         if self._overdue <= self._finished < self._accepted:
             # The storage thread runs its jobs in order, and the commit is the next one.
-            self._loop.work(partial(self._delay_commit, self._accepted), lambda _result, _error: None)
+            self._loop.work(partial(self._delay_commit, self._accepted), lambda _, error: self._report(error))
 
     def search(self, request: AuditSearchRequest, done: Callable[[object], None]) -> None:
         if self._searches.qsize() >= SEARCHES_MAX:
@@ -151,9 +151,14 @@ class FileSink(Sink):
 
     # -- In other threads
 
-    def _on_loop(self, call: Callable[[], None]) -> None:
+    def _on_loop(self, call: Callable[[], Any]) -> None:
         with suppress(RuntimeError):  # the loop is closed
             self._loop.aio.call_soon_threadsafe(self._loop.soon, call)
+
+    def _report(self, error: BaseException | None, effect: str = "audit records may be lost") -> None:
+        """Pass an error to the supervisor if it is a bug."""
+        if error is not None and not isinstance(error, OSError):
+            self._on_loop(partial(self._loop.supervisor.failed, "audit", effect, error))
 
     def _wait_for(self, batches: int, timeout_s: float) -> bool:
         with self._changed:
@@ -162,6 +167,31 @@ class FileSink(Sink):
     def _delay_commit(self, batches: int) -> None:
         if not self._wait_for(batches, COMMIT_WAIT_S):
             self._overdue = batches
+
+    def _keep_writing(self) -> None:
+        """After a bug, replace the unwritten lines with a gap, and open the file again."""
+        while True:
+            try:
+                self._write_all()
+            except Exception as error:
+                self._report(error)
+            else:
+                return
+            self._drop_unwritten()
+            self._files.close()
+            with self._changed:
+                if self._closing:
+                    return
+                self._changed.wait_for(lambda: self._closing, RETRY_S)
+
+    def _drop_unwritten(self) -> None:
+        with self._changed:
+            self._dropped += sum(each.count for each in self._pending() if isinstance(each, Batch))
+            self._dropped_s = time.time()
+            self._loss = self._unwritten(BUG)
+            self._queue.clear()
+            self._writing, self._queued_bytes, self._finished = None, 0, self._accepted
+            self._changed.notify_all()
 
     def _write_all(self) -> None:
         while True:
@@ -215,23 +245,30 @@ class FileSink(Sink):
         for job in iter(self._searches.get, None):
             job()
 
-    def _unwritten(self) -> _Loss | None:
-        """Return the revisions of all lines that are not in the file yet."""
+    def _pending(self) -> list[Batch | _Loss]:
         with self._changed:
             writing = self._writing
-            items = [each for each in (self._loss, writing[1] if writing else None, *self._queue) if each is not None]
-        return _Loss(0, items[0].first_revision, items[-1].last, "its disk is slow or stuck") if items else None
+            return [each for each in (self._loss, writing[1] if writing else None, *self._queue) if each is not None]
+
+    def _unwritten(self, reason: str) -> _Loss | None:
+        """Return the revisions of all lines that are not in the file yet."""
+        items = self._pending()
+        if not items:
+            return None
+        first = min(each.first_revision for each in items)
+        return _Loss(sum(each.count for each in items), first, items[-1].last, reason)
 
     def _search(self, request: AuditSearchRequest, batches: int, done: Callable[[object], None]) -> None:
-        loss = self._loss if self._wait_for(batches, _DRAIN_S) else self._unwritten()
         answer: object
         try:
+            loss = self._loss if self._wait_for(batches, _DRAIN_S) else self._unwritten("its disk is slow or stuck")
             answer = search(self._files, request)
             if loss is not None and not isinstance(answer, RpcError):
                 reason = f"the audit log cannot be written: {loss.reason}"
                 answer.gaps.add(first_revision=loss.first_revision, last_revision=loss.last.revision, reason=reason)
         except Exception as error:
-            reason = reason_of(error) if isinstance(error, OSError) else repr(error)
+            self._report(error, "failing the search")
+            reason = reason_of(error) if isinstance(error, OSError) else BUG
             answer = RpcError(INTERNAL, f"quorate: failed to read the audit log: {reason}")
         self._on_loop(partial(done, answer))
 
@@ -267,12 +304,12 @@ class AuditLog:
         recorder = Recorder(components, server.auth, server.access, server.applier.position, self._rules, self.sink)
         recorder.start(*self._newest)
         server.applier.start_audit(recorder)
-        server.authorizer.on_refused = recorder.refused_call
+        server.authorizer.on_refused = lambda *refusal: recorder.run(recorder.refused_call, *refusal)
         self._recorder = recorder
 
     def close(self) -> None:
         if self._recorder is not None:
-            self._recorder.stop()
+            self._recorder.run(self._recorder.stop)
         self.sink.close()
 
 

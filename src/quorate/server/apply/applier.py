@@ -141,7 +141,7 @@ class Applier:
         assert self.consistent_index > self.stored_index, "the consistent index would decrease"
         self.stored_index = self.consistent_index
         if self.audit is not None:
-            self.audit.before_commit()
+            self.audit.run(self.audit.before_commit)
         backend = self._backend
         backend.put(schema.META, schema.CONSISTENT_INDEX, schema.encode_u64(self.consistent_index))
         if self.consistent_term > 0:
@@ -217,7 +217,7 @@ class Applier:
             if answer is None:
                 write = self.machine.unfinished
                 if self.audit is not None and write is not None and write.txn.changed:
-                    self.audit.progress(unfinished.kind, unfinished.request)
+                    self.audit.run(self.audit.progress, unfinished.kind, unfinished.request)
                 return False
         except RpcError as error:
             error.__traceback__ = None
@@ -243,15 +243,18 @@ class Applier:
         """Record how long an entry took since `started_ns`, and return the current time."""
         audit = self.audit
         if audit is not None:
-            if isinstance(answer, RpcError):
-                audit.applied(kind, request, answer)
-            elif isinstance(request, KeyWrite) and request.stored:
-                audit.put(kind, request.key, request.lease)
-            elif kind == kinds.PUT:
-                put = cast(pb.PutRequest, request)
-                audit.put(kind, put.key, put.lease)
-            else:
-                audit.applied(kind, request, None)
+            try:
+                if isinstance(answer, RpcError):
+                    audit.applied(kind, request, answer)
+                elif isinstance(request, KeyWrite) and request.stored:
+                    audit.put(kind, request.key, request.lease)
+                elif kind == kinds.PUT:
+                    put = cast(pb.PutRequest, request)
+                    audit.put(kind, put.key, put.lease)
+                else:
+                    audit.applied(kind, request, None)
+            except Exception as error:
+                audit.fail(error)
         ended_ns = self._loop.monotonic_ns()
         self._note(kind, request, data, answer, ended_ns - started_ns)
         if pending is not None:
@@ -322,7 +325,10 @@ class Applier:
         if self._auth.enabled or kind >= kinds.AUTH_FIRST:
             self.machine.info = pending.info
         if self.audit is not None:
-            self.audit.begin(entry, pending.info.username, pending.origin, pending.unix_ms)
+            try:
+                self.audit.begin(entry, pending.info.username, pending.origin, pending.unix_ms)
+            except Exception as error:
+                self.audit.fail(error)
         if kind == kinds.COMPACTION:
             answer = self._compact(pending)
         else:
@@ -345,12 +351,18 @@ class Applier:
         if write is not None:
             kind, username, auth_revision = write.kind, scanner.username, scanner.auth_revision
             if audit is not None:
-                audit.begin(entry, username, audit.origins.of_header(scanner.origin), scanner.unix_ms)
+                try:
+                    audit.begin(entry, username, audit.origins.of_header(scanner.origin), scanner.unix_ms)
+                except Exception as bug:
+                    audit.fail(bug)
         else:
             parsed = kinds.parse_entry(data, entry.index)
             kind, request, username, auth_revision = parsed.kind, parsed.request, parsed.username, parsed.auth_revision
             if audit is not None:
-                audit.begin_remote(entry, kind, username, parsed.header)
+                try:
+                    audit.begin_remote(entry, kind, username, parsed.header)
+                except Exception as bug:
+                    audit.fail(bug)
         if self._auth.enabled or kind >= kinds.AUTH_FIRST:
             self.machine.info = AuthInfo(username, auth_revision)
         answer: object = None

@@ -146,7 +146,7 @@ class MembershipApplier:
         if not new and refused is None and kind in additions and not self._cluster.has_seen(node_id):
             refused = PEER_URL_EXIST  # or too many learners; the shadow may no longer show the reason
         if new and audit is not None:
-            audit.conf_change(entry, change, refused)
+            audit.run(audit.conf_change, entry, change, refused)
         if refused is not None:
             change.node_id = 0
             self.conf_state = self._node.apply_conf_change(change)

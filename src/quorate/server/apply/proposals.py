@@ -169,9 +169,12 @@ class Proposals:
         origin: Origin | None = None
         who, when, unix_ms = b"", b"", 0
         if origins is not None:
-            origins.update_time(arrived_ns)
-            origin, unix_ms = origins.of_call(done), origins.unix_ms
-            who, when = origin.header, origins.time_header
+            try:
+                origins.update_time(arrived_ns)
+                origin, unix_ms = origins.of_call(done), origins.unix_ms
+                who, when = origin.header, origins.time_header
+            except Exception as error:
+                origins.fail(error)
         data = entry_data(kind, raw, header, who, when)
         if len(data) - len(who) - len(when) > max_bytes:
             return False

@@ -26,6 +26,7 @@ GAP: Final = "gap"
 NEW_HISTORY: Final = "new_history"
 
 # The reason of a gap. `quorate blame` looks for the word "recovered".
+BUG: Final = "internal error"
 NOT_RECORDING: Final = "the member ran without --audit-log, crashed before it wrote them, or was recovered"
 
 # Changes exactly the bytes that need an escape in JSON.

@@ -134,6 +134,11 @@ class Origins:
             origin = self._by_header[encoded] = Origin(found.member, client, cert, found.internal)
         return origin
 
+    def fail(self, error: Exception) -> bool:
+        """Report a bug in the audit log, and empty the caches. Return whether the member continues."""
+        self._by_address, self._by_header, self._last = {}, {}, None
+        return self._loop.supervisor.failed("audit", "audit records are incomplete", error)
+
     def _expire(self, cached: int) -> None:
         """Empty the caches if one is full or if they are old, because nothing reports that a connection has closed."""
         now_ns = self._loop.monotonic_ns()

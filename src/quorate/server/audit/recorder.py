@@ -2,7 +2,10 @@
 
 Contract: a line has at most one key or range, so a transaction or a lease revocation gives several lines, numbered by
 `part`. (index, part) therefore names a line on every member. After a restart, the lines that the file already has are
-not made again. No failure in here stops the member.
+not made again.
+
+Callers use `run`, or on the hot path pass an exception to `fail`. A bug then costs one entry's lines, and a gap line
+takes their place. There is no backoff, because a client that can cause the bug could hide its next writes in it.
 
 A member that joins may find the file of the member that it replaces, or one from before a restore. It records nothing
 until it has reached the file's newest entry, and compares that entry. If its own first request comes earlier in the
@@ -12,7 +15,7 @@ Raft log, the file is of another history.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, ParamSpec
 
 from librt.strings import BytesWriter
 from mypy_extensions import mypyc_attr
@@ -35,12 +38,13 @@ from quorate.server.shared import entry as kinds
 from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import ServerCall
 
+P = ParamSpec("P")
+
 FLUSH_NS: Final = 100 * MILLISECOND
 BATCH_BYTES: Final = 256 << 10
 ALL_PARTS: Final = 1 << 60
 UNTRUSTED_MAX: Final = 1024  # a refused request's key or name is cut to this length, so that it cannot flush the log
 
-_CALLER: Final = "server/audit/recorder.py"
 _UNIX_MS_MAX: Final = 1 << 47
 _PUT: Final = b',"method":"Put","op":"put","key":"'
 _TXN_PUT: Final = b',"method":"Txn","op":"put","key":"'
@@ -94,7 +98,6 @@ class Recorder:
         self.sink = sink
         self.changes: list[Change] = []  # the state machine adds to this list
         self._loop = components.loop
-        self._log = components.log
         self._store = components.store
         self._raft_storage = components.raft_storage
         self._auth = auth
@@ -103,6 +106,7 @@ class Recorder:
         self._buffer = BytesWriter()
         self._count = 0
         self._first_revision = 0  # of the buffered lines
+        self._lost_revision = 0  # a bug has lost lines from this revision on, and no gap line says so yet
         self._timer_set = False
         self._recorded_index = 0  # the file has the lines up to this entry and part
         self._recorded_part = 0
@@ -121,6 +125,34 @@ class Recorder:
         self._user = ""
         self._origin = self.origins.unknown
         self._unix_ms = 0
+        self._failed = False  # the fields above may be those of another entry
+
+    # -- Bugs
+
+    def run(self, call: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> None:
+        """Call a method of the recorder, and confine a bug in it."""
+        try:
+            call(*args, **kwargs)
+        except Exception as error:
+            self.fail(error)
+
+    def fail(self, error: Exception) -> None:
+        """Report a bug, and record a gap instead of the rest of the current entry."""
+        self._failed, self._clock = True, Clock()
+        if self.origins.fail(error):
+            self._record_gap()
+
+    def _record_gap(self) -> None:
+        self.changes.clear()
+        self._lost_revision = self._lost_revision or min(self._before + 1, self._revision)
+        try:
+            self.flush()
+        except Exception as error:
+            self.origins.fail(error)
+            if self._count:
+                self._lost_revision = min(self._lost_revision, self._first_revision)
+            self._buffer.truncate(0)
+            self._count = 0
 
     # -- The log as a whole
 
@@ -176,17 +208,21 @@ class Recorder:
 
     def flush(self) -> None:
         """Pass the buffered lines to the sink."""
-        if self._count:
+        lost = self._lost_revision
+        if self._count or lost:
             last = self._position()
             last.revision = max(last.revision, self._revision)  # includes an entry that is partly applied
-            batch = Batch(self._buffer.getvalue(), self._count, self._first_revision, last)
-            self._buffer.truncate(0)
-            self._count = 0
-            self.sink.write(batch)
+            if self._count:
+                self.sink.write(Batch(self._buffer.getvalue(), self._count, self._first_revision, last))
+                self._buffer.truncate(0)
+                self._count = 0
+            if lost:
+                self.sink.write(Batch(lines.gap_line(self._now_ms(), lost, last, lines.BUG), 1, lost, last))
+                self._lost_revision = 0
 
     def _on_timer(self) -> None:
         self._timer_set = False
-        self.flush()
+        self.run(self.flush)
 
     def _add(self, line: bytes) -> None:
         self._buffer.write(line)
@@ -224,6 +260,7 @@ class Recorder:
         self._user = user
         self._origin = self.origins.unknown if origin is None else origin
         self._unix_ms = unix_ms if 0 < unix_ms < _UNIX_MS_MAX else self._now_ms()
+        self._failed = False
 
     def begin_remote(self, entry: Entry, kind: int, user: str, header: RequestHeader | None) -> None:
         """Like `begin`, for an entry that this process did not propose."""
@@ -238,6 +275,9 @@ class Recorder:
         """Record a successful Put or Txn whose only change is this put. It is faster than `applied`."""
         method = "Put" if kind == kinds.PUT else "Txn"
         self._revision = self._store.current_rev
+        if self._failed:
+            self._record_gap()
+            return
         if self._index <= self._recorded_index:
             return
         if self.rules and not self._is_wanted(method, key, b""):
@@ -256,17 +296,18 @@ class Recorder:
     def progress(self, kind: int, request: object) -> None:
         """Record the changes so far of an entry that is applied in chunks, and that will make a new revision."""
         self._revision = self._before + 1
-        self._record_changes(self._method(kind, request), _OK)
+        if self._failed:
+            self.changes.clear()
+        else:
+            self._record_changes(self._method(kind, request), _OK)
 
     def applied(self, kind: int, request: object, refusal: RpcError | None) -> None:
         """Record an entry that has been executed or refused."""
         self._revision = self._store.current_rev
-        try:
+        if self._failed:
+            self._record_gap()
+        else:
             self._record(kind, request, refusal)
-        except Exception as error:
-            self.changes.clear()
-            self._log.warn(_CALLER, "failed to make an audit record", index=self._index, error=repr(error))
-            self._add(lines.gap_line(self._now_ms(), self._revision, self._position(), "internal error", 1))
 
     def _record(self, kind: int, request: object, error: RpcError | None) -> None:
         method = self._method(kind, request)

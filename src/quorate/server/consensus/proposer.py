@@ -118,7 +118,7 @@ class Proposer:
             user = self._access.authenticated_user(done)
             if isinstance(user, RpcError):
                 if self._applier.audit is not None:
-                    self._applier.audit.refused(done, kind, request, user)
+                    self._applier.audit.run(self._applier.audit.refused, done, kind, request, user)
                 done.fail(user)
                 return
             info = user

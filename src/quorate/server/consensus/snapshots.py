@@ -315,7 +315,7 @@ class Snapshots:
         shrink(self._loop, index, leases)
         components.alarms.recover()
         if self._applier.audit is not None:
-            self._applier.audit.snapshot_installed()
+            self._applier.audit.run(self._applier.audit.snapshot_installed)
         if snapshot.data:
             self._cluster.adopt(stored_membership(snapshot))
         self._applier.membership.note_removal()
