@@ -48,8 +48,16 @@ class CallStats(CallObserver):
         self._log = log
         self._debug = debug
         self._sampler = Sampler()
+        self._part = loop.supervisor.part("diagnostics")
 
     def slow(self, call: ServerCall, method: Method, request: bytes, response: bytes | None, took_ns: int) -> None:
+        if self._part.running:
+            try:
+                self._write(call, method, request, response, took_ns)
+            except Exception as error:
+                self._part.fail(error)
+
+    def _write(self, call: ServerCall, method: Method, request: bytes, response: bytes | None, took_ns: int) -> None:
         if method.unary is None and method.path not in _MESSAGES:
             return
         if not self._debug and not self._sampler.accepts(call.arrived_ns + took_ns, took_ns):

@@ -30,6 +30,9 @@ from quorate.wire.rpc import CallJob, Router, ServerCall
 
 _NOT_A_LEVEL: Final = RpcError(errors.INVALID_ARGUMENT, "quorate: a prefix must end with a slash")
 _TOO_MANY: Final = RpcError(errors.INVALID_ARGUMENT, f"quorate: too many revisions in a request (limit {TIMES_OF_MAX})")
+_RESTARTING: Final = RpcError(
+    errors.INTERNAL, "quorate: space usage is unavailable after an internal error; see the member's log, and try again"
+)
 _NOT_KNOWN: Final = RpcError(
     errors.RESOURCE_EXHAUSTED, "quorate: too many prefixes to track the usage of this one; query a shorter prefix"
 )
@@ -59,7 +62,7 @@ class InsightService:
         if refused is not None:
             call.fail(refused)
         else:
-            self._usage.ask()
+            self._usage.part.run(self._usage.ask)
             self._server.loop.scheduler.add(_SpaceJob(self._server, self._usage, call, request))
 
     def revision_at(self, call: ServerCall, request: RevisionAtRequest) -> None:
@@ -93,6 +96,13 @@ class _SpaceJob(CallJob):
         self._request = request
 
     def step(self) -> int:
+        state = self._usage.part.run(self._step)
+        if state is None:
+            self._call.fail(_RESTARTING)
+            return DONE
+        return state
+
+    def _step(self) -> int:
         if self._call.ended:
             return DONE
         if not self._usage.ready():

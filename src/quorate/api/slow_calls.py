@@ -58,6 +58,7 @@ class SlowCalls(CallMonitor):
         self.threshold_ns = server.config.warning_apply_ns
         self.kept: deque[bytes] = deque(maxlen=KEPT)  # encoded SlowCall messages, in the order in which they ended
         self.total = 0
+        self._part = server.loop.supervisor.part("diagnostics", self.kept.clear)
 
     def attach(self, router: Router) -> None:
         """Monitor the registered methods that are expected to end promptly."""
@@ -67,6 +68,13 @@ class SlowCalls(CallMonitor):
                 method.notable_ns = self.threshold_ns
 
     def notable(self, call: ServerCall, method: Method, code: int, request: bytes, took_ns: int) -> None:
+        if self._part.running:
+            try:
+                self._note(call, method, code, request, took_ns)
+            except Exception as error:
+                self._part.fail(error)
+
+    def _note(self, call: ServerCall, method: Method, code: int, request: bytes, took_ns: int) -> None:
         end_ns = call.arrived_ns + took_ns
         traffic = call.traffic
         if call.sent_bytes >= LARGE_BYTES and traffic is not None and method.path in _READS:

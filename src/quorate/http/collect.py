@@ -2,6 +2,8 @@
 
 The page is built in time slices, and concurrent scrapes share one page. A family appears only if Quorate has a value
 for it. Process statistics (memory, file descriptors, CPU) come from the runtime through the `process` callback.
+
+A bug in a collector leaves out only that collector's samples. Collectors have no state, so each scrape tries again.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from quorate.server.shared.state import NAMES
 from quorate.server.shared.stats import READONLY_TXN
 from quorate.version import ETCD_VERSION, VERSION
 from quorate.wire.endpoint import TransportStats
-from quorate.wire.rpc import Router
+from quorate.wire.rpc import Method, Router
 
 BETA = ("FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer")
 
@@ -72,6 +74,10 @@ FAMILIES = {
     "quorate_cpu_limit_ratio": (
         "gauge",
         "The share of its CPU limit that the member's cgroup has used in the last 5 minutes, or 0 without a limit.",
+    ),
+    "quorate_internal_errors_total": (
+        "counter",
+        "The total number of bugs that the member has survived, by the 'part' that failed. Its log has their stacks.",
     ),
     "quorate_log_dropped_lines_total": (
         "counter",
@@ -195,22 +201,32 @@ class Metrics:
         """Build a page for all scrapes received so far."""
         asked = self._received
         out = Exposition(self._families)
-        for add in (_server, _cluster, _mvcc, _disk):
-            add(out, self.server)
+        for add in (_server, _autopilot, _cluster, _mvcc, _disk):
+            self._collect(add, out, self.server)
         yield
-        yield from self._calls(out)
-        self._network(out)
-        self._features_and_health(out)
+        for number, (_, method) in enumerate(sorted(self.router.methods.items()), 1):
+            self._collect(_calls, out, method)
+            if number % METHODS_PER_SLICE == 0:
+                yield
+        self._collect(self._network, out)
+        self._collect(self._features_and_health, out)
         yield
-        self._process(out)
+        for values in (self.process, *self._optional):
+            self._collect(_unlabeled, out, values)
+        self._collect(self._process, out)
+        for part, count in self.server.loop.supervisor.counts.items():
+            out.add("quorate_internal_errors_total", count, (("part", part),))
         yield
         self._page = out.render()
         self._page_received = asked
 
+    def _collect(self, add: Callable[..., None], *args: object) -> None:
+        try:
+            add(*args)
+        except Exception as error:
+            self.server.loop.supervisor.failed("metrics", "leaving out some metrics", error)
+
     def _process(self, out: Exposition) -> None:
-        for values in (self.process, *self._optional):
-            for name, value in values().items():
-                out.add(name, value)
         for name, labels, value in self.files():
             out.add(name, value, labels)
         quantiles, total, count = self.pauses()
@@ -226,23 +242,6 @@ class Metrics:
         out.add("promhttp_metric_handler_requests_in_flight", 1)
         for code, count in (("200", self.scrapes), ("500", 0), ("503", 0)):
             out.add("promhttp_metric_handler_requests_total", count, (("code", code),))
-
-    def _calls(self, out: Exposition) -> Iterator[None]:
-        for number, (path, method) in enumerate(sorted(self.router.methods.items()), 1):
-            service, _, name = path.decode()[1:].partition("/")
-            labels = [("grpc_method", name), ("grpc_service", service), ("grpc_type", method.kind)]
-            out.add("grpc_server_started_total", method.started, labels)
-            out.add("grpc_server_msg_received_total", method.received, labels)
-            out.add("grpc_server_msg_sent_total", method.sent, labels)
-            if method.seconds is not None:
-                out.histogram("grpc_server_handling_seconds", method.seconds, labels)
-            if method.broken:
-                api = (("API", STREAM_NAMES.get(path, name)), ("Type", "receive"))
-                out.add("etcd_network_server_stream_failures_total", method.broken, api)
-            for code, label in enumerate(CODE_NAMES):
-                out.add("grpc_server_handled_total", method.handled[code], [("grpc_code", label), *labels])
-            if number % METHODS_PER_SLICE == 0:
-                yield
 
     def _network(self, out: Exposition) -> None:
         stats = self.transport()
@@ -295,6 +294,26 @@ class _Scrape(Job):
         self._mux.failed(self._request, self._reply, error)
 
 
+def _unlabeled(out: Exposition, values: Callable[[], Mapping[str, float]]) -> None:
+    for name, value in values().items():
+        out.add(name, value)
+
+
+def _calls(out: Exposition, method: Method) -> None:
+    service, _, name = method.path.decode()[1:].partition("/")
+    labels = [("grpc_method", name), ("grpc_service", service), ("grpc_type", method.kind)]
+    out.add("grpc_server_started_total", method.started, labels)
+    out.add("grpc_server_msg_received_total", method.received, labels)
+    out.add("grpc_server_msg_sent_total", method.sent, labels)
+    if method.seconds is not None:
+        out.histogram("grpc_server_handling_seconds", method.seconds, labels)
+    if method.broken:
+        api = (("API", STREAM_NAMES.get(method.path, name)), ("Type", "receive"))
+        out.add("etcd_network_server_stream_failures_total", method.broken, api)
+    for code, label in enumerate(CODE_NAMES):
+        out.add("grpc_server_handled_total", method.handled[code], [("grpc_code", label), *labels])
+
+
 def _server(out: Exposition, server: Server) -> None:
     stats = server.stats
     out.add("etcd_server_has_leader", int(server.raft.leader != 0))
@@ -320,9 +339,6 @@ def _server(out: Exposition, server: Server) -> None:
     out.add("quorate_server_proposals_repeated_total", stats.proposals_repeated_total)
     out.add("quorate_server_syncs_total", stats.syncs_inline_total, (("where", "inline"),))
     out.add("quorate_server_syncs_total", stats.syncs_worker_total, (("where", "worker"),))
-    for (action, cause), count in server.autopilot.journal.counts.items():
-        out.add("quorate_autopilot_actions_total", count, (("action", action), ("reason", cause)))
-    _prefix_growth(out, server)
     for budget in server.budgets.all:
         named = (("budget", budget.name),)
         out.add("quorate_memory_budget_limit_bytes", budget.limit, named)
@@ -357,7 +373,9 @@ def _server(out: Exposition, server: Server) -> None:
     out.histogram("etcd_debugging_snap_save_total_duration_seconds", times.total_seconds)
 
 
-def _prefix_growth(out: Exposition, server: Server) -> None:
+def _autopilot(out: Exposition, server: Server) -> None:
+    for (action, cause), count in server.autopilot.journal.counts.items():
+        out.add("quorate_autopilot_actions_total", count, (("action", action), ("reason", cause)))
     gate = server.autopilot.gate
     out.add("quorate_prefix_growth_refusals_total", gate.refusals)
     for number, each in enumerate(gate.prefixes, 1):

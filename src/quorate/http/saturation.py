@@ -45,14 +45,21 @@ class Saturation:
         self._thread_cpu_ns = thread_cpu_ns
         self._turns = turns
         self._read_limits = limits
+        self._part = loop.supervisor.part("metrics", self._reset, self.start)
+        self._reset()
+
+    def _reset(self) -> None:
         self._limits: deque[tuple[int, CpuLimits]] = deque([(0, {})], maxlen=WINDOW_NS // SAMPLE_NS + 1)
         self._samples = deque([self._sample()], maxlen=WINDOW_NS // SAMPLE_NS + 1)
 
     def start(self) -> None:
-        self._loop.later(SAMPLE_NS, self._record)
+        self._loop.later(SAMPLE_NS, self._part.guard(self._record))
 
     def values(self) -> dict[str, float]:
         """Return the value of each family by its name. The time before the member's start counts as idle."""
+        return self._part.run(self._values) or {}
+
+    def _values(self) -> dict[str, float]:
         first, now = self._samples[0], self._sample()
         window_ns = max(now.at_ns - first.at_ns, WINDOW_NS)
         loop_ns = now.loop_cpu_ns - first.loop_cpu_ns
@@ -80,9 +87,11 @@ class Saturation:
 
     def _record(self) -> None:
         self._samples.append(self._sample())
-        self._loop.read(self._read_limits, self._limits_read)  # the limit of a running container can change
-        self._loop.later(SAMPLE_NS, self._record)
+        self._loop.read(self._read_limits, self._part.guard(self._limits_read))  # a container's limit can change
+        self.start()
 
-    def _limits_read(self, limits: CpuLimits | None, _error: BaseException | None) -> None:
+    def _limits_read(self, limits: CpuLimits | None, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, OSError):
+            raise error
         if limits is not None:
             self._limits.append((self._loop.monotonic_ns(), limits))

@@ -21,7 +21,6 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from quorate.base.units import SECOND
-from quorate.errors import is_fatal
 from quorate.mvcc.pins import Pin, ScannedRevision
 from quorate.mvcc.record import key_and_value_length, key_and_value_length_in
 from quorate.mvcc.revision import is_tombstone, main_of, revision_key, sub_of
@@ -97,15 +96,15 @@ class _Follower(Pin):
 
     def on_compaction_waiting(self) -> None:
         """A compaction waits."""
-        self._usage.on_compaction_waiting()
+        self._usage.part.run(self._usage.on_compaction_waiting)
 
     def on_restored(self) -> None:
         """Discard the statistics, which describe the old history."""
-        self._usage.let_go()
+        self._usage.part.run(self._usage.let_go)
 
     def deleted(self, rows: list[ScannedRevision]) -> None:
         """A compaction has deleted some revisions."""
-        self._usage.deleted(rows)
+        self._usage.part.run(self._usage.deleted, rows)
 
 
 class PrefixUsage:
@@ -125,6 +124,11 @@ class PrefixUsage:
         self._ahead = ReadAhead(store.loop)
         self._catching_up = False
         self._read_bytes = 0  # since the mapped pages were last released
+        self.part = store.loop.supervisor.part("diagnostics", self._reset)
+
+    def _reset(self) -> None:
+        self.let_go()
+        self._catching_up = False
 
     def ask(self) -> None:
         """Start a query. If the statistics lag too far, they are discarded and rebuilt."""
@@ -140,14 +144,7 @@ class PrefixUsage:
     def step(self, limit: int) -> bool:
         """Count up to `limit` more revisions for a query. Return whether there are more."""
         self._asked_ns = self._store.loop.monotonic_ns()
-        return self._advance(limit)
-
-    def _advance(self, limit: int) -> bool:
-        try:
-            return self._read(limit)
-        except BaseException:
-            self.let_go()  # partly updated statistics cannot be continued
-            raise
+        return self._read(limit)
 
     def _read(self, limit: int) -> bool:
         store = self._store
@@ -225,22 +222,13 @@ class PrefixUsage:
             self.let_go()
         else:
             self._catching_up = True
-            self._store.loop.scheduler.submit(CLIENT, self._catch_up)
+            self._store.loop.scheduler.submit(CLIENT, self.part.guard(self._catch_up))
 
     def _catch_up(self) -> None:
-        if self._pin is not None and self._try_advance():
-            self._store.loop.scheduler.submit(CLIENT, self._catch_up)
+        if self._pin is not None and self._read(STEP):
+            self._store.loop.scheduler.submit(CLIENT, self.part.guard(self._catch_up))
         else:
             self._catching_up = False
-
-    def _try_advance(self) -> bool:
-        """Do one background step. Return whether there are more."""
-        try:
-            return self._advance(STEP)
-        except Exception as error:
-            if is_fatal(error):
-                raise
-            return False  # not fatal to the member; the next query reports the error
 
     # Counting
 

@@ -34,20 +34,26 @@ class FileMetrics:
         self._validities: list[Sample] = []
         self._closed = False
         self.samples: list[Sample] = []
+        self._part = loop.supervisor.part("metrics", self._reset, self._refresh)
 
     def start(self) -> None:
-        self._measured(self._measure(), None)
+        self._part.run(lambda: self._measured(self._measure(), None))
 
     def close(self) -> None:
         self._closed = True
 
+    def _reset(self) -> None:
+        self._versions, self._validities, self.samples = [], [], []
+
     def _refresh(self) -> None:
         if not self._closed:
-            self._loop.work(self._measure, self._measured)
+            self._loop.work(self._measure, self._part.guard(self._measured))
 
-    def _measured(self, samples: list[Sample] | None, _error: BaseException | None) -> None:
+    def _measured(self, samples: list[Sample] | None, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, OSError):  # an import fails without a free descriptor
+            raise error
         self.samples = samples or []
-        self._loop.later(INTERVAL_NS, self._refresh)
+        self._loop.later(INTERVAL_NS, self._part.guard(self._refresh))
 
     def _measure(self) -> list[Sample]:
         versions = [_version(path) for path in self._certificates.values()]

@@ -57,15 +57,13 @@ class Handlers:
             lambda: [self._gateway.stats, *listeners.client_stats()],
             self.health.stats,
             settings.features,
-            lambda: {
-                **process_usage(),
-                **self.saturation.values(),
-                **listeners.connection_metrics(),
-                "quorate_log_dropped_lines_total": log.dropped(),
-            },
+            process_usage,
             PAUSES.summary,
             loop.steps.histogram,
         )
+        self.metrics.add_families({}, self.saturation.values)
+        self.metrics.add_families({}, listeners.connection_metrics)
+        self.metrics.add_families({}, lambda: {"quorate_log_dropped_lines_total": log.dropped()})
         self._profiles = Profiles(sys.argv, loop.aio.call_soon_threadsafe)
 
     def for_peers(self, presence: HttpHandler) -> HttpHandler:

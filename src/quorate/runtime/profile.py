@@ -24,6 +24,7 @@ import traceback
 import tracemalloc
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from types import FrameType
 from typing import Final
 
@@ -65,10 +66,10 @@ class Profiles:
         mux.add("/debug/pprof/goroutine", lambda request, reply: reply(_text(_stacks(request))))
         mux.add("/debug/pprof/threadcreate", lambda _, reply: reply(_text(_threads())))
         mux.add("/debug/pprof/heap", lambda _, reply: reply(_text(_heap())))
-        mux.add("/debug/pprof/profile", lambda request, reply: self._run(request, reply, 30, sample))
-        mux.add("/debug/pprof/allocs", lambda request, reply: self._run(request, reply, 10, allocations))
+        mux.add("/debug/pprof/profile", partial(self._run, mux, 30, sample))
+        mux.add("/debug/pprof/allocs", partial(self._run, mux, 10, allocations))
 
-    def _run(self, request: Request, reply: Reply, default: int, measure: Callable[[float], str]) -> None:
+    def _run(self, mux: Mux, default: int, measure: Callable[[float], str], request: Request, reply: Reply) -> None:
         """Run a measurement in a new thread for the request's `seconds`. Only one can run at a time."""
         try:
             seconds = float((request.values("seconds") or [str(default)])[0])
@@ -80,23 +81,23 @@ class Profiles:
         if self._busy:
             reply(text_error(500, "Could not enable CPU profiling: cpu profiling already in use"))
             return
-        self._busy = True
 
-        def respond(response: Response) -> None:
+        def finish(respond: Callable[[], None]) -> None:
             self._busy = False
-            reply(response)
+            respond()
 
         def work() -> None:
             try:
-                response = _text(measure(seconds))
-            except Exception as error:  # a failed profile must not stop the member
-                response = text_error(500, f"{type(error).__name__}: {error}")
+                respond = partial(reply, _text(measure(seconds)))
+            except Exception as error:
+                respond = partial(mux.failed, request, reply, error)
             try:
-                self._on_loop(lambda: respond(response))
+                self._on_loop(partial(finish, respond))
             except RuntimeError:
                 return  # the loop is closed
 
         threading.Thread(target=work, name="profile", daemon=True).start()
+        self._busy = True
 
 
 def sample(seconds: float) -> str:

@@ -69,7 +69,10 @@ class Socket:
         endpoint.reading_changed = self._reading_changed
         endpoint.handler_failed = self.group.loop.supervisor.request_failed
         if self.group.clients is not None:
-            self.group.clients.opened(endpoint, self.started_ns)
+            try:
+                self.group.clients.opened(endpoint, self.started_ns)
+            except Exception as error:
+                self.group.clients_part.fail(error)
         if self.transport is not None:
             self.group.mark(self)  # an HTTP/2 connection sends its SETTINGS immediately
 
@@ -133,7 +136,10 @@ class Socket:
         if self.endpoint is not None:
             self.endpoint.lost()  # before `remove`, so that a stopping member cleans up the calls before it exits
             if self.group.clients is not None:
-                self.group.clients.lost(self.endpoint, self.group.loop.monotonic_ns())
+                try:
+                    self.group.clients.lost(self.endpoint, self.group.loop.monotonic_ns())
+                except Exception as error:
+                    self.group.clients_part.fail(error)
         self.group.remove(self)
 
     def pause_writing(self) -> None:
@@ -200,8 +206,11 @@ class Socket:
                 self.abort()
             return
         endpoint.tick(now_ns)
-        if self.group.clients is not None:
-            endpoint.traffic.tick(now_ns)
+        if self.group.clients is not None and self.group.clients_part.running:
+            try:
+                endpoint.traffic.tick(now_ns)
+            except Exception as error:
+                self.group.clients_part.fail(error)
         if endpoint.closed and self.transport is not None:
             self._linger(self.transport.get_write_buffer_size() + endpoint.backlog(), endpoint, now_ns)
 
@@ -246,6 +255,12 @@ class SocketGroup:
         self._fine: asyncio.TimerHandle | None = None
         self._fine_ns = 0  # the deadline for which `_fine` is set
         self._coarse: asyncio.TimerHandle | None = None
+        self.clients_part = loop.supervisor.part("diagnostics", self._reset_clients)
+        """While it is down, connections still enter and leave `clients`, so that none stays there forever."""
+
+    def _reset_clients(self) -> None:
+        if self.clients is not None:
+            self.clients.reset()
 
     def add(self, sock: Socket) -> None:
         self.sockets[sock] = None

@@ -10,6 +10,7 @@ from quorate.base.gotext import format_duration
 from quorate.base.histogram import Histogram
 from quorate.interfaces import Log
 from quorate.sched.scheduler import Scheduler
+from quorate.sched.supervisor import Part
 
 NOTABLE_NS: Final = 1_000_000
 LONG_NS: Final = 50_000_000
@@ -67,7 +68,8 @@ WORK: Final = {
 def step_name(step: object) -> str:
     """Return what a callback or a job does, in an operator's terms. A description is returned unchanged."""
     while isinstance(step, partial):
-        step = step.func
+        is_guarded = isinstance(getattr(step.func, "__self__", None), Part)
+        step = next(filter(callable, step.args), step.func) if is_guarded else step.func
     if isinstance(step, str):
         return step
     owner = getattr(step, "__self__", step)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from quorate.base.start_error import StartError
 from quorate.errors import CODE_NAMES
+from quorate.sched.supervisor import Supervisor
 from quorate.wire.rpc import CallObserver, Method, ServerCall
 
 if TYPE_CHECKING:
@@ -47,14 +48,18 @@ class TracingSettings:
 class Tracing(CallObserver):
     """Creates the spans. Reports of slow calls are forwarded to the observer in `then`."""
 
-    def __init__(self, tracer: Tracer, provider: Any, propagator: Any) -> None:
+    def __init__(self, tracer: Tracer, provider: Any, propagator: Any, supervisor: Supervisor) -> None:
         self._tracer = tracer
         self._provider = provider
         self._propagator = propagator
         self._spans: dict[ServerCall, Span] = {}
         self.then: CallObserver | None = None
+        self._part = supervisor.part("diagnostics", self._spans.clear)
 
     def began(self, call: ServerCall, method: Method) -> None:
+        self._part.run(self._start_span, call, method)
+
+    def _start_span(self, call: ServerCall, method: Method) -> None:
         from opentelemetry.trace import SpanKind
 
         carrier = {}
@@ -65,13 +70,16 @@ class Tracing(CallObserver):
         name = method.path.decode()[1:]
         attributes: dict[str, str | int] = {"rpc.system.name": "grpc", "rpc.method": name}
         host, _, port = (call.metadata(b":authority") or b"").decode("latin-1").rpartition(":")
-        if port.isdigit():
+        if port.isdecimal() and len(port) <= 5:
             attributes |= {"server.address": host, "server.port": int(port)}
         span = self._tracer.start_span(name, self._propagator.extract(carrier), SpanKind.SERVER, attributes)
         if span.is_recording():
             self._spans[call] = span
 
     def ended(self, call: ServerCall, method: Method, code: int, took_ns: int) -> None:  # noqa: ARG002
+        self._part.run(self._end_span, call, code)
+
+    def _end_span(self, call: ServerCall, code: int) -> None:
         from opentelemetry.trace import Status, StatusCode
 
         span = self._spans.pop(call, None)
@@ -97,7 +105,7 @@ def _status_name(code: int) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", CODE_NAMES[code]).upper() if code < len(CODE_NAMES) else str(code)
 
 
-def start_tracing(settings: TracingSettings) -> Tracing:
+def start_tracing(settings: TracingSettings, supervisor: Supervisor) -> Tracing:
     """Return the observer that creates spans. Raises StartError if OpenTelemetry is not installed."""
     try:
         from opentelemetry.baggage.propagation import W3CBaggagePropagator
@@ -118,4 +126,4 @@ def start_tracing(settings: TracingSettings) -> Tracing:
     provider = TracerProvider(sampler=sampler, resource=Resource(named), shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(settings.address, insecure=True)))
     propagator = CompositePropagator([TraceContextTextMapPropagator(), W3CBaggagePropagator()])
-    return Tracing(provider.get_tracer("quorate"), provider, propagator)
+    return Tracing(provider.get_tracer("quorate"), provider, propagator, supervisor)

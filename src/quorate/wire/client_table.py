@@ -58,6 +58,12 @@ class ClientTable:
         if len(self._closed) > CLOSED_MAX:
             del self._closed[next(iter(self._closed))]
 
+    def reset(self) -> None:
+        """Forget the closed connections, and the lists of the open ones."""
+        self._closed.clear()
+        for endpoint in self.open:
+            endpoint.traffic.lists.clear()
+
     def recently_closed(self, now_ns: int) -> list[Closed]:
         """Return the records whose last connection closed within LISTS_NS."""
         return [each for each in self._closed.values() if now_ns - each.closed_ns <= LISTS_NS]

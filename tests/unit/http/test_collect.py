@@ -83,14 +83,25 @@ def test_scrape_never_gets_a_page_started_before_its_request(
     assert [b"etcd_mvcc_put_total 1\n" in answer.body for answer in endpoint.responses] == [False, True]
 
 
-def test_collection_failure_returns_500_to_every_waiting_scrape() -> None:
+def test_a_bug_in_one_collector_is_counted_and_hides_no_other_metrics() -> None:
     endpoint = MetricsEndpoint()
+    endpoint.node.loop.supervisor.allow_failures(["metrics"])
     endpoint.process, endpoint.node.loop.bugs = {"no_such_family": 1}, []
+    endpoint.scrape()
+    endpoint.node.loop.settle()
+    for sample in (b"etcd_server_has_leader 1", b"quorate_info{", b'quorate_internal_errors_total{part="metrics"} 1'):
+        assert b"\n" + sample in endpoint.responses[0].body
+
+
+def test_rendering_failure_returns_500_to_every_waiting_scrape(monkeypatch: pytest.MonkeyPatch) -> None:
+    endpoint = MetricsEndpoint()
+    endpoint.node.loop.bugs = []
+    monkeypatch.setattr(collect.Exposition, "render", lambda _: 1 // 0)
     endpoint.scrape(1)
     endpoint.scrape(2)
     endpoint.node.loop.settle()
     assert [answer.status for answer in endpoint.responses] == [500, 500]
-    endpoint.process = {}
+    monkeypatch.undo()
     endpoint.scrape()
     endpoint.node.loop.settle()
     assert endpoint.responses[-1].status == 200

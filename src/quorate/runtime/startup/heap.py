@@ -38,6 +38,7 @@ def keep_free_heap(loop: Loop, memory_bytes: int) -> None:
         mallopt(_M_TRIM_THRESHOLD, _IDLE_BYTES)
         bytes(_TRIMMING_BLOCK_BYTES)
         mallopt(_M_TRIM_THRESHOLD, kept)
-        loop.later(TRIM_NS, trim)
+        loop.later(TRIM_NS, part.guard(trim))
 
-    trim()
+    part = loop.supervisor.part("diagnostics", resume=trim)
+    part.run(trim)

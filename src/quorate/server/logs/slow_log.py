@@ -104,47 +104,63 @@ class SlowLog:
         self._failed_lines = Sampler()
         self._traces = Sampler(TRACES_PER_SECOND)
         self.warning_ns = warning_ns
+        self._part = loop.supervisor.part("diagnostics")
 
     def entry(
         self, kind: int, request: object, data: bytes, response: object, error: RpcError | None, took_ns: int
     ) -> None:
         """Log an applied entry that was slow or refused."""
         now_ns = self._loop.monotonic_ns()
-        size = f"size:{_size(response)}" if error is None else ""
-        if self._count_slow(now_ns, took_ns):
-            self._too_long("", _Request(kind, request, data), size, error, took_ns)
-        if error is not None and self._failed_lines.accepts(now_ns):
-            fields: dict[str, object] = {"took": format_duration(took_ns), "request": _Request(kind, request, data)}
-            self._log.warn(_UTIL, "failed to apply request", **fields, response=size, error=_inner(kind, error))
+        try:
+            size = f"size:{_size(response)}" if error is None else ""
+            if self._count_slow(now_ns, took_ns):
+                self._too_long("", _Request(kind, request, data), size, error, took_ns)
+            if error is not None and self._part.running and self._failed_lines.accepts(now_ns):
+                fields: dict[str, object] = {"took": format_duration(took_ns), "request": _Request(kind, request, data)}
+                self._log.warn(_UTIL, "failed to apply request", **fields, response=size, error=_inner(kind, error))
+        except Exception as bug:
+            self._part.fail(bug)
 
     def read(self, request: object, response_bytes: int, arrived_ns: int, started_ns: int, ended_ns: int = 0) -> None:
         """Log a slow read. `ended_ns` defaults to now."""
         now_ns = ended_ns or self._loop.monotonic_ns()
         ranged = isinstance(request, (KeyRead, pb.RangeRequest))
-        if self._count_slow(now_ns, now_ns - arrived_ns):
-            message = _parsed(request)
-            text = Loggable(message) if isinstance(message, Message) else ""
-            prefix = "read-only range " if ranged else "read-only txn "
-            self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - arrived_ns)
-        if now_ns - arrived_ns > TRACE_NS and self._traces.accepts(now_ns, now_ns - arrived_ns):
-            waited = "agreement among raft nodes before linearized reading"
-            steps = [(waited, started_ns - arrived_ns), ("range keys from in-memory index tree", now_ns - started_ns)]
-            self._trace("range" if ranged else "transaction", _detail(_parsed(request), response_bytes), steps)
+        try:
+            if self._count_slow(now_ns, now_ns - arrived_ns):
+                message = _parsed(request)
+                text = Loggable(message) if isinstance(message, Message) else ""
+                prefix = "read-only range " if ranged else "read-only txn "
+                self._too_long(prefix, text, f"size:{response_bytes}", None, now_ns - arrived_ns)
+            if now_ns - arrived_ns > TRACE_NS and self._wants_trace(now_ns, now_ns - arrived_ns):
+                waited = "agreement among raft nodes before linearized reading"
+                steps = [
+                    (waited, started_ns - arrived_ns),
+                    ("range keys from in-memory index tree", now_ns - started_ns),
+                ]
+                self._trace("range" if ranged else "transaction", _detail(_parsed(request), response_bytes), steps)
+        except Exception as error:
+            self._part.fail(error)
 
     def write(
         self, kind: int, request: object, response: object, arrived_ns: int, started_ns: int, ended_ns: int
     ) -> None:
         """Log the trace of a write that arrived at `arrived_ns` and took more than TRACE_NS."""
-        if kind in _TRACED and self._traces.accepts(ended_ns, ended_ns - arrived_ns):
-            steps = [("process raft request", started_ns - arrived_ns), ("apply request", ended_ns - started_ns)]
-            self._trace(_TRACED[kind], _detail(_parsed(request), _size(response)), steps)
+        try:
+            if kind in _TRACED and self._wants_trace(ended_ns, ended_ns - arrived_ns):
+                steps = [("process raft request", started_ns - arrived_ns), ("apply request", ended_ns - started_ns)]
+                self._trace(_TRACED[kind], _detail(_parsed(request), _size(response)), steps)
+        except Exception as error:
+            self._part.fail(error)
 
     def _count_slow(self, now_ns: int, took_ns: int) -> bool:
         """Count an entry or a read if it was slow, and return whether to log that."""
         if took_ns <= self.warning_ns:
             return False
         self._stats.slow_apply_total += 1
-        return self._too_long_lines.accepts(now_ns, took_ns)
+        return self._part.running and self._too_long_lines.accepts(now_ns, took_ns)
+
+    def _wants_trace(self, now_ns: int, took_ns: int) -> bool:
+        return self._part.running and self._traces.accepts(now_ns, took_ns)
 
     def _too_long(self, prefix: str, request: object, response: str, error: RpcError | None, took_ns: int) -> None:
         fields: dict[str, object] = {
