@@ -336,6 +336,25 @@ etcdAuditLogFailing:
     records were dropped long ago:
       series: {quorate_audit_failing: 0, quorate_audit_dropped_total: 3}
 
+etcdInternalErrors:
+  fires:
+    one error:
+      series:
+        quorate_internal_errors_total{part="audit"}: 0x20 1x10
+        quorate_internal_errors_total{part="request"}: 0
+      labels: {instance: m1, part: audit}
+      description: "m1 has had an internal error (part: audit)."
+    an error before the first scrape:
+      minutes: 10
+      series: {'quorate_internal_errors_total{part="backup"}': 1, process_start_time_seconds: 0}
+      labels: {instance: m1, part: backup}
+      description: "m1 has had an internal error (part: backup)."
+  silent:
+    errors long ago:
+      series: {'quorate_internal_errors_total{part="audit"}': 3, process_start_time_seconds: -3600}
+    a start without errors:
+      series: {'quorate_internal_errors_total{part="audit"}': 0, process_start_time_seconds: 0}
+
 etcdCertificateExpiring:
   fires:
     29 days of five years remain:

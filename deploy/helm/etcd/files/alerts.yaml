@@ -284,6 +284,20 @@ groups:
           description: "The audit log of {{ $labels.instance }} is incomplete."
           runbook: >-
             Check the free space and the latency of the disk of `--audit-log`. See `quorate doctor --explain audit-log`.
+      - alert: etcdInternalErrors
+        # The second condition covers errors before a member's first scrape.
+        expr: |
+          increase(quorate_internal_errors_total{job=~".*etcd.*"}[15m]) > 0
+            or
+          (quorate_internal_errors_total{job=~".*etcd.*"} > 0
+            and ignoring (part) time() - process_start_time_seconds{job=~".*etcd.*"} < 900)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A member has survived a bug in the last 15 minutes.
+          description: "{{ $labels.instance }} has had an internal error (part: {{ $labels.part }})."
+          runbook: >-
+            Search the member's log for `internal error`. See `quorate doctor --explain internal-errors`.
       - alert: etcdCertificateExpiring
         # The share of the lifetime keeps this silent for short-lived certificates that are renewed in time.
         expr: |

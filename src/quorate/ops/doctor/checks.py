@@ -640,6 +640,15 @@ def audit_log(state: ClusterState) -> Found:
             yield WARNING, f"{member.label} has recently dropped audit records", advice
 
 
+def internal_errors(state: ClusterState) -> Found:
+    """Members that have survived a bug in Quorate."""
+    advice = "Search the member's log for `internal error`, and report those records as a bug."
+    for member, metrics in _metrics(state):
+        counts = metrics.parts("quorate_internal_errors_total", "part")
+        if parts := ", ".join(f"{part}: {count:.0f}" for part, count in sorted(counts.items()) if count):
+            yield WARNING, f"{member.label} has had internal errors since it started ({parts})", advice
+
+
 def slow_watchers(state: ClusterState) -> Found:
     for member, metrics in _metrics(state):
         pending = metrics.value("etcd_debugging_mvcc_pending_events_total")
@@ -667,7 +676,7 @@ CHECKS: tuple[Callable[[ClusterState], Found], ...] = (
     downgrade_open, corrupt, no_space, prefix_growth, quota, filling, volume_space, fragmented, history, many_leases,
     hot_key, backups, continuous_backup, stalled_watchers, heavy_listers,
     slow_sync, slow_commit, slow_peers, slow_applies, waiting, saturation, descriptors, audit_log, slow_watchers,
-    member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
+    internal_errors, member_certificate, client_certificate, authority_certificate, open_to_all, open_peers, peer_urls,
     role_conflicts, clocks,
 )  # fmt: skip
 # One cause shows on several members, because they have the same data, network, and date of their certificates.

@@ -190,6 +190,29 @@ RUNBOOKS = {
             - Change slow clients to watch narrower prefixes, or to process events outside their receive loop.
         """,
     ),
+    "internal-errors": runbook(
+        "A member has survived a bug",
+        meaning="""
+            Quorate's own code has raised an unexpected exception since the member started. The finding names the part
+            that failed, and how often. This is a warning.
+        """,
+        impact="""
+            The member keeps serving. For `request` and `connection`, one request or connection has failed. For `audit`,
+            records are missing or incomplete. Any other part restarts within 5 minutes, and does no work until then.
+            A bug in consensus, apply or storage stops the member instead.
+        """,
+        confirm="""
+            - On the member's machine, read the records. Each has the part, the error and its stack.
+              $ journalctl -u etcd | grep 'internal error'
+            - Check whether the count still rises.
+              $ curl -s http://127.0.0.1:2381/metrics | grep '^quorate_internal_errors_total'
+        """,
+        fix="""
+            - Report the bug with those records and Quorate's version. Read them first: an error may quote a name.
+            - If the count still rises, restart the member while the others are healthy. That also clears the warning.
+            - If the errors began with an upgrade, roll back.
+        """,
+    ),
     "clocks": runbook(
         "Member clocks differ",
         meaning=f"""
