@@ -20,8 +20,8 @@ from generated import update
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
+from quorate.base.backup_status import METRICS  # noqa: E402
 from quorate.http.collect import FAMILIES  # noqa: E402
-from quorate.ops.backup.status import METRICS  # noqa: E402
 from quorate.ops.doctor.runbooks import RUNBOOKS  # noqa: E402
 from quorate.ops.doctor.runbooks.model import CONVENTIONS, Step  # noqa: E402
 from quorate.ops.doctor.runbooks.text import wrap  # noqa: E402

@@ -7,10 +7,10 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import patch
 
 from quorate.ops.probe import cluster as cluster_module
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.metrics import Growth, Metrics
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
+from quorate.tls.validity import Validity
 from tests.support.in_process import etcdctl
 from tests.support.oracle import Member
 

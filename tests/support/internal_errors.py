@@ -23,7 +23,7 @@ CRASH_SIGNALS = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, si
 RECORDS_SHOWN = 3
 
 _CONTAINER_PREFIX = re.compile(r"^\S+ std(?:out|err) [FP] ", re.MULTILINE)
-_RELAYED = re.compile(r'\{"level":"warn",[^{\n]*"msg":"output of the backup process","text":("(?:[^"\\\n]|\\.)*")\}')
+_RELAYED = re.compile(r'\{"level":"warn",[^{\n]*"msg":"output of the \w+ process","text":("(?:[^"\\\n]|\\.)*")\}')
 _SIGNAL_NUMBERS = "|".join(str(each.value) for each in CRASH_SIGNALS)
 _PATTERNS = (
     rf'(?:"msg": ?"|\t){HEADLINE};',

@@ -96,7 +96,7 @@ class OsHost(Host):
     def _start_tracing(self) -> None:
         wanted = self.settings.tracing
         if wanted is not None:
-            self._tracing = start_tracing(wanted)
+            self._tracing = start_tracing(wanted, self.loop.supervisor)
             self._open.callback(self._tracing.close)
             self.log.debug("embed/config_tracing.go", "distributed tracing enabled", **vars(wanted))
 

@@ -40,6 +40,7 @@ from tests.e2e.backup.harness import DEFAULT_TICK, files_in, short_intervals
 from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
+from tests.support.fakes.loop import FakeLoop
 from tests.support.oracle import Member, quorate_path, run
 from tests.support.ports import free_port
 from tests.support.waiting import pause, until
@@ -409,8 +410,8 @@ def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:
         def spawn(self):
             raise OSError("out of memory")
 
-    loop = Mock(monotonic_ns=lambda: 0)
-    Unstartable("child", NullLog(), loop).start()
+    loop = Mock(monotonic_ns=lambda: 0, supervisor=FakeLoop().supervisor)
+    Unstartable("child", "backup", NullLog(), loop).start()
     for _ in range(8):
         loop.later.call_args.args[1]()
     assert [call.args[0] / 1e9 for call in loop.later.call_args_list] == [0.25, 0.5, 1, 2, 4, 8, 16, 30, 30]

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorate.ops.backup.status import METRICS
+from quorate.base.backup_status import METRICS
 from quorate.runtime.audit.sink import FAMILIES as AUDIT_FAMILIES
 from tests.compat.http.promql import missing, selectors
 from tests.compat.http.scrape import Family, scrape, value

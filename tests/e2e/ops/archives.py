@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from quorate.base.backup_status import AgentStatus, metrics_text
 from quorate.ops.backup.objects import history_name, segment_name, snapshot_name
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head, Horizon, encode_record, head_name, horizon_name
-from quorate.ops.backup.status import AgentStatus, metrics_text
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
 from quorate.ops.probe.metrics import Metrics

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from quorate.base.permissions import Grant
 from quorate.ops.doctor.finding import ERROR, WARNING
 from quorate.ops.probe.auth import Conflict
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.client_load import ClientLoad
 from quorate.ops.probe.metrics import Growth, Metrics
 from quorate.ops.probe.ports import PortProbe
 from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.proto import rpc_pb2 as pb
+from quorate.tls.validity import Validity
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW
 
 
@@ -217,6 +217,7 @@ FAULTS: dict[str, tuple[str, Callable[[ClusterState], None]]] = {
     "descriptors": (WARNING, with_metrics("process_open_fds 850\n")),
     "audit-log": (WARNING, with_metrics("quorate_audit_failing 1\n")),
     "slow-watchers": (WARNING, with_metrics("etcd_debugging_mvcc_pending_events_total 1e+06\n")),
+    "internal-errors": (WARNING, with_metrics('quorate_internal_errors_total{part="audit"} 2\n')),
     "member-certificate": (WARNING, at_member("certificate", Validity(NOW - 345 * DAY, NOW + 20 * DAY))),
     "client-certificate": (ERROR, fault("client_certificate", Validity(NOW - 366 * DAY, NOW - DAY))),
     "authority-certificate": (WARNING, fault("authorities", {"CN=ca": Validity(NOW - 3630 * DAY, NOW + 20 * DAY)})),

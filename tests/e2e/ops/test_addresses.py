@@ -19,7 +19,6 @@ from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.keys.times import times_of
 from quorate.ops.probe import cluster, sampler
 from quorate.ops.probe.access import Access, find_endpoints
-from quorate.ops.probe.certificates import Validity
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.ports import PortProbe, probe_tls_port
 from quorate.ops.probe.recorder import Recorder
@@ -28,6 +27,7 @@ from quorate.ops.probe.scrape import Scrape
 from quorate.ops.probe.state import MemberState
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
+from quorate.tls.validity import Validity
 from tests.e2e.ops.recording import settled
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.tls.certs import Authority

@@ -29,7 +29,6 @@ from quorate.ops.probe import cluster as cluster_module
 from quorate.ops.probe import compare as compare_module
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.auth import Conflict
-from quorate.ops.probe.certificates import Validity, authorities
 from quorate.ops.probe.cluster import fetch_state
 from quorate.ops.probe.compare import compare_hashes
 from quorate.ops.probe.members import Clients
@@ -40,6 +39,7 @@ from quorate.ops.probe.state import ClusterState, MemberState
 from quorate.ops.probe.statuses import alarms_of, missing_revisions
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
+from quorate.tls.validity import Validity, authorities
 from tests.e2e.ops.faults import (
     FAULTS,
     add_learner,

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from quorate.base.backup_status import AgentStatus
 from quorate.ops.backup.records import horizon_name
-from quorate.ops.backup.status import AgentStatus
 from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
 from quorate.ops.doctor.checks import run_checks

@@ -9,12 +9,13 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from quorate.base.urls import parse_urls
-from quorate.ops.probe.certificates import Validity
 from quorate.runtime.file_metrics import FileMetrics
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.info import TlsInfo
 from quorate.server.shared.config import ServerConfig
+from quorate.tls.validity import Validity
 from tests.e2e.tls.certs import Authority
+from tests.support.fakes.loop import FakeLoop
 
 
 class Measured:
@@ -23,7 +24,9 @@ class Measured:
     def __init__(self, settings: MemberSettings) -> None:
         self._timers: list[Callable[[], None]] = []
         loop = SimpleNamespace(
-            later=lambda _, call: self._timers.append(call), work=lambda job, done: done(job(), None)
+            later=lambda _, call: self._timers.append(call),
+            work=lambda job, done: done(job(), None),
+            supervisor=FakeLoop().supervisor,
         )
         self._metrics = FileMetrics(settings, loop)  # type: ignore[arg-type]
         self._metrics.start()

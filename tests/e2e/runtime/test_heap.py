@@ -11,13 +11,15 @@ from tests.support.oracle import ROOT, environment
 PROGRAM = """
 import mmap, sys, types
 from quorate.runtime.startup.heap import keep_free_heap
+from quorate.interfaces import Loop
 
 def resident_mib():
     with open("/proc/self/statm", "rb", buffering=0) as file:
         return int(file.read(100).split()[1]) * mmap.PAGESIZE >> 20
 
 timers = []
-keep_free_heap(types.SimpleNamespace(later=lambda _delay, call: timers.append(call)), int(sys.argv[1]) << 20)
+loop = types.SimpleNamespace(later=lambda _delay, call: timers.append(call), supervisor=Loop().supervisor)
+keep_free_heap(loop, int(sys.argv[1]) << 20)
 before = resident_mib()
 for _ in range(2):
     page = [b"v" * (1 << 20) for _ in range(20)]
