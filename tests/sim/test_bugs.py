@@ -20,11 +20,9 @@ from quorate.server.autopilot.growth import Growth
 from quorate.server.history.quarantine import DIVERGED, NEW
 from quorate.sim.clock import PlantedBugError
 from quorate.sim.environment import Violation
-from tests.sim import test_prefix_growth as growth
 from tests.sim.cluster import Cluster
+from tests.sim.leak import leaked, limit_growth
 from tests.sim.volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
-
-settings = growth.settings
 
 # They hold writes or keep doubtful data from clients, or they only call into a part.
 ESSENTIAL = {
@@ -32,6 +30,11 @@ ESSENTIAL = {
     "Agent._free_space",  # in a thread, whose errors go to a supervised callback
     "CreateGate.submit", "CreateGate._confirmed", "CreateGate._release",
 }  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def settings(monkeypatch):
+    limit_growth(monkeypatch)
 
 
 @pytest.fixture
@@ -83,7 +86,7 @@ def test_every_entry_into_autopilot_is_supervised(monkeypatch):
     cluster.run(3)
     for _ in range(40):
         cluster.put("history")
-    growth.leaked(cluster=cluster)
+    leaked(cluster=cluster)
     cluster.run(5)
     assert outside <= ESSENTIAL
     assert inside >= {"Agent._finished", "Space._compacted", "Hashing._responded", "Growth._decide", "Disarmer.disarm"}
@@ -122,7 +125,7 @@ def test_bug_fails_only_its_part_which_works_again_later(plant, owner, name, par
     [(Growth, "_decide"), (Comparer, "after_round"), (CreateGate, "accept"), (CreateGate, "_refusal")],
 )
 def test_lasting_bug_leaves_no_prefix_limit_and_no_pin(plant, owner, name):
-    cluster = growth.leaked()
+    cluster = leaked()
     plant(owner, name)
     cluster.run(5)
     for number in range(5):

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from quorate.auto_membership.startup import Startup
 
 OPTIONAL_PARTS: Final = [
-    "audit",
+    "audit",  # records a gap, and needs no backoff
     "auto-membership",  # the leader's admission of empty members
     "autopilot",  # defragmentation, compaction, disarming and leadership
     "backup",
@@ -77,6 +77,7 @@ class Assembly:
         self._loop = host.loop
         self._peers: tuple[Network, Presence] | None = None
         self._open = ExitStack()  # what to stop after the server
+        self._loop.supervisor.allow_failures(OPTIONAL_PARTS)
 
     # -- Start
 
@@ -125,7 +126,6 @@ class Assembly:
     def load(self) -> Server:
         """The first half of `start`: open the files, and build and connect all parts. This starts none of them."""
         host, startup = self._host, self.startup
-        self._loop.supervisor.allow_failures(OPTIONAL_PARTS)
         self.state.waits_for = lambda: "loading its data, or looking for its cluster; see its log"
         with ExitStack() as failed:
             components = host.boot()

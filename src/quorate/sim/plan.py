@@ -43,6 +43,8 @@ class Plan:
     """The decisions of one seed."""
 
     abandoned_share: float = 0.0  # of the calls, which their clients cancel long before `timeout_ns`
+    root_password: bool = False  # the members enable authentication before they serve
+    plain_share: float = 0.0  # of the processes that lack Quorate's extensions, like upstream etcd
     flood_clients: int = 0
     admission_bytes: int = 0  # the smallest window of every process; 0 leaves it to `tuning`
 
@@ -97,13 +99,11 @@ class Plan:
         self.disk_check = rng.choice(("", *DISK_CHECKS))
         self.faults += [name for name in _PROPOSALS if rng.random() < share]
         self.faults += [name for name in _MEMBER if rng.random() < share / 2]
-        self.plain_share = 0.0  # of the processes that lack Quorate's extensions, like upstream etcd
         self.autopilot = False
         self.quotas = [0]  # each start of a member draws one; 0 is the default quota
         self.defrag_slice_pairs = BackendOptions().defrag_slice_pairs
         self.small_share = 0.0  # of each process's thresholds; see `tuning`
         self.tokens = ""  # "simple" or "jwt"; "" leaves authentication disabled
-        self.root_password = False  # the members enable authentication before they serve
         self.token_ttl_s = 300
         self.auth_gap_ns = 0  # the average time between changes of users and roles
         self.lag_ns = 0  # how late one follower receives its peers' messages, besides the other faults

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.base.urls import UrlError, check_advertised, check_bind, parse_url, parse_urls, unique_urls
-from quorate.runtime.hosts import default_host, default_interface
+from quorate.runtime.startup.default_host import default_host, default_interface
 
 
 @pytest.mark.parametrize(

@@ -286,7 +286,7 @@ def _with_default_host(name: str, listening: list[Url], advertised: list[Url], l
     """Return the URLs to advertise. With the default URLs and a listener on 0.0.0.0, use the host's address."""
     host, port = ("", "") if not listening or listening[0].is_unix else split_host_port(listening[0].host)
     if advertised == FLAGS[name].value and host == "0.0.0.0":
-        from quorate.runtime.hosts import default_host
+        from quorate.runtime.startup.default_host import default_host
 
         address = default_host()
         if address:
