@@ -179,13 +179,13 @@ class LockQueue:
         )
         deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=state.key))
         request = pb.TxnRequest(compare=[unchanged], success=[deletion])
-        self._server.proposer.propose(TXN, request, partial(self._deleted, call, state, written))
+        self._server.proposer.propose(TXN, request, call.guarded(partial(self._deleted, call, state, written)))
 
     def _deleted(self, call: ServerCall, state: _KeyState, written: int, error: RpcError | None) -> None:
         """Finish a deletion, or retry it. It fails without quorum, or if an auth change is applied just before it."""
         self._cleaned()
         if error is not None:
-            self._server.loop.later(CLEANING_RETRY_NS, partial(self._leave, call, state))
+            self._server.loop.later(CLEANING_RETRY_NS, call.guarded(partial(self._leave, call, state)))
             return
         if state.not_granted == written:
             state.not_granted = 0

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -17,6 +18,7 @@ from quorate.errors import RpcError
 from quorate.http.mux import Mux, Reply, Request, Response, not_allowed, text_error
 from quorate.interfaces import Completion, Log
 from quorate.proto.rpc_pb2 import RangeRequest
+from quorate.sched.supervisor import REQUEST, Supervisor
 from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
 from quorate.server.shared.state import CLOSING, ENABLING_AUTH, STARTING
@@ -63,8 +65,14 @@ class HealthStats:
 class _Read(Completion):
     """Waits for a Range to complete, and ignores its result."""
 
-    def __init__(self, then: Callback) -> None:
+    def __init__(self, supervisor: Supervisor, then: Callback) -> None:
         self.then = then
+        self._supervisor = supervisor
+
+    def on_exception(self, error: Exception) -> None:
+        if self._supervisor.failed(REQUEST, "failing the health check", error):
+            with suppress(Exception):  # if the bug is in `then`, it has just been reported, and the probe times out
+                self.then("internal error")
 
     def complete(self, response: bytes) -> None:  # noqa: ARG002
         self.then("")
@@ -193,7 +201,8 @@ class Health:
             then(refusal.text)
             return
         request = RangeRequest(key=b"\0", limit=1, keys_only=True, serializable=serializable)
-        self.server.reads.range(request, _Read(then if serializable else partial(self._after_read, then)))
+        then = then if serializable else partial(self._after_read, then)
+        self.server.reads.range(request, _Read(self.server.loop.supervisor, then))
 
     def _after_read(self, then: Callback, error: str) -> None:
         then(error or _NOT_READY.get(self.server.state.phase, ""))

@@ -24,7 +24,7 @@ from quorate.base.gotext import to_json
 from quorate.base.protowire import message_field
 from quorate.base.units import SECOND
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
-from quorate.interfaces import Loop
+from quorate.interfaces import Completion, Loop
 from quorate.peer.versions import CLUSTER_ID, MISMATCH, OTHER_HISTORY, Identity, value_of
 from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.proto.lease_pb2 import LeaseInternalRequest
@@ -51,6 +51,19 @@ _JSON: Final = (b"content-type", b"application/json")
 _PROMOTE_STATUS: Final = {
     errors.MEMBER_NOT_FOUND.text: 404, errors.MEMBER_NOT_LEARNER.text: 412, errors.LEARNER_NOT_READY.text: 412,
 }  # fmt: skip
+
+
+class _Handler(Completion):
+    """Confines a bug in a request's callback to that request."""
+
+    def __init__(self, loop: Loop, request: HttpRequest, reply: HttpReply) -> None:
+        self._loop = loop
+        self._target = request.target
+        self._reply = reply
+
+    def on_exception(self, error: Exception) -> None:
+        self._loop.supervisor.request_failed(self._target, error)
+        self._reply.error(500, "Internal Server Error")
 
 
 class PeerWeb(HttpHandler):
@@ -107,6 +120,8 @@ class PeerWeb(HttpHandler):
         limit_ns = KEYS_LIMIT_NS if keys else APPLY_LIMIT_NS
         timer = self._loop.later(limit_ns, lambda: reply.error(408, LEASE_TIMEOUT))
 
+        handler = _Handler(self._loop, request, reply)
+
         def renewed(ttl_s: int, error: RpcError | None) -> None:
             timer.cancel()
             if error is not None:
@@ -131,9 +146,9 @@ class PeerWeb(HttpHandler):
                 reply.respond(200, _PROTOBUF, message_field(1, times.SerializeToString() + b"".join(view.keys)))
 
         if renew:
-            self._server.leasing.renew(lease_id, renewed)
+            self._server.leasing.renew(lease_id, handler.guarded(renewed))
         else:
-            self._server.leasing.time_to_live(lease_id, keys, request.peer, found)
+            self._server.leasing.time_to_live(lease_id, keys, request.peer, handler.guarded(found))
 
     # -- Members
 
@@ -159,7 +174,7 @@ class PeerWeb(HttpHandler):
         if refused is not None:
             then(refused)
         elif server.raft.leading:
-            server.members.promote(int(text), then)
+            server.members.promote(int(text), _Handler(self._loop, request, reply).guarded(then))
         else:
             then(errors.NOT_LEADER)  # a request is forwarded only once, to prevent loops
 
@@ -198,7 +213,7 @@ class PeerWeb(HttpHandler):
             reply.respond(200, headers, to_json(fields).encode())
 
         try:
-            self._server.store.hash_by_rev(asked, done)
+            self._server.store.hash_by_rev(asked, _Handler(self._loop, request, reply).guarded(done))
         except RpcError as error:
             error.__traceback__ = None
             reply.error(400, error.text.replace("etcdserver: ", "", 1))
@@ -229,4 +244,4 @@ class PeerWeb(HttpHandler):
                 body = b"true" if cluster.downgrade.enabled else b"false"
                 reply.respond(200, [(b"content-type", b"text/plain"), self._cluster], body)
 
-        self._server.reads.linearizable(then)
+        self._server.reads.linearizable(_Handler(self._loop, request, reply).guarded(then))

@@ -3,8 +3,10 @@
 import pytest
 
 from quorate.base.units import SECOND
+from quorate.http.health import Health
 from quorate.proto.rpc_pb2 import PutRequest
 from quorate.server.shared.entry import PUT
+from quorate.server.shared.lease_lists import ListJob
 from tests.support.node import Answer, Node
 
 
@@ -52,3 +54,26 @@ def test_bug_in_a_response_that_consensus_has_called_fails_only_its_request():
     node.loop.advance(SECOND)
     assert [part for part, _ in node.loop.bugs] == ["request"]
     node.put(b"key", b"value")
+
+
+def test_bug_while_leases_are_listed_fails_only_that_request():
+    node, ended = Node().start(), []
+    node.loop.bugs = []
+    job = ListJob(
+        node.loop.supervisor,
+        "client",
+        node.server.budgets.responses,
+        map(bug, [1]),
+        lambda _, error: ended.append(error.text),
+    )
+    node.loop.scheduler.add(job)
+    node.put(b"key", b"value")
+    assert (ended, len(node.loop.bugs)) == (["internal error"], 1)
+
+
+def test_bug_in_a_health_check_that_waits_for_consensus_does_not_stop_the_member():
+    node = Node()
+    node.loop.bugs = []
+    Health(node.log, node.server).suites["readyz"]["linearizable_read"](bug)
+    node.start().put(b"key", b"value")
+    assert [part for part, _ in node.loop.bugs] == ["request"]

@@ -398,7 +398,9 @@ class Leasing:
             then(found, error)
 
         if keys and lease.keys:
-            self._loop.scheduler.add(ListJob(client, self._responses.memory, key_fields(lease), listed))
+            self._loop.scheduler.add(
+                ListJob(self._loop.supervisor, client, self._responses.memory, key_fields(lease), listed)
+            )
         else:
             then(found, None)
 
@@ -415,7 +417,7 @@ class Leasing:
                 self._responses.send(call, [self._applier.machine.current_header(), *statuses])
 
         leases = status_fields(self._lessor, refusal)
-        self._loop.scheduler.add(ListJob(call.peer(), self._responses.memory, leases, listed))
+        self._loop.scheduler.add(ListJob(self._loop.supervisor, call.peer(), self._responses.memory, leases, listed))
 
 
 class _Renewal:

@@ -13,11 +13,12 @@ from itertools import islice
 from typing import Final
 
 from quorate.base.protowire import message_fields, varint_field
-from quorate.errors import RpcError
+from quorate.errors import INTERNAL, RpcError
 from quorate.lease.lessor import Lease, Lessor
 from quorate.sched.budget import Budget
 from quorate.sched.limits import RESPONSES_SHARES, SHORT_RESPONSE_BYTES
 from quorate.sched.scheduler import DONE, MORE, Job
+from quorate.sched.supervisor import REQUEST, Supervisor
 from quorate.sched.thresholds import thresholds
 from quorate.server.shared.encode import portions
 
@@ -78,9 +79,15 @@ class ListJob(Job):
     """Builds a list, and calls `then` with its parts, or with an error from `parts` or from the budget."""
 
     def __init__(
-        self, client: str, memory: Budget, parts: Iterator[bytes], then: Callable[[list[bytes], RpcError | None], None]
+        self,
+        supervisor: Supervisor,
+        client: str,
+        memory: Budget,
+        parts: Iterator[bytes],
+        then: Callable[[list[bytes], RpcError | None], None],
     ) -> None:
         self.client = client
+        self._supervisor = supervisor
         self._memory = memory
         self._parts = parts
         self._then = then
@@ -102,6 +109,11 @@ class ListJob(Job):
             self._made.append(part)
         return MORE
 
+    def on_exception(self, error: Exception) -> None:
+        if self._supervisor.failed(REQUEST, "failing the request", error):
+            self._made = []
+            self._end(RpcError(INTERNAL, "internal error"))
+
     def _charge(self, size: int) -> None:
         """Charge the budget, unless the list is short."""
         self._length += size
@@ -113,5 +125,6 @@ class ListJob(Job):
     def _end(self, error: RpcError | None) -> int:
         """Release the budget and pass the list on. The code that sends the response charges it again."""
         self._memory.release(self.client, self._held)
+        self._held = 0
         self._then(self._made, error)
         return DONE
