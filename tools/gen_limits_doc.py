@@ -221,11 +221,13 @@ def sizing() -> list[str]:
         "## Choosing a container memory limit",
         text(f"""At its start, `etcd` reads the lowest memory limit of its cgroup and of the ancestors that it can see:
             `memory.max` and `memory.high` in cgroup v2, or `memory.limit_in_bytes` in v1.
+            The memory of a [small machine](../deploy/sizing.md#small-machines) counts as a limit too.
             With `--backup-url` it subtracts {size(memory_limit.AGENT_BYTES)} for the backup agent.
             Each part is guaranteed a fraction of the result, but never more than without a limit:"""),
         table(*zip(parts, fractions, *map(shares, (256 * MIB, GIB, 4 * GIB, 0)), strict=True)),
         items(
-            f"""The member logs the result as `following the cgroup's memory limit`. It warns if it has less than
+            f"""The member logs the result as `following the cgroup's memory limit` or
+            `following the machine's memory`. It warns if it has less than
             {size(memory_limit.SMALLEST_BYTES)}. A changed limit takes effect at the next start. An embedded member
             ignores the limit.""",
             """`--max-client-memory-bytes` and `--max-response-memory-bytes` take precedence, unless they have their

@@ -31,8 +31,6 @@ RECOMMENDED_REQUEST_BYTES: Final = 10 << 20
 _DOUBTFUL_HOURS: Final = 1000  # a retention of this size without a unit was probably meant as revisions
 _EMBED: Final = "embed/etcd.go"
 _CONFIG: Final = "embed/config.go"
-_MCL_CURRENT: Final = 1
-_MCL_FUTURE: Final = 2
 
 
 def bootstrap_options(settings: MemberSettings, disk: Disk, log: Log, security: Security) -> BootstrapOptions:
@@ -90,7 +88,9 @@ def _lock_memory() -> None:
     etcd locks only the database's mapping. mlockall covers that mapping and the rest of the process.
     """
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE) != 0:
+    # MCL_CURRENT and MCL_FUTURE, which Python does not export. Source: Linux's uapi/asm/mman.h.
+    current, future = (0x2000, 0x4000) if platform.machine().startswith("ppc") else (1, 2)
+    if libc.mlockall(current | future) != 0:
         reason = os.strerror(ctypes.get_errno())
         raise StartError(f"cannot lock memory (mlock): {reason}; raise the limit (ulimit -l) or remove --memory-mlock")
 

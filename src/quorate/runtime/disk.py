@@ -338,14 +338,18 @@ class OsFile(File):
             os.close(fd)
 
 
+def machine_memory() -> int:
+    """Return the bytes of memory that the machine reports. The firmware's and the kernel's part is not included."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
 class OsDisk(Disk):
     """The operating system's file system. `lock_timeout_s` limits the wait for a file lock; 0 means no limit."""
 
     def __init__(self, lock_timeout_s: float = 0.0, memory_bytes: int = 0) -> None:
         """`memory_bytes` is the member's memory limit; 0 if it has none."""
         self._lock_timeout_s = lock_timeout_s
-        installed = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-        self._cacheable_bytes = share(memory_bytes, CACHED_FILE, installed // CACHED_FILE)
+        self._cacheable_bytes = share(memory_bytes, CACHED_FILE, machine_memory() // CACHED_FILE)
 
     @_storage
     def open(self, path: str, create: bool = False, read_only: bool = False, mode: int = 0o600) -> File:

@@ -21,13 +21,13 @@ from quorate.base.start_error import StartError
 from quorate.errors import CorruptError, path_error
 from quorate.runtime.bind import ListenError
 from quorate.runtime.console import Console
-from quorate.runtime.disk import OsDisk
+from quorate.runtime.disk import OsDisk, machine_memory
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import MemberLoop, log_fatal, permission_advice
-from quorate.runtime.mapping import mincore_error
 from quorate.runtime.member import Member
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.signals import exit_on_signals
+from quorate.runtime.startup.fallbacks import warn_about_fallbacks
 from quorate.runtime.startup.heap import keep_free_heap
 from quorate.runtime.startup.memory import cgroup_limit, follow_limit
 from quorate.runtime.startup.probes import Probes
@@ -63,7 +63,7 @@ class Process:
         exit_on_signals(self.log.flush)
         raise_descriptor_limit()
         keep_free_heap(self.loop, self.settings.server.memory_bytes)
-        _warn_without_mincore(self.log)
+        warn_about_fallbacks(self.log)
         if not self._check_data_dir():
             return 1
         self.member.on_ready = self._ready
@@ -197,17 +197,10 @@ def raise_descriptor_limit() -> None:
             return
 
 
-def _warn_without_mincore(log: ZapLog) -> None:
-    if error := mincore_error():
-        text = "the system call mincore is not available, so reads of uncached data delay other requests"
-        advice = "allow mincore; with systemd, add the line SystemCallFilter=mincore to the unit"
-        log.warn(_MAIN, text, error=error, advice=advice)
-
-
 def serve(settings: MemberSettings, log: ZapLog, probes: Probes) -> int:
     """Run a member as this process and return the exit status."""
     try:
-        follow_limit(settings.server, cgroup_limit(), bool(settings.backup_url), log)
+        follow_limit(settings.server, cgroup_limit(), machine_memory(), bool(settings.backup_url), log)
         return Process(settings, log, probes).run()
     except Exception as error:
         log_fatal(log, error, settings.server)

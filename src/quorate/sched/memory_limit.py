@@ -1,4 +1,4 @@
-"""The rule by which a member divides the memory limit of its cgroup.
+"""The rule by which a member divides the memory limit of its cgroup, or the memory of a small machine.
 
 Each part is guaranteed a fraction, but never more than it has without a limit. The fractions are small, because all
 parts may be full at once. Usually they are not, so a burst, a large response or a lagging follower may use what the
@@ -21,6 +21,8 @@ CACHED_FILE: Final = 4  # a database up to this size is expected to stay in the 
 
 SMALLEST_BYTES: Final = 128 * MIB  # a lower limit counts as this, so that each buffer holds one large request
 AGENT_BYTES: Final = 128 * MIB  # set aside for the backup agent and its test restore
+# A machine that reports less is small. One with 4 GiB installed is not, although it reports a few hundred MiB less.
+SMALL_MACHINE_BYTES: Final = 3584 * MIB
 
 
 def share(memory_bytes: int, denominator: int, default: int) -> int:

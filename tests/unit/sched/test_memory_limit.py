@@ -71,10 +71,31 @@ class Warnings(NullLog):
 )
 def test_sizes_in_mib(limit: int, agent: bool, flags: dict[str, int], sizes: tuple[int], warnings: list[str]) -> None:
     config, log = ServerConfig(**{f"max_{name}_memory_bytes": size * MIB for name, size in flags.items()}), Warnings()
-    follow_limit(config, limit * MIB, agent, log)
+    follow_limit(config, limit * MIB, 8192 * MIB, agent, log)
     found = (config.budgets().total(), config.raft_log_bytes, config.buffer_bytes(16 * MIB))
     assert tuple(size / MIB for size in found) == sizes
     assert log.texts == warnings
+
+
+@pytest.mark.parametrize(
+    ("machine", "cgroup", "flag", "followed"),
+    [
+        pytest.param(512, 0, 0, 512, id="small machine"),
+        pytest.param(3072, 0, 0, 3072, id="3 GiB installed"),
+        pytest.param(3700, 0, 0, 0, id="4 GiB installed"),
+        pytest.param(8192, 16_384, 0, 16_384, id="large machine with a higher limit"),
+        pytest.param(2048, 512, 0, 512, id="lower limit"),
+        pytest.param(2048, 8192, 0, 2048, id="higher limit"),
+        pytest.param(2048, 0, 128, 2048, id="flag that fits"),
+        pytest.param(2048, 0, 4096, 0, id="flag that opts out"),
+        pytest.param(2048, 512, 4096, 512, id="no opting out of the cgroup"),
+        pytest.param(-1, 0, 0, 0, id="unknown size"),
+    ],
+)
+def test_memory_of_a_small_machine_is_a_limit(machine: int, cgroup: int, flag: int, followed: int) -> None:
+    config = ServerConfig(max_client_memory_bytes=flag * MIB)
+    follow_limit(config, cgroup * MIB, machine * MIB, False, NullLog())
+    assert config.memory_bytes == followed * MIB
 
 
 def test_client_borrows_what_others_leave_free_and_they_keep_their_shares() -> None:

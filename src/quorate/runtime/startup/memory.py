@@ -1,4 +1,4 @@
-"""Reads the memory limit of this process's cgroup, and passes it to the server's configuration.
+"""Finds this process's memory limit, from its cgroup or a small machine, and passes it to the server's configuration.
 
 Source: the kernel's admin-guide/cgroup-v2.rst and cgroup-v1/memory.rst.
 """
@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.interfaces import Log
 from quorate.runtime.startup import cgroup
-from quorate.sched.memory_limit import AGENT_BYTES, SMALLEST_BYTES
+from quorate.sched.memory_limit import AGENT_BYTES, SMALL_MACHINE_BYTES, SMALLEST_BYTES
 from quorate.server.shared.config import ServerConfig
 
 _CALLER: Final = "etcdmain/etcd.go"
@@ -21,8 +21,14 @@ _LIMIT_FILES: Final = ("memory.max", "memory.high", "memory.limit_in_bytes")
 _INHERITED: Final = re.compile(r"^hierarchical_memory_limit (\d+)$", re.MULTILINE)
 
 
-def follow_limit(config: ServerConfig, limit: int, has_agent: bool, log: Log) -> None:
-    """Size the member for a memory limit, and log the result. A limit of 0 changes nothing."""
+def follow_limit(config: ServerConfig, limit: int, machine: int, has_agent: bool, log: Log) -> None:
+    """Size the member for its cgroup's `limit` (0: none) or a small `machine`, whichever is lower, and log the result.
+
+    The machine does not count if --max-client-memory-bytes allows all of its memory. That is how an operator opts out.
+    """
+    source, remedy = "the cgroup's memory limit", "raise the limit"
+    if config.max_client_memory_bytes < machine < SMALL_MACHINE_BYTES and (not limit or machine < limit):
+        limit, source, remedy = machine, "the machine's memory", "add memory to the machine"
     if not limit:
         return
     agent = AGENT_BYTES if has_agent else 0
@@ -31,9 +37,9 @@ def follow_limit(config: ServerConfig, limit: int, has_agent: bool, log: Log) ->
     clients = budgets.total()
     fields = {"memory-limit-bytes": limit, "backup-agent-bytes": agent, "max-client-memory-bytes": clients}
     sizes = {"raft_log_bytes": config.raft_log_bytes, "memory-pool-bytes": budgets.pool.limit}
-    log.info(_CALLER, "following the cgroup's memory limit", **fields, **sizes)
+    log.info(_CALLER, f"following {source}", **fields, **sizes)
     if limit < agent + SMALLEST_BYTES:
-        text = "the memory limit is too low, so the kernel may kill this member; raise the limit"
+        text = f"the memory limit is too low, so the kernel may kill this member; {remedy}"
         log.warn(_CALLER, text, **fields, minimum_bytes=agent + SMALLEST_BYTES)
     elif clients >= config.memory_bytes:
         text = (

@@ -143,7 +143,8 @@ class ServerConfig:
 
     max_client_memory_bytes: int = flag("max-client-memory-bytes", "int64", 0,
         "Maximum total memory (in bytes, at least 134217728) for clients' requests, responses and watches. All memory "
-        "budgets are scaled to this sum. Set to 0 to follow the cgroup's memory limit, or for 4294967296 without one.")
+        "budgets are scaled to this sum. Set to 0 to follow the memory limit of the cgroup or of a machine with less "
+        "than 4 GiB, or for 4294967296 without one.")
     max_response_memory_bytes: int = flag("max-response-memory-bytes", "int64", RESPONSES_BYTES,
         "Maximum total memory for building large responses, before --max-client-memory-bytes scales it.")
     load_slice: int = 1_000
