@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import sysconfig
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -31,10 +32,27 @@ def build_wheel(
     return build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
 
 
+def require_build_tools() -> None:
+    """Exit if the C compiler or Python's headers are missing, and name their packages."""
+    compiler = (os.environ.get("CC") or sysconfig.get_config_var("CC") or "gcc").split()[0]
+    header = Path(sysconfig.get_path("include"), "Python.h")
+    python = f"python{sysconfig.get_python_version()}"
+    missing = []
+    if not shutil.which(compiler):
+        missing.append(f"the C compiler {compiler} is missing; install the package gcc, or set CC")
+    if not header.exists():
+        packages = f"{python}-dev (Debian, Ubuntu) or {python}-devel (Fedora, RHEL)"
+        missing.append(f"{header} is missing; install the package {packages}")
+    if missing:
+        lines = [*missing, "to install without compiling, set QUORATE_PURE=1; the server is then slower"]
+        raise SystemExit("\n".join(f"quorate: {line}" for line in lines))
+
+
 def get_requires_for_build_wheel(config_settings: dict[str, Any] | None = None) -> list[str]:  # noqa: ARG001
     """Return the requirements of a wheel build besides setuptools: none with QUORATE_PURE=1."""
     if os.environ.get("QUORATE_PURE") == "1":
         return []
+    require_build_tools()
     project = tomllib.loads((Path(__file__).resolve().parent.parent / "pyproject.toml").read_text())
     wanted: list[str] = project["dependency-groups"]["compile"]
     return wanted

@@ -1,0 +1,34 @@
+"""The build backend names the system packages that a compilation lacks."""
+
+import runpy
+import sys
+
+import pytest
+
+from tests.support.oracle import ROOT
+
+
+@pytest.fixture
+def requirements(monkeypatch, tmp_path):
+    """Return the hook that pip calls first, on a system that has everything."""
+    hook = runpy.run_path(str(ROOT / "tools/backend.py"))["get_requires_for_build_wheel"]
+    (tmp_path / "Python.h").touch()
+    monkeypatch.setattr("sysconfig.get_path", lambda _: str(tmp_path))
+    monkeypatch.setenv("CC", "true -pthread")
+    monkeypatch.delenv("QUORATE_PURE", raising=False)
+    assert hook()
+    return hook
+
+
+def test_missing_headers_are_named_unless_nothing_is_compiled(requirements, monkeypatch, tmp_path):
+    (tmp_path / "Python.h").unlink()
+    with pytest.raises(SystemExit, match=f"Python.h is missing; install the package python3.{sys.version_info[1]}-dev"):
+        requirements()
+    monkeypatch.setenv("QUORATE_PURE", "1")
+    assert requirements() == []
+
+
+def test_missing_compiler_is_named(requirements, monkeypatch):
+    monkeypatch.setenv("CC", "absent-cc -pthread")
+    with pytest.raises(SystemExit, match="absent-cc is missing; install the package gcc"):
+        requirements()
