@@ -35,7 +35,7 @@ from quorate.runtime.tls.pipe import QUICK_HANDSHAKE_BYTES  # noqa: E402
 from quorate.sched import limits, memory_limit  # noqa: E402
 from quorate.sched.budget import Budgets  # noqa: E402
 from quorate.sched.thresholds import thresholds  # noqa: E402
-from quorate.server.autopilot import defrag, driver, fitness, policy  # noqa: E402
+from quorate.server.autopilot import actions, defrag, driver, fitness, policy  # noqa: E402
 from quorate.server.boot.bootstrap import LOADED_LOGS  # noqa: E402
 from quorate.server.consensus.snapshots import DATABASE_SHARES, HELD_LOGS  # noqa: E402
 from quorate.server.logs import sampling, slow_log  # noqa: E402
@@ -491,7 +491,7 @@ def autopilot_compaction() -> list[str]:
             f"""The defragmentation has waited for {policy.BLOCKED_S // 60} minutes, and {100 - policy.ROOM_PERCENT}% of
             the quota is in use.""",
         ),
-        text(f"""After {duration(driver.IDLE_NS)} without a write, the write rate counts as zero. Above
+        text(f"""After {duration(actions.IDLE_NS)} without a write, the write rate counts as zero. Above
             {policy.TARGET_PERCENT}% of the quota, a compaction is paced to scan {policy.PACE} records for each new put,
             which can add up to 20 ms to requests on a busy member. NOSPACE is disarmed when every running member has
             {policy.ROOM_PERCENT}% of its quota left, and the last write that it refused would fit."""),

@@ -40,6 +40,7 @@ class FakeServer:
     local: RpcError | None = None
     quorum: RpcError | None = None
     state: ServingState = field(default_factory=ServingState)
+    loop: FakeLoop = field(default_factory=FakeLoop)
 
     @property
     def raft(self) -> FakeServer:
@@ -65,7 +66,7 @@ class FakeServer:
 
 
 def ask(server: FakeServer, target: str, method: str = "GET") -> Response:
-    mux = Mux(FakeLoop().supervisor)
+    mux = Mux(server.loop.supervisor)
     Health(NullLog(), server).register(mux)  # type: ignore[arg-type]
     answers: list[Response] = []
     mux.answer(Request(method, target, {}), answers.append)
