@@ -7,8 +7,7 @@ ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
 LAST_RELEASE := b428a36a
-NEWEST := 3.14
-NEWEST_PYTHON := $(CACHE)/python-$(NEWEST)/bin/python
+NEWEST := 3.15
 
 # These run a module or pytest from the source tree, with members from the compiled build.
 MODULE := QUORATE_ETCD="$(CURDIR)/$(BIN)/etcd" PYTHONPATH=src:. $(BIN)/python -m
@@ -84,17 +83,23 @@ slow: build .venv/.dev .venv/real-3.4 .venv/oracle upstream ## Run the tests tha
 	QUORATE_SLOW=1 $(PYTEST) -n3 --dist=loadfile -o faulthandler_timeout=0 -m "slow and not alone" --ignore=tests/compat/kubernetes
 	QUORATE_SLOW=1 $(PYTEST) -rP -o faulthandler_timeout=0 -m alone
 
-# The interpreter is python3.14 from PATH; without one, micromamba installs it.
+# The interpreter comes from PATH; if that has none of this version, micromamba installs it.
+PY := $(NEWEST)
+SMOKE_PYTHON := $(CACHE)/python-$(PY)/bin/python
 smoke: export QUORATE_PURE = 1
-smoke: ## Install on the newest supported Python, and test start, TLS, put and watch
+smoke: ## Install on the newest supported Python, and test start, TLS, put and watch; PY=3.13 selects another
 smoke-compiled: export QUORATE_PURE = 0
 smoke-compiled: ## Like smoke, with compilation
 smoke smoke-compiled:
 	rm -rf .venv/$@
-	if python$(NEWEST) -V 2>/dev/null; then python$(NEWEST) -m venv .venv/$@; else \
-	  $(MAKE) $(NEWEST_PYTHON) && $(NEWEST_PYTHON) -m venv .venv/$@; fi
+	if python$(PY) -V 2>/dev/null; then python$(PY) -m venv .venv/$@; else \
+	  $(MAKE) $(SMOKE_PYTHON) && $(SMOKE_PYTHON) -m venv .venv/$@; fi
 	$(LOCKED) .venv/$@/bin/python tools/install.py
 	.venv/$@/bin/python tools/smoke.py $(if $(filter smoke,$@),interpreted,compiled)
+
+GUESTS := amd64 arm64
+guests: build .venv/.dev $(GUESTS:%=$(CACHE)/guest-%) $(CACHE)/python-3.13/bin/python ## Test the systemd unit and ARM64 in emulated machines; needs root. GUESTS=amd64 or arm64
+	for guest in $(GUESTS); do $(MODULE) tests.guests $$guest $(CACHE) || exit 1; done
 
 containers cluster-images: export QUORATE_WHEEL = $(WHEEL)
 containers: .venv/.dev $(ETCD) $(if $(filter 1,$(WHEEL)),dist) ## Test the image and Compose in a private Podman; needs root. WHEEL=1 installs the wheel of dist/. ARGS goes to pytest
@@ -411,6 +416,12 @@ $(CACHE)/build-%/.complete: | .venv/.base
 	git archive $* | tar -x -C $(@D)
 	$(MAKE) -C $(@D) build PYTHON="$(realpath $(BIN)/python)" QUORATE_PURE= QUORATE_OPT=
 	touch $@
+
+$(CACHE)/guest-%: tests/guests/system.sh
+	rm -rf --one-file-system $@ $@.new
+	mkdir -p $@.new
+	cd $@.new && "$(CURDIR)/$<" $*
+	mv $@.new $@
 
 $(CACHE)/minio/bin/minio:
 	micromamba create -q -y -p $(CACHE)/minio -c conda-forge minio-server

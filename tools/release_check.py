@@ -114,7 +114,14 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
         ),
         "containers": Stage(IMAGE, ["containers WHEEL=1"]),
         "cluster": Stage(f"{IMAGE} docs/recover tests/cluster tests/e2e/backup", ["cluster WHEEL=1"]),
-        "install": Stage(f"src {WHEEL}", ["install-check"]),
+        "install": Stage(
+            f"src {WHEEL}", ["install-check", "smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"]
+        ),
+        "guests": Stage(
+            f"{COMMANDS} {HARNESS} tests/guests tests/e2e/deploy/page.py tools/smoke.py deploy/systemd "
+            "docs/deploy/deploying.md",
+            ["guests"],
+        ),
         "speed": Stage(
             f"{MEMBER} {LOAD} bench/builds.py bench/instructions.py bench/rates.py",
             ["bench-instructions", "bench-rates"],

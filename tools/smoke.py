@@ -7,6 +7,7 @@ The argument says which kind of build must be installed. `make smoke` and `make 
 
 from __future__ import annotations
 
+import re
 import signal
 import socket
 import subprocess
@@ -21,6 +22,7 @@ from quorate.server.consensus import raft_loop
 
 BIN = Path(sys.executable).parent
 TIMEOUT_S = 60
+PROBLEM = re.compile(r"^.*(?:internal error; |runs in pure Python).*", re.MULTILINE)
 
 
 def expect(what: str, found: object, wanted: object) -> None:
@@ -90,6 +92,7 @@ def main() -> int:
             put_and_watch(client, folder)
             member.terminate()
             expect("the exit status after SIGTERM", member.wait(TIMEOUT_S), -signal.SIGTERM)
+            expect("the list of logged problems", PROBLEM.findall(log.read_text()), [])
         except BaseException:
             print(log.read_text(errors="replace")[-4000:], file=sys.stderr)
             raise

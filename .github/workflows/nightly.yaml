@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [upgrade, slow, kubernetes, crash, sim, soak, etcd-suites, mutation, containers, cluster, install, speed, differential]
+        stage: [upgrade, slow, kubernetes, crash, sim, soak, etcd-suites, mutation, containers, cluster, install, guests, speed, differential]
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

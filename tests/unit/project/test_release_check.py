@@ -155,6 +155,7 @@ PROGRAMS = {
     "mutation": f"{MEMBER} tests/mutation/*.py tests/sim/*.py",
     "containers": f"{MEMBER} tests/containers/*.py",
     "cluster": f"{MEMBER} tests/cluster/**/*.py",
+    "guests": f"{MEMBER} tests/guests/**/*.py tools/smoke.py",
     "speed": f"{MEMBER} bench/instructions.py bench/rates.py",
     "differential": f"{MEMBER} tests/compat/differential/*.py tests/compat/*/test_walk.py tests/*/auth/test_diff*.py",
 }

@@ -44,5 +44,17 @@ def test_nightly_workflow_runs_every_stage_of_the_release_check():
     assert workflow["jobs"]["stage"]["strategy"]["matrix"]["stage"] == list(stages(0))
 
 
+def test_classifiers_wheels_and_readme_name_the_python_versions_that_are_tested():
+    def versions(before, path):
+        return re.findall(rf"{before}(3\.\d+)", (ROOT / path).read_text())
+
+    tested = versions("python-", ".ci/run") + versions("smoke PY=", "tools/release_check.py")
+    tested += versions("NEWEST := ", "Makefile")
+    workflow = yaml.safe_load((ROOT / ".github/workflows/release.yaml").read_text())
+    assert workflow["jobs"]["wheel"]["strategy"]["matrix"]["python"] == tested
+    assert versions("Python :: ", "pyproject.toml") == tested
+    assert f"Python {tested[0]} to {tested[-1]}" in (ROOT / "README.md").read_text()
+
+
 def test_image_names_the_debian_release_that_its_tests_use():
     assert set(re.findall(r"^FROM (\S+:\S+)", (ROOT / CONTAINERFILE).read_text(), re.MULTILINE)) == {BASE}

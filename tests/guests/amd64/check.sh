@@ -1,0 +1,45 @@
+#!/bin/bash
+# The first boot of the x86-64 guest deploys the shipped unit. Then check.service reboots, and the second boot loads the
+# member under a memory limit.
+set -ex
+export SYSTEMD_PAGER=
+LIMIT=$((256 << 20))
+PLAINTEXT_URL=http://127.0.0.1:2479  # for the load, because emulated encryption is slow
+
+log() { journalctl --sync && journalctl -u etcd -o cat "$@"; }
+untraced() { local -; set +x; "$@"; }  # the trace of operator.sh has thousands of lines
+trap '[ $? = 0 ] || log -n 100' EXIT
+
+first_boot() {
+    . step-3.sh
+    systemctl start etcd  # returns when the member has notified systemd
+    untraced . step-4.sh
+    grep -q native__mypyc "/proc/$(systemctl show etcd -P MainPID)/maps"
+    systemctl show etcd -P After | grep -qw remote-fs.target
+    log | grep "following the machine's memory"
+    etcdctl put written "before the reboot"
+
+    systemctl set-property etcd MemoryMax=$LIMIT
+    echo "ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379,$PLAINTEXT_URL" >>/etc/etcd/etcd.conf
+}
+
+second_boot() {
+    untraced . /etc/etcd/operator.sh
+    systemctl is-active etcd
+    log --boot=-1 | grep "received signal; shutting down"
+    log --boot=-1 | grep "etcd.service: Deactivated successfully"
+    test "$(etcdctl get written --print-value-only)" = "before the reboot"
+
+    log --boot | grep "following the cgroup's memory limit.*$LIMIT"
+    python overwrite.py $PLAINTEXT_URL $LIMIT
+    events=/sys/fs/cgroup/system.slice/etcd.service/memory.events
+    grep "^max [1-9]" $events  # the load has reached the limit
+    grep -x "oom_kill 0" $events
+
+    systemctl stop etcd
+    if log | grep -E "Failed with result|internal error|mincore is not available|in pure Python"; then exit 1; fi
+    echo "All checks in the guest passed."
+    systemctl --force poweroff
+}
+
+if [ -e /etc/etcd ]; then second_boot; else first_boot; fi

@@ -1,0 +1,70 @@
+"""Builds a guest's disk from a Debian system, Quorate in /opt/quorate, and the guest's checks."""
+
+import re
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tomllib
+from pathlib import Path
+
+from tests.e2e.deploy.page import commands
+from tests.support.oracle import ROOT
+
+ENVIRONMENT = "opt/quorate"
+
+
+def run(*command: str | Path) -> None:
+    subprocess.run(command, check=True)
+
+
+def install(root: Path, programs: Path, package: Path, python: Path, machine: str) -> None:
+    """Create a virtual environment in the guest. `python` runs on the host, and has the guest's Python version."""
+    environment, version = root / ENVIRONMENT, (root / "usr/bin/python3").readlink().name
+    (environment / "bin").mkdir(parents=True)
+    (environment / "bin/python").symlink_to("/usr/bin/python3")
+    (environment / "pyvenv.cfg").write_text("home = /usr/bin\n")
+    for name in ("etcd", "etcdctl", "etcdutl", "quorate"):
+        script = Path(shutil.copy(programs / name, environment / "bin"))
+        script.write_text(f"#!/{ENVIRONMENT}/bin/python\n{script.read_text()}")
+    packages = environment / "lib" / version / "site-packages"
+    options = ["-q", "--disable-pip-version-check", "--root-user-action=ignore", "--no-compile", "--only-binary=:all:"]
+    options += [f"--platform=manylinux{glibc}_{machine}" for glibc in ("2014", "_2_24", "_2_28")]
+    wanted = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    run(python, "-m", "pip", "install", *options, "--target", packages, "-c", ROOT / "requirements.lock", *wanted)
+    shutil.copytree(package, packages / "quorate")
+    # Bytecode is portable, and the host writes it much faster.
+    run(python, "-m", "compileall", "-q", "-s", root, "-p", "/", packages, root / "usr/lib" / version)
+
+
+def add_deployment(home: Path, programs: Path) -> None:
+    """Do step 2 of docs/deploy/deploying.md for a cluster of one member, and save steps 3 and 4 as scripts."""
+    subprocess.check_output([programs / "quorate", "certs", "--client-cn=root", f"--dir={home}", "etcd1"])
+    for path in shutil.copytree(ROOT / "deploy/systemd", home / "systemd").iterdir():
+        path.write_text(re.sub(r",(etcd[23]=)?https://etcd[23]:\d+", "", path.read_text()))
+    for number, script in enumerate(commands("systemd")[1:], 3):
+        (home / f"step-{number}.sh").write_text(script)
+
+
+def build(guest: str, cache: Path, programs: Path, folder: Path) -> Path:
+    """Return a new disk in `folder`. `programs` holds the commands of the compiled build."""
+    root, disk = folder / "root", folder / "disk"
+    run("cp", "-a", cache / f"guest-{guest}/root", root)
+    shutil.copytree(Path(__file__).with_name(guest), root / "root", dirs_exist_ok=True)
+    (root / "etc/hostname").write_text("etcd1\n")
+    (root / "etc/hosts").write_text("127.0.0.1 localhost etcd1\n")
+    if guest == "amd64":
+        if (found := sysconfig.get_config_var("SOABI")) != "cpython-311-x86_64-linux-gnu":
+            sys.exit(f"The guest amd64 needs a build for Python 3.11 on x86-64, but .venv has {found}.")
+        install(
+            root, programs, programs.parent / "lib/python3.11/site-packages/quorate", Path(sys.executable), "x86_64"
+        )
+        add_deployment(root / "root", programs)
+        shutil.move(root / "root/check.service", root / "etc/systemd/system")
+    else:
+        install(root, programs, ROOT / "src/quorate", cache / "python-3.13/bin/python", "aarch64")
+        shutil.copy(ROOT / "tools/smoke.py", root / "root")
+        (root / "sbin/init").symlink_to("/root/init.sh")
+    disk.touch()
+    run("mke2fs", "-q", "-t", "ext4", "-E", "lazy_itable_init=0,lazy_journal_init=1", "-d", root, disk, "4G")
+    return disk
