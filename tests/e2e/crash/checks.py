@@ -15,6 +15,7 @@ from tests.e2e.crash.fleet import RECOVERY_S, Fleet
 from tests.e2e.crash.history import History
 from tests.e2e.crash.writers import Client, is_transient
 from tests.support.oracle import Member
+from tests.support.waiting import until
 
 RESPONSE_TIMEOUT_S = 60.0
 CONFIGURATION = re.compile(r"switched to configuration ([^\"]*)")
@@ -30,7 +31,8 @@ def check(fleet: Fleet, history: History) -> None:
     history.add_record(fleet.record)
     check_history(fleet, history, revision)
     for member in fleet.members:
-        check_state(member, history)
+        with fleet.client(member) as client:
+            check_state(member.name, client, history, revision)
     check_hashes(fleet, revision)
 
 
@@ -52,7 +54,7 @@ def read_index(fleet: Fleet, member: Member) -> int:
     while time.monotonic() < deadline:
         fleet.check_running()
         try:
-            with Client(member.endpoint) as client:
+            with fleet.client(member) as client:
                 response = client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0", count_only=True))
                 return int(response.header.revision)
         except grpc.RpcError as error:
@@ -70,8 +72,8 @@ def check_membership(fleet: Fleet) -> None:
     # etcd 3.7 logs Raft IDs in hexadecimal, and etcd 3.6 in decimal.
     configurations = [f"voters=({' '.join(format(one, base) for one in ids)})" for base in "dx"]
     for member in fleet.members:
-        with Client(member.endpoint) as client:
-            listed = client.call("Cluster/MemberList", pb.MemberListRequest()).members
+        with fleet.client(member) as client:
+            listed = client.call("Cluster/MemberList", pb.MemberListRequest(), RESPONSE_TIMEOUT_S).members
         found = {(entry.ID, *entry.peerURLs, entry.isLearner) for entry in listed}
         assert found == wanted, f"{member.name} lists {found}, not {wanted}"
         *_, configuration = CONFIGURATION.findall(member.log())
@@ -83,13 +85,13 @@ def check_history(fleet: Fleet, history: History, revision: int) -> None:
     first = history.revision + 1
     if revision < first:
         return
-    replays = [list(replay(member, first, revision)) for member in fleet.members]
+    replays = [list(replay(fleet, member, first, revision)) for member in fleet.members]
     for member, events in zip(fleet.members, replays, strict=True):
         assert events == replays[0], f"{member.name} and {fleet.members[0].name} return different events"
     history.replay(replays[0], revision)
 
 
-def replay(member: Member, first: int, last: int) -> Iterator[Event]:
+def replay(fleet: Fleet, member: Member, first: int, last: int) -> Iterator[Event]:
     """Yield the events of revisions `first` to `last` from a watch."""
     finished = threading.Event()
     create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=first)
@@ -98,7 +100,7 @@ def replay(member: Member, first: int, last: int) -> Iterator[Event]:
         yield pb.WatchRequest(create_request=create)
         finished.wait()
 
-    with Client(member.endpoint) as client:
+    with fleet.client(member) as client:
         call = client.stream("Watch/Watch", requests(), RESPONSE_TIMEOUT_S)
         try:
             at = 0
@@ -114,26 +116,28 @@ def replay(member: Member, first: int, last: int) -> Iterator[Event]:
             call.cancel()
 
 
-def check_state(member: Member, history: History) -> None:
-    """Check that the member's keys equal the result of replaying the history, and that no lease is lost."""
-    with Client(member.endpoint) as client:
-        request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=history.revision, serializable=True)
-        found = {kv.key: kv for kv in client.call("KV/Range", request, RESPONSE_TIMEOUT_S).kvs}
-        for key in found.keys() | history.state.keys():
-            assert found.get(key) == history.state.get(key), (
-                f"{member.name} has {found.get(key)}, its history {history.state.get(key)}"
-            )
-        leases = {
-            lease.ID for lease in client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), RESPONSE_TIMEOUT_S).leases
-        }
-        assert history.leases <= leases, f"{member.name} has lost leases: {history.leases - leases}"
+def check_state(name: str, client: Client, history: History, revision: int) -> None:
+    """Check that a server's keys at `revision` equal the result of replaying the history, and that no lease is lost."""
+    request = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=revision, serializable=True)
+    found = {kv.key: kv for kv in client.call("KV/Range", request, RESPONSE_TIMEOUT_S).kvs}
+    for key in found.keys() | history.state.keys():
+        assert found.get(key) == history.state.get(key), (
+            f"{name} has {found.get(key)}, the history {history.state.get(key)}"
+        )
+    leases = {each.ID for each in client.call("Lease/LeaseLeases", pb.LeaseLeasesRequest(), RESPONSE_TIMEOUT_S).leases}
+    assert history.leases <= leases, f"{name} has lost leases: {history.leases - leases}"
 
 
 def check_hashes(fleet: Fleet, revision: int) -> None:
-    """Check that all members have the same HashKV at `revision`."""
+    """Check that all members have the same HashKV at `revision`. Retry if autopilot compacts between two calls."""
     hashes = {}
-    for member in fleet.members:
-        with Client(member.endpoint) as client:
-            response = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), RESPONSE_TIMEOUT_S)
-        hashes[member.name] = (response.compact_revision, response.hash)
+
+    def have_one_compact_revision() -> bool:
+        for member in fleet.members:
+            with fleet.client(member) as client:
+                response = client.call("Maintenance/HashKV", pb.HashKVRequest(revision=revision), RESPONSE_TIMEOUT_S)
+            hashes[member.name] = (response.compact_revision, response.hash)
+        return len({compacted for compacted, _ in hashes.values()}) == 1
+
+    until(have_one_compact_revision, RECOVERY_S, lambda: f"the members' compact revisions differ: {hashes}")
     assert len(set(hashes.values())) == 1, f"at revision {revision} the members differ: {hashes}"

@@ -8,7 +8,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import grpc
@@ -18,7 +18,7 @@ from tests.e2e.cluster.partition import CuttableCluster
 from tests.e2e.crash.history import Record
 from tests.e2e.crash.writers import RESPONSE_TIMEOUT_S, Client, Load, Writer
 from tests.support.cluster import NO_RECONFIG_CHECK
-from tests.support.oracle import Member
+from tests.support.oracle import Member, close_all
 from tests.support.waiting import until
 
 RECOVERY_S = 30.0
@@ -30,14 +30,14 @@ CATCHUP_ENTRIES = (1, 10, 100)
 class Fleet(CuttableCluster):
     """The cluster of a crash test. Its members get new random snapshot settings each time they start."""
 
-    def __init__(self, kind: str, count: int, rng: random.Random, election_ms: int, comparing: bool = False) -> None:
+    def __init__(self, kind: str, count: int, seed: int, election_ms: int = 1000, comparing: bool = False) -> None:
         """With `comparing`, members compare their data through autopilot, and one of them runs upstream etcd."""
         super().__init__([kind] * (count - 1) + ["3.7" if comparing and count > 1 else kind])
         self.comparing = comparing
         self.comparisons: Counter[str] = Counter()  # sums of the figures that leaders have logged
         self._log_offsets: dict[Member, int] = {}
         self.kind = kind
-        self.rng = rng
+        self.rng = random.Random(seed)
         self.election_ms = election_ms
         self.ids: dict[str, int] = {}
         self.removed: list[Member] = []
@@ -49,25 +49,38 @@ class Fleet(CuttableCluster):
         """Start all members of a new cluster, and record their IDs."""
         self.start_members(self.members)
         self.leader()
-        with Client(self.members[0].endpoint) as client:
-            listed = client.call("Cluster/MemberList", pb.MemberListRequest()).members
+        self.record_new_ids()
+
+    def record_new_ids(self) -> None:
+        """Record the ID of each member that has none in `ids`."""
         for member in self.members:
-            self.ids[member.name] = next(entry.ID for entry in listed if member.peer_url in entry.peerURLs)
+            if member.name not in self.ids:
+                self.ids[member.name] = int(self.id_of(member), 16)
 
     def close(self) -> None:
         """Kill all members, and remove their directories."""
-        super().close()
-        for member in self.removed:
-            member.close()
+        try:
+            super().close()
+        finally:
+            close_all(self.removed)
 
     def halt(self) -> None:
         """Kill all members, but keep their directories."""
-        for member in (*self.members, *self.removed):
-            member.kill()
+        with ExitStack() as stack:  # even if the check of a member's log fails
+            for member in (*self.members, *self.removed):
+                stack.callback(member.kill)
 
-    def endpoints(self) -> list[str]:
-        """Return the client endpoints of the current members."""
-        return [member.endpoint for member in self.members]
+    def directories(self) -> dict[str, str]:
+        """Return the directories that `halt` keeps, by name."""
+        return {member.name: member.owned for member in self.members}
+
+    def client(self, member: Member) -> Client:
+        """Return a client of a member."""
+        return Client(member.endpoint)
+
+    def connect(self, rng: random.Random) -> Client:
+        """Return a worker's client of a random current member."""
+        return self.client(rng.choice([*self.members]))
 
     # -- Starting and checking member processes
 
@@ -88,10 +101,11 @@ class Fleet(CuttableCluster):
         time.sleep(timeouts * self.election_ms / 1000 * self.rng.random())
 
     def check_running(self) -> None:
-        """Assert that no current member has exited unexpectedly."""
+        """Assert that no current member has exited unexpectedly, or has logged an internal error."""
         for member in self.running():
             assert member.process is not None
             status = member.process.poll()
+            member.errors.check(status)
             assert status is None, f"{member.name} has exited with {status}: {member.log_tail()}"
 
     def check_comparisons(self) -> None:
@@ -123,9 +137,8 @@ class Fleet(CuttableCluster):
     def writer(self, members: list[Member], limit: int = sys.maxsize) -> Writer:
         """Return a writer that has its own key prefix, and sends its requests to `members`."""
         self._writers += 1
-        endpoints = [member.endpoint for member in members]
-        name = f"f{self._writers}-"
-        return Writer(name, lambda: endpoints, self.record, self.rng.randrange(1 << 32), limit)
+        name, seed = f"f{self._writers}-", self.rng.randrange(1 << 32)
+        return Writer(name, lambda rng: self.client(rng.choice(members)), self.record, seed, limit)
 
     def write(self, members: list[Member], count: int) -> None:
         """Send `count` random requests to `members`, one at a time."""
@@ -189,7 +202,7 @@ class Fleet(CuttableCluster):
         while time.monotonic() < deadline:
             for member in self.members:
                 try:
-                    with Client(member.endpoint) as client:
+                    with self.client(member) as client:
                         if done(client.call("Cluster/MemberList", pb.MemberListRequest()).members):
                             return
                         if done(client.call(f"Cluster/{method}", request).members):

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
 
 import grpc
 
 from quorate.proto import rpc_pb2 as pb
-from tests.e2e.crash.writers import Client, Worker
+from tests.e2e.crash.writers import Client, Connect, Worker
 
 MAINTENANCE_TIMEOUT_S = 30.0
 """The timeout of a maintenance call. Defragmentation and snapshots take longer as the database grows."""
@@ -17,8 +16,8 @@ MAINTENANCE_TIMEOUT_S = 30.0
 class Operator(Worker):
     """Runs random maintenance operations. It never compacts beyond `checked`, the last verified revision."""
 
-    def __init__(self, name: str, endpoints: Callable[[], list[str]], seed: int, checked: int) -> None:
-        super().__init__(name, endpoints, seed)
+    def __init__(self, name: str, connect: Connect, seed: int, checked: int) -> None:
+        super().__init__(name, connect, seed)
         self.checked = checked
 
     def is_transient(self, error: grpc.RpcError) -> bool:

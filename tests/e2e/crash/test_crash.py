@@ -6,7 +6,8 @@ import pytest
 
 from quorate.proto.kv_pb2 import Event, KeyValue
 from tests.e2e.crash.disturbances import DISTURBANCES
-from tests.e2e.crash.harness import make_plan, run
+from tests.e2e.crash.fleet import Fleet
+from tests.e2e.crash.harness import Run, make_plan, run
 from tests.e2e.crash.history import History, Read, Record, Write
 
 SHORT_RUN_DISTURBANCES = (
@@ -24,14 +25,15 @@ SHORT_RUN_DISTURBANCES = (
 @pytest.mark.oracle
 @pytest.mark.process
 def test_single_member_loses_no_acknowledged_write_when_killed() -> None:
-    result = run("quorate", 1, 1, make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
+    result = run(Run(Fleet("quorate", 1, 1)), make_plan(1, 1, 4, ("kill_one", "kill_while_starting")))
     assert result.history.acknowledged > 100
 
 
 @pytest.mark.oracle
 @pytest.mark.process
 def test_three_members_lose_no_acknowledged_write_under_faults_and_membership_changes() -> None:
-    result = run("quorate", 3, 1, make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES), election_ms=500)
+    plan = make_plan(1, 3, len(SHORT_RUN_DISTURBANCES), SHORT_RUN_DISTURBANCES)
+    result = run(Run(Fleet("quorate", 3, 1, election_ms=500)), plan)
     assert result.history.acknowledged > 100
 
 

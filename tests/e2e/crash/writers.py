@@ -15,8 +15,6 @@ from quorate.proto import rpc_pb2 as pb
 from tests.e2e.crash.history import NOTHING_DELETED, Read, Record, Write
 from tests.support import rpc
 
-WRITERS = 6
-KEYS_PER_WRITER = 40
 RESPONSE_TIMEOUT_S = 2.0
 TRANSIENT_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 # Error messages that are expected during a crash test. Clients may connect to a member that is stopping, or to a
@@ -30,24 +28,34 @@ def is_transient(error: grpc.RpcError) -> bool:
 
 
 class Client(rpc.Client):
-    """A gRPC client of one member, without retries."""
+    """A gRPC client of one member, without retries. With a password, its first unary call authenticates as root."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, tls: grpc.ChannelCredentials | None = None, password: str = "") -> None:
         options = [
+            rpc.UNLIMITED_RESPONSE_SIZE,
             ("grpc.enable_retries", 0),
             ("grpc.initial_reconnect_backoff_ms", 50),
             ("grpc.max_reconnect_backoff_ms", 200),
             ("grpc.use_local_subchannel_pool", 1),
         ]
-        super().__init__(endpoint, options)
+        self.channel = grpc.secure_channel(endpoint, tls, options) if tls else grpc.insecure_channel(endpoint, options)
+        self._password = password
+        self._metadata: list[tuple[str, str]] = []
 
     def call(self, method: str, request: Any, timeout: float = RESPONSE_TIMEOUT_S, **options: Any) -> Any:
-        return super().call(method, request, timeout, **options)
+        if self._password and not self._metadata:
+            login = pb.AuthenticateRequest(name="root", password=self._password)
+            self._metadata = [("token", super().call("Auth/Authenticate", login, timeout).token)]
+        return super().call(method, request, timeout, metadata=self._metadata, **options)
 
     def stream(self, method: str, request: Any, timeout: float) -> Any:
         """Call a server-streaming method, or a bidirectional method if `request` is an iterator."""
         kind = self.channel.stream_stream if isinstance(request, Iterator) else self.channel.unary_stream
         return kind(*rpc.parts(method))(request, timeout=timeout)
+
+
+Connect = Callable[[random.Random], Client]
+"""Returns a client of a random member."""
 
 
 class Worker(threading.Thread):
@@ -56,9 +64,11 @@ class Worker(threading.Thread):
     After each failure, it connects to a random member.
     """
 
-    def __init__(self, name: str, endpoints: Callable[[], list[str]], seed: int, limit: int = sys.maxsize) -> None:
+    retry_s = 0.02
+
+    def __init__(self, name: str, connect: Connect, seed: int, limit: int = sys.maxsize) -> None:
         super().__init__(daemon=True, name=name)
-        self.endpoints = endpoints
+        self.connect = connect
         self.rng = random.Random(seed)
         self.limit = limit
         self.count = 0
@@ -70,14 +80,14 @@ class Worker(threading.Thread):
         try:
             while self._should_continue():
                 try:
-                    with Client(self.rng.choice(self.endpoints())) as client:
+                    with self.connect(self.rng) as client:
                         while self._should_continue():
                             self.count += 1
                             self.step(client)
                 except grpc.RpcError as error:
                     if not self.is_transient(error):
                         raise
-                    time.sleep(0.02)
+                    time.sleep(self.retry_s)
         except Exception as error:
             self.failed = error
 
@@ -100,17 +110,17 @@ class Writer(Worker):
     writer uses.
     """
 
-    def __init__(
-        self, name: str, endpoints: Callable[[], list[str]], record: Record, seed: int, limit: int = sys.maxsize
-    ) -> None:
-        super().__init__(name, endpoints, seed, limit)
+    keys = 40
+
+    def __init__(self, name: str, connect: Connect, record: Record, seed: int, limit: int = sys.maxsize) -> None:
+        super().__init__(name, connect, seed, limit)
         self.record = record
 
     def step(self, client: Client) -> None:
         """Send a random put, transaction, delete, read or lease grant. Pause sometimes, so that members keep up."""
         if self.rng.random() < 0.05:
             self.stopped.wait(0.1)
-        key = b"%s/%d" % (self.name.split("-")[0].encode(), self.rng.randrange(KEYS_PER_WRITER))
+        key = b"%s/%d" % (self.name.split("-")[0].encode(), self.rng.randrange(self.keys))
         kind = self.rng.random()
         if kind < 0.6:
             self.put(client, (key,))
@@ -123,6 +133,10 @@ class Writer(Worker):
         else:
             self.put(client, (key,), self.grant(client))
 
+    def value_size(self, copies: int) -> int:
+        """Return the size of the next value, which is put to `copies` keys."""
+        return self.rng.choice((0, 10, 300, 5000))
+
     def _write(self, keys: tuple[bytes, ...], tag: bytes, size: int, lease: int) -> Write:
         write = Write(keys, tag, size, lease, self.record.revision)
         self.record.writes.append(write)
@@ -131,7 +145,7 @@ class Writer(Worker):
     def put(self, client: Client, keys: tuple[bytes, ...], lease: int = 0) -> None:
         """Put one value to all keys, in one transaction."""
         tag = f"{self.name}-{self.count}".encode()
-        write = self._write(keys, tag, self.rng.choice((0, 10, 300, 5000)), lease)
+        write = self._write(keys, tag, self.value_size(len(keys)), lease)
         puts = [pb.PutRequest(key=key, value=write.value, lease=lease) for key in keys]
         if len(puts) == 1:
             response = client.call("KV/Put", puts[0])
