@@ -9,7 +9,8 @@ import pytest
 
 from quorate.client import BlockingClient
 from quorate.client.errors import CompactedError, EtcdError
-from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate, writing
+from tests.e2e.cluster.load import Load
+from tests.e2e.repair.support import KINDS, SLOW_KINDS, quorate
 from tests.support.cluster import cluster
 
 pytestmark = pytest.mark.process
@@ -73,7 +74,7 @@ def test_maintain_keeps_nospace_alarm_while_live_keys_fill_the_quota(kind: str) 
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_defragmentation_waits_for_all_members_and_loses_no_write(kind: str) -> None:
-    with cluster([kind] * 3, ["--quota-backend-bytes=200000000"]) as made, writing(made):
+    with cluster([kind] * 3, ["--quota-backend-bytes=200000000"]) as made, Load(made):
         contact, down = made.leader(), made.followers()[0]
         with BlockingClient(contact.endpoint, timeout_s=20) as client:
             for number in range(48):

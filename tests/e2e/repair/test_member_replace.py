@@ -21,7 +21,8 @@ from quorate.ops.probe.access import Access
 from quorate.ops.repair.replace import Replacement, prepare
 from quorate.ops.repair.replace_plan import Request
 from quorate.ops.repair.session import Session
-from tests.e2e.repair.support import KINDS, QUORATE, SLOW_KINDS, listed, quorate, start_with, writing
+from tests.e2e.cluster.load import Load
+from tests.e2e.repair.support import KINDS, QUORATE, SLOW_KINDS, listed, quorate, start_with
 from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import Member, environment, run
 from tests.support.ports import free_port
@@ -41,7 +42,7 @@ def finish(contact: Member, member: Member, *flags: str) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_dead_member_is_replaced_despite_mistyped_url_and_interruption(kind: str) -> None:
-    with cluster([kind] * 3) as made, writing(made):
+    with cluster([kind] * 3) as made, Load(made):
         dead, contact = made.followers()
         before = listed(contact)
         dead.kill()
@@ -102,7 +103,7 @@ def one_step(made: Cluster, request: Request) -> None:
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(kind: str, size: int) -> None:
-    with cluster([kind] * size) as made, writing(made):
+    with cluster([kind] * size) as made, Load(made):
         old, contact = made.leader(), made.followers()[0]
         old_id = made.id_of(old)
         by_name = Request(old.name, (old.peer_url,))
@@ -124,7 +125,7 @@ def test_replacement_of_running_leader_resumes_after_interruption_at_each_step(k
 
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_member_that_is_the_only_given_endpoint_can_be_replaced(kind: str) -> None:
-    with cluster([kind] * 3) as made, writing(made):
+    with cluster([kind] * 3) as made, Load(made):
         old = made.leader()
         done = quorate(old, *REPLACE, made.id_of(old), "--no-wait")
         resume = shlex.split(done.stderr.splitlines()[-1])
@@ -136,7 +137,7 @@ def test_member_that_is_the_only_given_endpoint_can_be_replaced(kind: str) -> No
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("kind", SLOW_KINDS)
 def test_replace_is_refused_when_quorum_is_at_risk_or_lost(kind: str, size: int) -> None:
-    with cluster([kind] * size) as made, writing(made):
+    with cluster([kind] * size) as made, Load(made):
         contact, (last, *others) = made.leader(), made.followers()
         dead, before, last_id = others[: size // 2], listed(contact), made.id_of(last)
         for member in dead:
