@@ -141,9 +141,10 @@ sim-archive: .venv/.dev ## Simulate a year of a backup archive for each seed: SE
 	PYTHONPATH=src:. $(BIN)/python -m tests.sim.archive --seeds $(or $(SEEDS),$(SEED),1..100)
 
 STEPS ?= 100
-crash: build .venv/.dev ## Kill, pause, partition and replace members under load: STEPS=n, SEED=n, ARGS=--compare
-	for members in 1 3; do $(MODULE) tests.e2e.crash.harness \
-	  --members $$members --steps $(STEPS) $(ARGS) $(if $(SEED),--seed $(SEED)) || exit 1; done
+RUNS ?= members=1 members=3 $(if $(filter --compare --kind% --only%,$(ARGS)),,chart)
+crash: build .venv/.dev helm ## Kill, pause, partition and replace members under load: STEPS=n, SEED=n, RUNS=chart, ARGS=--compare
+	for run in $(RUNS); do $(MODULE) tests.e2e.crash.harness \
+	  --$$run --steps $(STEPS) $(ARGS) $(if $(SEED),--seed $(SEED)) || exit 1; done
 
 CASES ?= 5000
 corruption: build .venv/.dev ## Start members on corrupt files: CASES=n, SEED=n

@@ -15,6 +15,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -103,8 +104,8 @@ def run(folder: Path, binaries: Path | None, args: list[str]) -> int:
     env = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "PYTHON"))}
     env |= {"PATH": f"{folder}/bin:{env['PATH']}", "PYTHONPATH": f"{ROOT}/src"}
     command = [str(binaries / "etcd")] if binaries else [sys.executable, "-m", "quorate.cli.etcd"]
-    members = [subprocess.Popen([*command, *flags(number)], env=env, cwd=folder, stderr=subprocess.DEVNULL,
-                                stdout=subprocess.DEVNULL) for number in range(3)]  # fmt: skip
+    with (folder / "log").open("ab") as log:
+        members = [subprocess.Popen([*command, *flags(number)], env=env, cwd=folder, stderr=log) for number in range(3)]
     try:
         wait_healthy(env)
         # The suite also imports `etcdrpc` as a top-level module, so the package's directory must be on the path.
@@ -116,6 +117,9 @@ def run(folder: Path, binaries: Path | None, args: list[str]) -> int:
         for member in members:
             member.kill()
             member.wait()
+        check_output = runpy.run_path(str(ROOT / "tests/support/internal_errors.py"))["check_output"]
+        for member in members:
+            check_output("a member", (folder / "log").read_text(), member.returncode)
 
 
 def flags(number: int) -> list[str]:

@@ -94,7 +94,8 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
             f"{COMMANDS} {HARNESS} tests/compat/kubernetes tests/e2e/backup {NO_TESTS}", ["kubernetes"]
         ),
         "crash": Stage(
-            f"{MEMBER} {HARNESS} tests/e2e/crash tests/e2e/cluster {NO_TESTS}",
+            f"{COMMANDS} {HARNESS} deploy/helm tests/e2e/crash tests/e2e/cluster tests/e2e/deploy/helm.py "
+            f"tests/e2e/tls/certs.py {NO_TESTS}",
             [f"crash SEED={seed}"],
             short=[f"crash SEED={seed} STEPS=20"],
         ),

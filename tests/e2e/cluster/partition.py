@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 
 import psutil
 
@@ -131,12 +131,12 @@ class Network:
                 link.open.set()
 
     def _cut_ports(self) -> set[int]:
-        """Return the local ports of all TCP connections of the partitioned members."""
+        """Return the local ports of all TCP connections of the partitioned members that are running."""
         found = set()
         for member in self._cut + self._inbound_blocked:
-            assert member.process is not None
-            connections = psutil.Process(member.process.pid).net_connections("tcp")
-            found.update(connection.laddr.port for connection in connections)
+            if process := member.process:
+                with suppress(psutil.NoSuchProcess):
+                    found.update(each.laddr.port for each in psutil.Process(process.pid).net_connections("tcp"))
         return found
 
     def _is_cut(self, link: Link, ports: set[int]) -> bool:
