@@ -7,6 +7,8 @@ from importlib import import_module
 import pytest
 
 from quorate.auto_membership.admission import Admission
+from quorate.base.units import SECOND
+from quorate.errors import LEARNER_NOT_READY
 from quorate.proto import rpc_pb2 as pb
 from quorate.server import autopilot
 from quorate.server.autopilot.actions import Actions
@@ -155,6 +157,19 @@ def test_new_member_serves_only_after_the_bug_has_let_it_be_compared(plant, bugg
     assert (status_of(emptied), emptied.activity()) == (NEW, "joining")
     plant.fix()
     eventually(run, lambda: (status_of(emptied), emptied.activity()) == ("", "voting"))
+
+
+def test_bug_does_not_make_the_leader_forget_a_difference_and_promote_on_request():
+    run, leader, flipped, emptied = whole_cluster()
+    flip(run, flipped)
+    emptied.empty()
+    eventually(run, lambda: emptied.server is not None and "differ" in str(emptied.server.state.error))
+    server, refusals = leader.server, []
+    leader.loop.call(lambda: server.autopilot.rounds_part.fail(PlantedBugError()))
+    for _ in range(30):
+        leader.loop.call(lambda: server.members.promote(emptied.volume.member_id, refusals.append))
+        run.clock.run_until(run.clock.now_ns + SECOND // 10)
+    assert set(refusals) == {LEARNER_NOT_READY}
 
 
 def test_outvoted_member_stops_serving_although_its_agent_fails(plant):

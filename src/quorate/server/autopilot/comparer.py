@@ -173,6 +173,11 @@ class Comparer:
         diverged = [each for each in voters if self.has_diverged(each)]
         return f"the keys of {name(diverged[0])} differ from those of a quorum" if diverged else ""
 
+    def require_result(self) -> bool:
+        """Return whether a comparison has ended since `reset`. If not, ask for one."""
+        self.requested = self.requested or not self._result.samples
+        return bool(self._result.samples)
+
     def has_diverged(self, member_id: int) -> bool:
         """Return whether a member has reported that it is DIVERGED."""
         return self._statuses.get(member_id) == DIVERGED

@@ -81,6 +81,7 @@ class Autopilot:
         self._removals: list[Callback] = []  # that wait for an alarm to be disarmed
         self._term = 0  # in which this member polls; 0 if it does not lead
         self._poll_ns = 0  # when the next round is due
+        self._lost_results = False  # a bug may have made this member forget a difference
         self._build_rounds()
 
     def _build_rounds(self) -> None:
@@ -99,6 +100,7 @@ class Autopilot:
     # -- After a bug. The steps that clients depend on come first, because the bug may strike again.
 
     def _rounds_failed(self) -> None:
+        self._lost_results = self._polls()
         self.gate.reset()
         self.agent.reset()
         self._build_rounds()
@@ -122,8 +124,10 @@ class Autopilot:
         return self.agent.status.kind == DIVERGED or bool(self.rounds_part.run(self.comparer.has_diverged, member_id))
 
     def is_disputed(self, member_id: int) -> bool:
-        """Return whether a known difference stands in the way of a learner's promotion."""
-        return bool(self.rounds_part.run(self.comparer.dispute, member_id))
+        """Return whether a known or possibly forgotten difference stands in the way of a learner's promotion."""
+        if self._lost_results and self.rounds_part.run(self.comparer.require_result):
+            self._lost_results = False
+        return bool(self.rounds_part.run(self.comparer.dispute, member_id)) or self._lost_results
 
     def check_voters(self, without: int) -> str:
         """Like `Comparer.check_voters`."""
