@@ -21,13 +21,12 @@ from quorate.proto.rpc_pb2 import RangeRequest
 from quorate.sched.supervisor import REQUEST, Supervisor
 from quorate.server.core import Server
 from quorate.server.shared.alarm import CORRUPT
-from quorate.server.shared.state import CLOSING, ENABLING_AUTH, STARTING
+from quorate.server.shared.state import ENABLING_AUTH, SERVING, STARTING
 
 ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 _NOT_READY: Final = {
     STARTING: "waiting until this member has announced itself to its cluster",
     ENABLING_AUTH: "waiting until authentication is enabled",
-    CLOSING: "this member is stopping",
 }
 _CALLER: Final = "etcdhttp/health.go"
 
@@ -205,7 +204,8 @@ class Health:
         self.server.reads.range(request, _Read(self.server.loop.supervisor, then))
 
     def _after_read(self, then: Callback, error: str) -> None:
-        then(error or _NOT_READY.get(self.server.state.phase, ""))
+        phase = self.server.state.phase
+        then(error or ("this member is stopping" if phase > SERVING else _NOT_READY.get(phase, "")))
 
     def _data_corruption(self, then: Callback) -> None:
         then("alarm activated: CORRUPT" if self.server.alarms.list(CORRUPT) else "")

@@ -21,6 +21,8 @@ def test_member_is_stopping_and_not_ready_while_its_clients_finish(monkeypatch):
     assert check(node, "readyz", "linearizable_read") == "this member is stopping"
     assert check(node, "livez", "serializable_read") == ""
     node.put(b"in", b"flight")
+    node.server.stop()
+    assert check(node, "readyz", "linearizable_read")
 
 
 def test_member_with_a_leader_is_not_ready_until_it_has_published_its_attributes():
