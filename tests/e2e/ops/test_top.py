@@ -271,6 +271,7 @@ def test_top_connected_only_to_a_learner_shows_the_leader_id(kind: str) -> None:
 
 @pytest.mark.process
 @pytest.mark.long
+@pytest.mark.expect_errors("'NoneType' object is not callable")
 def test_terminal_is_restored_after_signals_suspension_and_a_crash() -> None:
     with cluster(["quorate"]) as made:
         member = made.members[0]

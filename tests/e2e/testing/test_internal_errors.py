@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.bugs import BugLog
-from quorate.runtime.backup import relay
+from quorate.runtime.child import relay
 from quorate.runtime.log.outputs import FileOutput
 from quorate.runtime.log.zap import ZapLog
 from quorate.runtime.loop import log_fatal
@@ -99,7 +99,7 @@ def test_record_of_a_bug_is_found(path: Path, console: bool) -> None:
 def test_crashes_of_children_are_found_but_faults_of_the_environment_are_not(path: Path) -> None:
     with closing(ZapLog([FileOutput(str(path))])) as log:
         for line in TRACEBACK.splitlines():
-            relay(log, line.encode())
+            relay(log, "backup/agent", "backup", line.encode())
         for status in (-9, -11):
             log.warn("", "the console process exited", status=status)
         for name in ("ConnectionResetError", "TypeError"):
