@@ -65,7 +65,9 @@ class Budget:
     def reject(self) -> RpcError:
         """Count a rejection and return the error for the client."""
         self.rejections += 1
-        setting = "--max-client-memory-bytes" if self.pool is None else "the member's memory limit"
+        setting = (
+            "--max-client-memory-bytes" if self.pool is None else "the member's memory limit, or its machine's memory"
+        )
         return RpcError(
             RESOURCE_EXHAUSTED,
             f'etcdserver: memory budget "{self.name}" ({self.limit} bytes) or this client\'s share of it is exhausted; '

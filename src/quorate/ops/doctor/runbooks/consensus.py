@@ -61,6 +61,8 @@ RUNBOOKS = {
             - If the member was removed on purpose, stop it.
             - If members were removed because someone ran `quorate recover` or `--force-new-cluster` while their cluster
               was healthy, follow "Undo a mistaken recovery".
+            - If the member stays `not_compared`, check whether it or the leader has had an internal error.
+              $ quorate doctor --explain internal-errors
             - If the member reports different keys, do not remove or empty any member.
               $ quorate doctor --explain corrupt
             - If the member reports another history, keep its data directory, which may be the only copy of the data.
