@@ -78,7 +78,7 @@ class PeerDialer(Dialer):
             pipe = ClientPipe(self._loop, sock.protocol(), self._tls(), name, self._group.eager)
         protocol = cast(asyncio.Protocol, pipe or sock)
         if url.is_unix:
-            await self._loop.aio.create_unix_connection(lambda: protocol, url.host)
+            await _connected(protocol, self._loop.aio.create_unix_connection(lambda: protocol, url.host))
         elif (proxy := proxy_for(url.scheme, host, int(port))) is not None:
             forwards = proxy.forwards(url.scheme)
             if forwards:
@@ -111,11 +111,12 @@ class PeerDialer(Dialer):
         self, protocol: asyncio.Protocol, proxy: Proxy, target: tuple[str, int] | None, address: str
     ) -> None:
         tunnel = await proxy.connect_async(target, self._from, address)
-        await self._loop.aio.create_connection(lambda: protocol, sock=tunnel)
+        await _connected(protocol, self._loop.aio.create_connection(lambda: protocol, sock=tunnel))
 
     async def _open_one(self, protocol: asyncio.Protocol, port: int, address: str) -> None:
         try:
-            await self._loop.aio.create_connection(lambda: protocol, address, port, local_addr=self._from)
+            connecting = self._loop.aio.create_connection(lambda: protocol, address, port, local_addr=self._from)
+            await _connected(protocol, connecting)
         except OSError as error:
             raise OSError(dial_error(join_host_port(address, port), error)) from None
 
@@ -124,3 +125,15 @@ class PeerDialer(Dialer):
         for task in list(self._tasks):
             task.cancel()
         self._group.abort_all()
+
+
+async def _connected(protocol: asyncio.Protocol, connecting: Awaitable[object]) -> None:
+    """Wait for a connection. If that is canceled just after `connection_made`, uvloop closes it without a notice."""
+    try:
+        await connecting
+    except asyncio.CancelledError:
+        own = cast("Socket | ClientPipe", protocol)
+        was_made = own.transport is not None if isinstance(own, Socket) else not own.is_closing()
+        if was_made:
+            own.connection_lost(None)
+        raise

@@ -17,6 +17,7 @@ from quorate.wire.http1 import Http1Connection
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
 from quorate.wire.web import FunctionHandler
+from tests.support.fakes.loop import FakeLoop
 from tests.support.wire import Clock, grpc_message, request_fields
 
 WORK_NS = 4_000_000
@@ -54,6 +55,7 @@ class FakeListener:
         aio = SimpleNamespace(call_later=lambda delay, call: None)
         loop = SimpleNamespace(monotonic_ns=self.clock, at_iteration_end=self.ends.append, steps=Steps(), aio=aio)
         self.scheduler = loop.scheduler = Scheduler(self.clock, None, None, None)
+        loop.supervisor = FakeLoop().supervisor
         self.group = SocketGroup(loop, Limits())
         self.served = []
         self.sockets = [Socket(self.group, self.connection(kind, str(number))) for number in range(count)]

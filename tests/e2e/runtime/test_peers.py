@@ -25,8 +25,10 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.peers import PeerDialer
 from quorate.runtime.remote_peers import RemotePeers
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.sockets import Socket
 from quorate.runtime.tls.contexts import ClientContext
 from quorate.runtime.tls.info import TlsInfo
+from quorate.runtime.tls.pipe import ClientPipe
 from quorate.server.boot.join import join
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import embedded
@@ -54,6 +56,29 @@ def get_version(loop: UvLoop, url: str, tls: ClientContext = PLAIN) -> tuple[int
         return loop.aio.run_until_complete(asyncio.wait_for(answered, 20))
     finally:
         dialer.close()
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_dial_that_is_canceled_just_after_it_has_connected_leaves_no_socket(loop, monkeypatch, scheme):
+    dialer, made = PeerDialer(loop, SECOND, lambda: PLAIN), []
+    owner = Socket if scheme == "http" else ClientPipe
+    connection_made = owner.connection_made
+
+    def made_too_late(protocol, transport):
+        connection_made(protocol, transport)
+        made.append(protocol)
+        for task in asyncio.all_tasks(loop.aio):
+            task.cancel()
+
+    monkeypatch.setattr(owner, "connection_made", made_too_late)
+    exchange = Exchange(
+        loop.monotonic_ns, request_of(b"GET", "http://h", "/", []), WholeReply(1, lambda *_: None), SECOND
+    )
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        dialer.dial(f"{scheme}://127.0.0.1:{server.getsockname()[1]}", exchange)
+        loop.aio.run_until_complete(asyncio.gather(*asyncio.all_tasks(loop.aio), return_exceptions=True))
+    assert made[0].transport is None if scheme == "http" else made[0].is_closing()
+    assert not dialer._group.sockets
 
 
 NOT_ALLOWED = "client certificate authentication failed"
