@@ -96,6 +96,7 @@ class OpenFile(File):
         self.path = path
         self._disk = disk
         self._inode = inode
+        self._predates_move = not disk.moved
         self._read_only = read_only
         self._epoch = disk.epoch
         self._open = True
@@ -112,7 +113,7 @@ class OpenFile(File):
     def named(self) -> bool:
         """Return whether the path leads to this file."""
         self._check()
-        return self._disk.node(self.path) is self._inode and not self._disk.moved
+        return self._disk.node(self.path) is self._inode and not (self._disk.moved and self._predates_move)
 
     def unshared(self) -> bool:
         """Return whether the file has no name and no other living handle."""
@@ -232,7 +233,7 @@ class SimDisk(Disk):
         self.lose_writes = 0
         self.may_lose_power = True  # otherwise no durable images are kept, which makes large writes much cheaper
         self.cache_misses = 0.0  # the probability that a page is not in the page cache
-        self.moved = False  # open files seem to have lost their names
+        self.moved = False  # the files that are open when this is set seem to have lost their names
         self.history: deque[tuple[str, str]] = deque(maxlen=1000)  # the latest modifying operations, for debugging
         self._root = _Dir()
         self._stop_at: int | None = None
