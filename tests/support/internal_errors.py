@@ -14,6 +14,7 @@ import tempfile
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from io import FileIO
 from pathlib import Path
 from typing import IO
 
@@ -104,7 +105,7 @@ class LogCheck:
         return lines.decode(errors="replace")
 
     def _read(self, offset: int) -> bytes:
-        with suppress(FileNotFoundError), open(self._path, "rb") as file:
+        with suppress(FileNotFoundError), FileIO(self._path) as file:  # the test may have replaced `open`
             file.seek(offset)
             return file.read()
         return b""
