@@ -142,7 +142,7 @@ def test_delayed_writes_leave_half_of_the_budget_to_other_requests(monkeypatch):
 def test_delayed_write_fails_when_the_member_stops(monkeypatch):
     cluster = copying(monkeypatch, 60)
     write = send(cluster, LARGE)
-    cluster.leader.stop(lambda: None)
+    cluster.leader.loop.call(cluster.server.stop)  # as after the time that a stopping member gives its clients
     cluster.run(3)
     assert write.error is STOPPED
 
