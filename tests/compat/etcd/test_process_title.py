@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from quorate.cli.etcd import process_title
 from tests.support.oracle import Member, run, upstream_binary
 from tests.support.waiting import until
 
@@ -53,3 +55,13 @@ def test_options_of_the_interpreter_are_dropped_and_unusual_arguments_are_kept(t
 def test_command_line_of_a_module_stays(tmp_path: Path) -> None:
     (tmp_path / "module.py").write_text(PROGRAM)
     assert rf"{sys.executable}\x00-m\x00module'" in run(sys.executable, "-m", "module", cwd=tmp_path).stdout
+
+
+def test_command_line_of_a_tool_that_runs_python_in_its_own_process_stays(tmp_path):
+    script = tmp_path / "etcd"
+    script.write_text(
+        f"import runpy, sys; title = runpy.run_path({process_title.__file__!r})\n"
+        "del sys.orig_argv[0]  # as under valgrind, the kernel's command line has more words than Python's\n"
+        "title['drop_interpreter'](); print(open('/proc/self/cmdline').read())"
+    )
+    assert subprocess.check_output([sys.executable, "-S", script], text=True).startswith(sys.executable)

@@ -21,7 +21,8 @@ def drop_interpreter() -> None:
         start, end = map(int, stat.read().rpartition(b")")[2].split()[_ARG_START : _ARG_START + 2])
         words = os.fsencode("\0".join([*sys.argv, ""]))
         present = os.pread(mem.fileno(), end - start, start)
-        if present.endswith(b"\0" + words):
+        is_pythons = present == os.fsencode("\0".join([*sys.orig_argv, ""]))  # and not that of valgrind, for example
+        if is_pythons and present.endswith(b"\0" + words):
             os.pwrite(mem.fileno(), words.ljust(len(present), b"\0"), start)
             # If the interpreter's path is long or has a space, pip's script runs it through sh, which loses the name.
             with open("/proc/self/comm", "wb") as name:
