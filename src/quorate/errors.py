@@ -121,8 +121,8 @@ def storage_error(error: OSError) -> OSError:
 def is_fatal(error: BaseException) -> bool:
     """Return whether a caught error means that the member's disk or state cannot be trusted, so that it must stop.
 
-    That includes a bug that has interrupted consensus, apply or storage. The traceback shows this, whoever has called
-    that code, and so the hot path needs no handlers of its own.
+    That includes a bug that has interrupted consensus, apply or storage. The traceback shows this for any caller,
+    so the hot path needs no handlers of its own.
     """
     if isinstance(error, CorruptError) or hasattr(error, _STORAGE_MARK):
         return True

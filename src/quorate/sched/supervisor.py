@@ -1,6 +1,6 @@
 """Confines a bug to the request, connection or optional part in which it occurs, and counts it.
 
-Whoever catches an unexpected exception passes it here. If `errors.is_fatal` holds, the member still stops.
+Code that catches an unexpected exception passes it here. If `errors.is_fatal` holds, the member still stops.
 `member.assembly` says which parts are optional.
 """
 

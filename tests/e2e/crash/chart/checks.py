@@ -1,4 +1,4 @@
-"""Checks that the cluster heals by itself, and that a restore of its archive equals it."""
+"""Checks that the cluster heals without an operator, and that a restore of its archive equals it."""
 
 from __future__ import annotations
 
