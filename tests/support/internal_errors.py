@@ -58,9 +58,9 @@ def _is_io_error(name: str) -> bool:
     return name.startswith("SSL") or issubclass(getattr(builtins, name, object), OSError)
 
 
-def check_output(name: str, output: str, status: int | None = None, expected: Sequence[str] = ()) -> None:
+def check_output(name: str, output: str, status: int | None = None) -> None:
     """Check the complete output of a process, and its exit status if it has exited."""
-    if records := _unexpected([*find(output), *_crash(status)], expected):
+    if records := _unexpected([*find(output), *_crash(status)], ()):
         _fail(name, records, output.encode(errors="replace"))
 
 

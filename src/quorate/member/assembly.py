@@ -9,7 +9,7 @@ that restarts and finds no leader (`server.cluster.readiness`).
 
     a bug in                                              has this effect (`sched.supervisor`)
     ----------------------------------------------------  ------------------------------------------------------
-    consensus, apply or storage, whoever has called them  the member stops (`errors.is_fatal`)
+    consensus, apply or storage, from any caller          the member stops (`errors.is_fatal`)
     the handler of a request, or of a connection          that request or connection fails
     one of OPTIONAL_PARTS                                 that part restarts with fresh state, after a backoff
     anything else                                         the member stops
@@ -72,7 +72,7 @@ class Assembly:
         self.router = Router()
         self.server: Server | None = None
         self.startup: Startup | None = None  # with automatic membership
-        self.then_stopped: Callable[[], None] | None = None  # from `stop` on
+        self.stopping = False  # `stop` was called; the phases REMOVED and FILES_GONE do not show that
         self._host = host
         self._loop = host.loop
         self._peers: tuple[Network, Presence] | None = None
@@ -124,7 +124,7 @@ class Assembly:
         startup.rounds.run(self._host.dialer, start)
 
     def load(self) -> Server:
-        """The first half of `start`: open the files, and build and connect all parts. This starts none of them."""
+        """The first half of `start`: open the files, and build and connect the server and its services."""
         host, startup = self._host, self.startup
         self.state.waits_for = lambda: "loading its data, or looking for its cluster; see its log"
         with ExitStack() as failed:
@@ -199,7 +199,7 @@ class Assembly:
 
     def _leave(self, server: Server) -> None:
         """Leave the cluster, whose members no longer respond to this one."""
-        if self.then_stopped is not None:
+        if self.stopping:
             return
         log, reason = self._host.log, "the member has been permanently removed from the cluster"
         log.warn("etcdserver/server.go", "server error", error=reason)
@@ -220,9 +220,9 @@ class Assembly:
 
     def stop(self, then: Callable[[], None]) -> None:
         """Finish calls in flight, commit to disk, close the files, then call `then`. Repeated calls are ignored."""
-        if self.then_stopped is not None:
+        if self.stopping:
             return
-        self.then_stopped, server = then, self.server
+        self.stopping, server = True, self.server
 
         def stopped() -> None:
             self._open.close()

@@ -49,7 +49,7 @@ class Member:
 
     @property
     def stopping(self) -> bool:
-        return self._assembly.then_stopped is not None
+        return self._assembly.stopping
 
     def start(self) -> None:
         """Bind the ports, load or create the data directory, and start. `on_ready` is called when clients are served.

@@ -146,7 +146,7 @@ class Node:
 
     @property
     def stopping(self) -> bool:
-        return self.assembly is not None and self.assembly.then_stopped is not None
+        return self.assembly is not None and self.assembly.stopping
 
     def removed(self) -> None:
         """Handle the member's notice that it was removed."""

@@ -28,7 +28,6 @@ from tests.unit.audit.harness import Audited, Call, DirectSink
 def test_every_write_is_recorded_or_in_a_gap(tmp_path: Path, owner: type, name: str) -> None:
     node = Audited(tmp_path / "audit.log", config=ServerConfig(write_part_keys=3))
     node.loop.bugs = []
-    node.loop.supervisor.allow_failures(["audit"])
     node.ask(kinds.PUT, pb.PutRequest(key=b"before"), Call("host:2"))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, name, Mock(side_effect=ZeroDivisionError))

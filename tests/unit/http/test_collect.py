@@ -85,7 +85,6 @@ def test_scrape_never_gets_a_page_started_before_its_request(
 
 def test_a_bug_in_one_collector_is_counted_and_hides_no_other_metrics() -> None:
     endpoint = MetricsEndpoint()
-    endpoint.node.loop.supervisor.allow_failures(["metrics"])
     endpoint.process, endpoint.node.loop.bugs = {"no_such_family": 1}, []
     endpoint.scrape()
     endpoint.node.loop.settle()

@@ -70,8 +70,8 @@ class Autopilot:
         self._new_actions = partial(
             Actions, components, self.actions_part, self.agent, proposer, transfers, self.journal
         )
-        self._new_prefixes = partial(Growth, components, self.limits_part, self.agent, self.journal)
-        self.actions, self._prefixes = self._new_actions(), self._new_prefixes()
+        self.actions = self._new_actions()
+        self._prefixes = Growth(components, self.limits_part, self.agent, self.journal)
         self._limits_growth = components.config.limit_prefix_growth
         self._components = components
         self._raft = raft
@@ -115,7 +115,7 @@ class Autopilot:
 
     def _limits_failed(self) -> None:
         self.gate.reset()
-        self._prefixes = self._new_prefixes()
+        self._prefixes.reset()
 
     # -- Questions from the member's other parts
 
