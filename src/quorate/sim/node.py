@@ -22,7 +22,7 @@ from quorate.sim.environment import Environment, Violation
 from quorate.sim.tuning import draw_thresholds
 from quorate.wire.rpc import Router
 
-_STOP_NS: Final = 30 * SECOND  # a stop that takes longer has failed
+_STOP_NS: Final = 20 * SECOND  # a stop that takes longer has failed
 
 
 class ChargedDisk(SimDisk):
