@@ -118,8 +118,7 @@ def run(folder: Path, binaries: Path | None, args: list[str]) -> int:
             member.kill()
             member.wait()
         check_output = runpy.run_path(str(ROOT / "tests/support/internal_errors.py"))["check_output"]
-        for member in members:
-            check_output("a member", (folder / "log").read_text(), member.returncode)
+        check_output("a member", (folder / "log").read_text(), *(member.returncode for member in members))
 
 
 def flags(number: int) -> list[str]:

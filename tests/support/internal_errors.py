@@ -58,9 +58,9 @@ def _is_io_error(name: str) -> bool:
     return name.startswith("SSL") or issubclass(getattr(builtins, name, object), OSError)
 
 
-def check_output(name: str, output: str, status: int | None = None) -> None:
-    """Check the complete output of a process, and its exit status if it has exited."""
-    if records := _unexpected([*find(output), *_crash(status)], ()):
+def check_output(name: str, output: str, *statuses: int | None) -> None:
+    """Check the complete output of processes, and the exit status of each one that has exited."""
+    if records := _unexpected([*find(output), *_crash(*statuses)], ()):
         _fail(name, records, output.encode(errors="replace"))
 
 
@@ -118,8 +118,8 @@ def checked_log(name: str) -> Iterator[IO[bytes]]:
         yield file
 
 
-def _crash(status: int | None) -> list[str]:
-    return [f"the process died of {each.name}" for each in CRASH_SIGNALS if status == -each]
+def _crash(*statuses: int | None) -> list[str]:
+    return [f"the process died of {each.name}" for each in CRASH_SIGNALS if -each in statuses]
 
 
 def _unexpected(records: Sequence[str], expected: Sequence[str]) -> list[str]:

@@ -40,6 +40,11 @@ _BCRYPT: Final = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456
 _TO_BCRYPT: Final = bytes.maketrans(_STANDARD, _BCRYPT)
 
 
+def new_salt(loop: Loop) -> bytes:
+    """Return a random salt for `hash_password`."""
+    return loop.random_bits(128).to_bytes(16, "big")
+
+
 def hash_password(password: bytes, cost: int, salt: bytes) -> bytes:
     """Return the bcrypt hash of a password of at most 72 bytes, with 16 bytes of salt. Slow."""
     import bcrypt
@@ -82,7 +87,7 @@ class Passwords:
         if len(raw) > MAX_BYTES:
             then(b"", TOO_LONG)
             return
-        salt = self._loop.random_bits(128).to_bytes(16, "big")
+        salt = new_salt(self._loop)
 
         def done(hashed: object, error: RpcError | None) -> None:
             then(hashed if isinstance(hashed, bytes) else b"", error)

@@ -22,7 +22,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from quorate import errors
-from quorate.auth.password import MAX_BYTES, hash_password
+from quorate.auth.password import MAX_BYTES, hash_password, new_salt
 from quorate.auth.ranges import FROM_KEY, RangeSet, valid_grant
 from quorate.auth.tokens import Tokens
 from quorate.base.gobase64 import decode_standard
@@ -225,8 +225,7 @@ class AuthStore:
     def _password(self, password: str, hashed: str) -> bytes:
         """Return the hash that a request carries in base64. Entries from etcd before 3.5 carry the plaintext."""
         if password and not hashed:
-            salt = self._loop.random_bits(128).to_bytes(16, "big")
-            return hash_password(password.encode()[:MAX_BYTES], self._bcrypt_cost, salt)
+            return hash_password(password.encode()[:MAX_BYTES], self._bcrypt_cost, new_salt(self._loop))
         try:
             return decode_standard(hashed.encode())
         except ValueError:

@@ -14,7 +14,7 @@ from typing import Final
 from google.protobuf.message import Message
 
 from quorate import errors
-from quorate.auth.password import hash_password, matches
+from quorate.auth.password import hash_password, matches, new_salt
 from quorate.auth.store import ROOT
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -49,9 +49,7 @@ class RootUser:
         if server.auth.enabled:
             self._finish()
         else:
-            job = partial(
-                hash_password, self._password, server.passwords.cost, server.loop.random_bits(128).to_bytes(16)
-            )
+            job = partial(hash_password, self._password, server.passwords.cost, new_salt(server.loop))
             server.loop.compute(job, self._hashed)
 
     def _stored(self) -> User:

@@ -73,10 +73,10 @@ class AgentProcess:
         self._can_fork = oracle.use_fork_server and not default_intervals  # a fork server has imported the intervals
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
         self._log = archive.parent / f"agent-{id(self)}.log"
-        self.errors = LogCheck("the backup agent", self._log)
         self.process: subprocess.Popen[bytes] | Run | None = None
 
     def start(self) -> AgentProcess:
+        self._errors = LogCheck("the backup agent", self._log)
         with self._log.open("ab") as log, open(os.devnull) as stdin:
             if self._can_fork and self._command[: len(QUORATE)] == list(QUORATE):
                 words = self._command[len(QUORATE) :]
@@ -95,7 +95,7 @@ class AgentProcess:
             return 0
         process.send_signal(number)
         status = process.wait(30)
-        self.errors.check(status)
+        self._errors.close(status)
         return status
 
     def history(self) -> ArchiveHistory:

@@ -103,6 +103,8 @@ class Lab:
     def close(self) -> None:
         """Stop all members as the manual says."""
         self.run(f"on etcd4; stop_member\n{STOP}")
+        for log in self._logs:
+            log.close()
 
 
 def healthy_count(output: str) -> int:
