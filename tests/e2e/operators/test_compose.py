@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.operators.site import Site
+from tests.support.oracle import LONG_TIMEOUT_FLAGS
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
 HOSTS = {f"node{number}": f"10.0.1.{number}" for number in (1, 2, 3)}
 CLUSTER = ",".join(f"{name}=https://{host}:2380" for name, host in HOSTS.items())
 ENDPOINTS = ",".join(f"https://{host}:2379" for host in HOSTS.values())
-CTL = f"etcdctl --cacert ca.crt --cert peer.crt --key peer.key --endpoints {ENDPOINTS}"
+CTL = f"etcdctl --cacert ca.crt --cert peer.crt --key peer.key --endpoints {ENDPOINTS} {' '.join(LONG_TIMEOUT_FLAGS)}"
 
 
 @pytest.fixture(scope="module")
