@@ -18,6 +18,7 @@ from quorate.console.app import make_app
 from quorate.console.security import Sessions, Unauthenticated
 from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
+from quorate.tls.policy import TlsPolicy
 
 SHUTDOWN_GRACE_S = 1  # grace period for open requests at shutdown
 UNAUTHENTICATED_MAX, BACKLOG = 200, 100  # connections; together they fit in the usual limit of 1024 file descriptors
@@ -64,6 +65,9 @@ class Site:
     backup_url: str = ""
     """The archive that the Backups page shows."""
 
+    tls_policy: TlsPolicy | None = None
+    """The TLS versions and cipher suites for HTTPS. The default is that of the `ssl` module."""
+
     @property
     def address(self) -> str:
         host = f"[{self.host}]" if ":" in self.host else self.host or "localhost"
@@ -74,6 +78,8 @@ class Site:
         from quorate.tls.pem import KeyPair, read_file
 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        if self.tls_policy:
+            self.tls_policy.apply(context)
         KeyPair(read_file(self.cert_file), read_file(self.key_file)).load_into(context, self.cert_file, self.key_file)
         return context
 

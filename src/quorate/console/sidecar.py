@@ -16,6 +16,7 @@ from quorate.client import EtcdError, TlsOptions
 from quorate.console.serve import Site, listen, serve
 from quorate.ops.probe.access import Access
 from quorate.tls import TlsError
+from quorate.tls.policy import TlsPolicy
 
 
 def main() -> None:
@@ -35,6 +36,8 @@ def main() -> None:
         sys.exit(f"failed to start the console: listen {url.netloc}: {error.strerror or error}")
     if url.scheme == "https":
         site.cert_file, site.key_file = settings["cert"], settings["key"]
+        if "tls_policy" in settings:  # a member of 0.3.0 that still runs after a package upgrade sends none
+            site.tls_policy = TlsPolicy(**settings["tls_policy"])
     site.command = f"etcdctl --endpoints={','.join(settings['advertised'])}"
     site.backup_url = settings.get("backup_url") or ""
     try:

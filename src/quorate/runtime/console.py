@@ -10,10 +10,12 @@ import os
 import socket
 import subprocess
 from contextlib import suppress
+from dataclasses import asdict
 
 from quorate.interfaces import Log, Loop
 from quorate.runtime.child import CALLER, Child, spawn
 from quorate.runtime.settings import MemberSettings
+from quorate.runtime.tls.ciphers import policy_of
 
 MODULE = "quorate.console.sidecar"
 
@@ -58,6 +60,7 @@ def _config(settings: MemberSettings, address_file: str) -> dict[str, object]:
         "advertised": settings.server.client_urls,
         "cert": info.cert_file,
         "key": info.key_file,
+        "tls_policy": asdict(policy_of(info)),
         "client_cert": info.client_cert_file or info.cert_file,
         "client_key": info.client_key_file or info.key_file,
         # Without a CA file, trust the member's own certificate.

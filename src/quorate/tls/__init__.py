@@ -2,7 +2,8 @@
 
 Start with `verify`. `certificate` parses certificates with the reader in `der`, `identity` matches host names,
 `constraints` and `signature` check one chain, and `pem` reads files. `client` puts the verifier behind an
-`ssl.SSLContext`; members use it through `runtime.tls`. `validity` says when a chain expires.
+`ssl.SSLContext`; members use it through `runtime.tls`. `validity` says when a chain expires, and `policy` restricts
+TLS versions and cipher suites.
 
 Libraries do the TLS protocol and all cryptography. Parsing and path building are written here, because each library
 refuses chains that etcd accepts (`tests/e2e/tls/matrix.py` has the cases):

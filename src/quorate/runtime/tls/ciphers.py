@@ -7,11 +7,14 @@ Source: etcd's client/pkg/tlsutil/cipher_suites.go, Go's crypto/tls.CipherSuites
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Sequence
 from typing import Final
 
 from quorate.base.gotext import quote
 from quorate.base.start_error import StartError
+from quorate.runtime.tls.info import TlsInfo
+from quorate.tls.policy import TlsPolicy
 
 VERSIONS: Final = {"TLS1.2": 0x0303, "TLS1.3": 0x0304}  # the numbers on the wire, which `ssl` and pyOpenSSL both use
 TLS13: Final = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256")
@@ -74,3 +77,12 @@ def check_http2(suites: Sequence[str], min_version: str) -> None:
 def openssl_list(suites: Sequence[str]) -> str:
     """Return OpenSSL's cipher list for TLS 1.2; no suites means Go's default. OpenSSL skips names that it lacks."""
     return (":".join(NAMES.get(suite, "") for suite in suites) if suites else GO_DEFAULT) + _LEVEL
+
+
+def policy_of(info: TlsInfo) -> TlsPolicy:
+    """Translate the version and cipher flags for the `ssl` module."""
+    return TlsPolicy(
+        VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2),
+        VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED),
+        openssl_list(info.cipher_suites),
+    )

@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from quorate.interfaces import Log
-from quorate.runtime.tls.ciphers import VERSIONS, openssl_list
+from quorate.runtime.tls.ciphers import policy_of
 from quorate.runtime.tls.engine import Engine, Session
 from quorate.runtime.tls.files import CALLER, TrustedCas, WatchedFile, WatchedPair
 from quorate.runtime.tls.info import TlsInfo
@@ -153,12 +153,7 @@ class ClientContext:
         """Return a context with the same rules for blocking sockets. Raises TlsError or OSError."""
         info = self.info
         context = VerifyingContext()
-        context.minimum_version = ssl.TLSVersion(VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2))
-        context.maximum_version = ssl.TLSVersion(VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED))
-        try:
-            context.set_ciphers(openssl_list(info.cipher_suites))
-        except ssl.SSLError:  # this OpenSSL has none of the suites
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
+        policy_of(info).apply(context)
         if info.self_signed:
             context.verify_mode = ssl.CERT_NONE
         else:
