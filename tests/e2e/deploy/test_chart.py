@@ -98,6 +98,22 @@ def test_the_notes_announce_the_warnings_of_doctor(values, warnings):
     assert re.findall(r"warning (\S+), and\sexits with code 1", notes(values)) == warnings
 
 
+@pytest.mark.parametrize(
+    ("backup", "variable", "warns"),
+    [
+        ("url: /b, identitySecret: key", "", True),
+        ("url: /b, identitySecret: key, restoreIfEmpty: false, recipient: ['']", "", True),
+        ("url: /b", "{name: ETCD_BACKUP_IDENTITY, value: /key}", True),
+        ("url: /b, identitySecret: key, recipient: age1a", "", False),
+        ("url: /b, identitySecret: key", "{name: ETCD_BACKUP_RECIPIENT, valueFrom: {secretKeyRef: {key: a}}}", False),
+        ("url: /b", "", False),
+        ("identitySecret: key", "", False),
+    ],
+)
+def test_the_notes_warn_about_an_identity_without_a_recipient(backup, variable, warns):
+    assert ("backups are not encrypted" in notes(f"backup: {{{backup}}}\nextraEnvVars: [{variable}]")) == warns
+
+
 def test_only_members_may_reach_the_peer_port():
     objects = render()
     rules = objects["NetworkPolicy", "app-etcd"]["spec"]["ingress"]
