@@ -39,39 +39,47 @@ extraEnvVars:
 
 
 @cache
-def chart_settings() -> dict[str, str]:
+def chart_settings(values: str = VALUES) -> dict[str, str]:
     """Return the server's variables, except the member list, which comes from a ConfigMap."""
-    found = {name: value for name, value in variables(VALUES).items() if name.startswith("ETCD_")}
+    found = {name: value for name, value in variables(values).items() if name.startswith("ETCD_")}
     del found["ETCD_INITIAL_CLUSTER"]
     assert None not in found.values(), f"the crash test cannot resolve a variable with valueFrom: {found}"
     return found
 
 
-class SharedFiles:
-    """The Secrets and the archive, which all pods mount. `root` stands for a container's root directory."""
+class Certificates:
+    """The TLS Secret of a release with these values. `root` stands for a container's root directory."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, values: str) -> None:
         self.root = root
-        self.archive = self._path("BACKUP_URL")
-        self.archive.mkdir()
-        self.identity = self._path("BACKUP_IDENTITY")
-        self.identity.write_text(f"{IDENTITY}\n")
-        self._path("INITIAL_ROOT_PASSWORD_FILE").write_text(PASSWORD)
-        self._ca = Authority(root / "ca")
-        pair = self._ca.issue("member", hosts=["127.0.0.1", chart_settings()["ETCD_PEER_CERT_ALLOWED_HOSTNAME"]])
+        self.settings = chart_settings(values)
+        self.ca = Authority(root / "ca")
+        pair = self.ca.issue("member", hosts=["127.0.0.1", self.settings["ETCD_PEER_CERT_ALLOWED_HOSTNAME"]])
         for prefix in ("", "PEER_"):
-            for name, path in (("CERT", pair.cert), ("KEY", pair.key), ("TRUSTED_CA", self._ca.cert)):
+            for name, path in (("CERT", pair.cert), ("KEY", pair.key), ("TRUSTED_CA", self.ca.cert)):
                 self._path(f"{prefix}{name}_FILE").symlink_to(path)
 
     def _path(self, setting: str) -> Path:
-        path = self.root / chart_settings()[f"ETCD_{setting}"].lstrip("/")
+        path = self.root / self.settings[f"ETCD_{setting}"].lstrip("/")
         path.parent.mkdir(parents=True, exist_ok=True)
         return path
 
     def credentials(self, common_name: str) -> grpc.ChannelCredentials:
         """Issue a client certificate."""
-        pair = self._ca.issue(common_name, common_name, hosts=[], uses=("client",))
-        return grpc.ssl_channel_credentials(*(path.read_bytes() for path in (self._ca.cert, pair.key, pair.cert)))
+        pair = self.ca.issue(common_name, common_name, hosts=[], uses=("client",))
+        return grpc.ssl_channel_credentials(*(path.read_bytes() for path in (self.ca.cert, pair.key, pair.cert)))
+
+
+class SharedFiles(Certificates):
+    """The Secrets and the archive, which all pods of the crash test mount."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root, VALUES)
+        self.archive = self._path("BACKUP_URL")
+        self.archive.mkdir()
+        self.identity = self._path("BACKUP_IDENTITY")
+        self.identity.write_text(f"{IDENTITY}\n")
+        self._path("INITIAL_ROOT_PASSWORD_FILE").write_text(PASSWORD)
 
 
 def send_signal(processes: Iterable[psutil.Process], sig: int) -> None:
@@ -84,16 +92,16 @@ def send_signal(processes: Iterable[psutil.Process], sig: int) -> None:
 class Pod(Member):
     """A member that has no flags, and gets all its settings from the chart."""
 
-    def __init__(self, name: str, shared: SharedFiles) -> None:
+    def __init__(self, name: str, shared: Certificates) -> None:
         super().__init__("quorate", name=name)
         self.shared = shared
         self.http_listen_port = free_port()
         self.volume = Path(self.owned, "volume")
-        self.data_dir = self._localize(chart_settings()["ETCD_DATA_DIR"])
+        self.data_dir = self._localize(self.shared.settings["ETCD_DATA_DIR"])
 
     @property
     def peer_url(self) -> str:
-        return self._localize(chart_settings()["ETCD_INITIAL_ADVERTISE_PEER_URLS"])
+        return self._localize(self.shared.settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"])
 
     def _localize(self, value: str) -> str:
         """Replace a pod's name, address or path in a variable's value."""
@@ -113,7 +121,7 @@ class Pod(Member):
 
     def start(self, wait: bool = True) -> Member:
         self.volume.mkdir(exist_ok=True)
-        self.env |= {name: self._localize(value) for name, value in chart_settings().items()}
+        self.env |= {name: self._localize(value) for name, value in self.shared.settings.items()}
         self.env |= {"ETCD_INITIAL_CLUSTER": self.initial_cluster, "TMPDIR": self.owned}
         return super().start(wait)
 
