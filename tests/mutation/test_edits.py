@@ -9,12 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutation.__main__ import QUICK, run_mutation
-from tests.mutation.archive import ARCHIVE
+from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
-DETECTED = [fault for fault in FAULTS if fault.name in QUICK or fault in ARCHIVE]
+DETECTED = [fault for fault in FAULTS if fault.name in ("answer-before-sync", "compares-ignored", "quiet-days-expire")]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)

@@ -123,6 +123,7 @@ def test_client_imports_no_server_module(env: Path) -> None:
     assert run(env / "bin" / "python", "-c", PRINT_SERVER_MODULES) == "[]\n"
 
 
+@pytest.mark.slow
 def test_a_type_checker_sees_the_fields_of_protobuf_messages(env: Path, tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(PROGRAM)
     command = [sys.executable, "-m", "mypy", "--strict", "--python-executable", env / "bin" / "python", "program.py"]
