@@ -12,12 +12,14 @@ class TlsPolicy:
 
     min_version: int
     max_version: int
-    ciphers: str
+    ciphers: str  # empty for the module's default
 
     def apply(self, context: ssl.SSLContext) -> None:
         """Restrict a context. Call this before `KeyPair.load_into`, which may lower the security level."""
         context.minimum_version = ssl.TLSVersion(self.min_version)
         context.maximum_version = ssl.TLSVersion(self.max_version)
+        if not self.ciphers:
+            return
         try:
             context.set_ciphers(self.ciphers)
         except ssl.SSLError:  # this OpenSSL has none of the suites

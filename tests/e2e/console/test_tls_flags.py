@@ -13,9 +13,13 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from quorate.base.urls import parse_urls
 from quorate.console.serve import Site, listen
+from quorate.runtime.console import _config
+from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.ciphers import policy_of
 from quorate.runtime.tls.info import TlsInfo
+from quorate.tls.policy import TlsPolicy
 from tests.e2e.console.serving import address_of
 from tests.e2e.tls.certs import Authority, Pair
 from tests.support.oracle import running
@@ -71,6 +75,14 @@ def accepted_by_site(pair: Pair, **flags: Any) -> list[str]:
 )
 def test_console_accepts_what_the_flags_allow(flags: dict[str, Any], expected: list[str], tmp_path: Path) -> None:
     assert accepted_by_site(Authority(tmp_path).issue("server"), **flags) == expected
+
+
+def test_console_gets_no_sha_1_suites_by_default() -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    before = context.get_ciphers()
+    settings = MemberSettings(listen_console_urls=parse_urls(["https://127.0.0.1:0"]))
+    TlsPolicy(**_config(settings, "")["tls_policy"]).apply(context)
+    assert context.get_ciphers() == before
 
 
 def test_a_chain_with_a_short_key_loads_if_no_suite_is_for_tls_1_2(tmp_path: Path) -> None:
