@@ -80,6 +80,7 @@ def test_turn_on_backups_and_restore(layout: str) -> None:
     until(lambda: histories() == 1, 120)
 
     printed = sh("".join(commands("Restore the containers", "deploy/containers.md")))
+    assert_sample(printed, "Restore the containers", "deploy/containers.md")
     clusters = re.findall(r"for cluster (\w+)", printed)
     assert clusters == [clusters[0]] * 3
     assert_keys("first")

@@ -68,7 +68,7 @@ def test_an_upgrade_from_the_last_release_and_its_rollback_keep_the_quorum(relea
     with Clients(release) as clients:
         members = clients.check()
         prepare_worst_case(release)
-        upgrade, rollback = script("Upgrade", "quorate"), script("Roll back to 0.2.0", "released")
+        upgrade, rollback = script("Upgrade", "quorate"), script("Roll back only the image", "released")
         assert roll(release, clients, "upgrade from 0.3.0", upgrade, f"quorate:{NEXT_TAG}") == members
         assert roll(release, clients, "rollback to 0.3.0", rollback, f"released:{released_tag()}") == members
 

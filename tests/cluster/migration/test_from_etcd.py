@@ -38,7 +38,9 @@ def test_migrate_and_roll_back(kind):
         if kind == "quorate":
             turn_on_features(load)
         with load.measure("kubeadm: roll back to etcd 3.6", kind):
-            first.run(*commands("Roll back to etcd", KUBEADM))
+            defragment, _ = commands("etcd panics after a rollback", "deploy/rollback.md")
+            for node in MASTERS:
+                operate(node, defragment)
             operate(first, "".join(commands("Roll back to 3.6", "deploy/rollback.md")))
             plane.change_image(old_image)
             plane.configure(imageRepository=None, imageTag=None, extraEnvs=None)

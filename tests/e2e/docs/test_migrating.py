@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long, pytest.mark.oracle]
 MIGRATING = "deploy/migrating.md"
 ROLLBACK = "deploy/rollback.md"
 PROGRESS = "See which members are migrated"
+PANIC = "etcd panics after a rollback"
 
 
 def start_upstream(lab, release):
@@ -54,7 +55,11 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release
     start_upstream(lab, release)
     migrate(lab, check_samples=release == "3.6")
     assert versions(lab) == {"3.7"}
-    if release != "3.7":
+    prevent, repair = commands(PANIC, ROLLBACK)
+    if release == "3.7":
+        for output in lab.run_on_each(prevent):
+            assert_sample(output, PANIC, ROLLBACK)
+    else:
         assert_sample(lab.run("".join(commands("Roll back to 3.6", ROLLBACK))), "Roll back to 3.6", ROLLBACK)
     if release == "3.5":
         via_3_6, downgrade, to_3_5 = commands("Roll back to 3.5", ROLLBACK)
@@ -64,7 +69,6 @@ def test_cluster_migrates_from_etcd_to_quorate_and_rolls_back(unstarted, release
         lab.run_on_each(to_3_5)
     roll_back(lab)
     if release == "3.7":
-        (repair,) = commands("etcd panics after a rollback", ROLLBACK)
         lab.run(repair)
     assert versions(lab) == {release}
     assert lab.run(READ) == "yes\n"
