@@ -326,7 +326,7 @@ def test_both_restore_procedures_bring_back_the_keys_and_end_with_backups_runnin
     checked = lab.run(*commands("Check the archive", "operate/backup.md"))
     for index in (0, 1):
         assert_sample(re.sub(r"segment\b", "segments", checked), "Check the archive", "operate/backup.md", index)
-    prune = ("Choose how long backups are kept", "operate/backup-retention.md")
+    prune = ("Choose how long backups are kept", "operate/backup.md")
     assert_sample(lab.run(*commands(*prune)), *prune)
 
     # Configure each member to run its own backup agent after its next restart.
