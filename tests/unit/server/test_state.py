@@ -71,5 +71,5 @@ def test_first_fault_is_the_value_until_it_ends():
 
 
 def test_manual_lists_every_state():
-    page = (Path(__file__).parents[3] / "docs/concepts/states.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/concepts/self-repair.md").read_text()
     assert set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE)) == {*states.NAMES.values(), "waiting"}

@@ -1,4 +1,4 @@
-"""Ask a member for its history ID, and for the peers that have another one. See docs/concepts/histories.md."""
+"""Ask a member for its history ID, and for the peers that have another one. See docs/concepts/self-repair.md."""
 
 from __future__ import annotations
 

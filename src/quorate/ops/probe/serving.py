@@ -1,4 +1,4 @@
-"""Whether a member serves, as it reports itself. docs/concepts/states.md describes the states."""
+"""Whether a member serves, as it reports itself. docs/concepts/self-repair.md describes the states."""
 
 from __future__ import annotations
 
