@@ -89,7 +89,7 @@ def delete_at_once(resource):
 
 
 def delete_pods_in_batches(quota):
-    """Follow docs/recover/leak.md, so that a small quota holds 10 s of rewrites."""
+    """Follow "Clean up a leak" in docs/operate/noisy-clients.md, so that a small quota holds 10 s of rewrites."""
     listing = sh("kubectl get pods --all-namespaces --selector=leaked --no-headers")
     pods, count = [line.split()[:2] for line in listing.splitlines()], quota * 2 // 100 // OBJECT_BYTES
     assert pods

@@ -3,6 +3,9 @@
 A refusal is a linearizable read: the write is held until this member is current, and is refused only if its compares
 then choose a put of a key that is absent. The connection's later writes wait behind it, so they keep their order.
 In every doubt the write is proposed. So is one without permission, which then fails as usual and learns nothing.
+
+So a lagging member never refuses an update, and Kubernetes' create of an existing object still fails its compare. The
+check does not see earlier writes that are still in flight, so a put can recreate a key that is being deleted.
 """
 
 from __future__ import annotations

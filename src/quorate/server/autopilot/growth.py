@@ -1,7 +1,11 @@
 """The leader's side of --limit-prefix-growth: samples the database, and asks `growth_rule` after each round.
 
 The polls carry the decision to each member's `create_gate`, and the reports carry it back. A new leader therefore
-learns the limits and the warning in its first round, and keeps them until its own sample is complete.
+learns the limits and the warning in its first round, and keeps them until its own sample is complete. The warning
+includes its prefix's baseline. Nothing is stored, so a restart of all members loses both limits and baselines.
+
+As the database nears WARN_PERCENT of the quota, the leader reads it once, in time slices, and keeps a sample of about
+PICKS records. After that it reads only new revisions.
 """
 
 from __future__ import annotations

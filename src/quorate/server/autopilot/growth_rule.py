@@ -11,6 +11,11 @@
 The newest keys are those with the highest create_revision, so a leader that has just started finds the same prefix.
 In a stable database they are merely the keys that are replaced most often. A limit therefore begins only if the prefix
 has more keys than ever since its baseline, and both it and the database have grown by a third of the room left then.
+For example, if the members start at 91%, a leak is limited at 94%. The growth must also be at least GROWN_PERCENT.
+
+The suspect is the deepest prefix with MOST of the bytes of the newest NEWEST_PERCENT. The newest LATEST_PERCENT refine
+that choice: the prefix is skipped if they are mostly elsewhere, and narrowed to a child that has NEARLY_ALL of them.
+A prefix gets its baseline when it is first seen to have most of the newest keys, from WARN_PERCENT on.
 
 Sizes come from a sample, and drift by several percent while keys are replaced. Numbers of keys are exact, so they bound
 the growth. A baseline follows the data down only below LIFT_PERCENT, so recreating deleted keys is not growth.
