@@ -151,8 +151,10 @@ def test_restore_a_snapshot(kind):
 def test_restore_the_continuous_backup(kind):
     on_all("cp /shared/backup.key .")
     with plane.api_load() as load:
+        verify, *steps = commands("Restore a cluster", "recover/restore.md")
+        operate(MASTERS[0], verify)
         with load.measure("kubeadm: restore the continuous backup", kind):
-            for step in commands("Restore a cluster", "recover/restore.md"):
+            for step in steps:
                 on_all(step)
         assert set(load.user.acknowledged) <= load.user.stored()
         plane.wait_for_backup(MASTERS[0])

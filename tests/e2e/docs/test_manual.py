@@ -274,16 +274,17 @@ def backup_agent(lab: Lab, script: str) -> Iterator[None]:
 
 
 def restore_continuous_backup(lab: Lab) -> None:
-    stop, restore, start_again, health = commands(*RESTORE_ARCHIVE)
+    verify, stop, restore, start_again, health = commands(*RESTORE_ARCHIVE)
+    assert_sample(lab.run(f"ARCHIVE=archive\n{verify}"), *RESTORE_ARCHIVE)
     lab.run("etcdctl del archived")
     lab.run_on_each(stop)
     outputs = lab.run_in_parallel(f"ARCHIVE=archive\n{restore}")
     assert len({re.findall(r"for cluster \w+", output)[0] for output in outputs}) == 1
-    assert_sample(documented_paths(outputs[0]), *RESTORE_ARCHIVE)
+    assert_sample(documented_paths(outputs[0]), *RESTORE_ARCHIVE, 1)
     lab.run_on_each(start_again)
     lab.run_on_each("wait_member")
     output = lab.run(health)
-    assert_sample(output, *RESTORE_ARCHIVE, 1)
+    assert_sample(output, *RESTORE_ARCHIVE, 2)
     assert healthy_count(output) == 3
     assert lab.run("etcdctl get archived --print-value-only") == "yes\n"
 

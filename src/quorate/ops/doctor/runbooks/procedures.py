@@ -114,11 +114,14 @@ UNDO_RECOVERY = Procedure(
 RESTORE_BACKUP = Procedure(
     "Restore the continuous backup",
     parse_steps(rf"""
+        - Before you stop any member, check on one machine that the archive restores with your key. `ARCHIVE` is the
+          archive's URL. If the archive is not encrypted, leave out `--identity`, here and below. If the check fails,
+          continue only if `quorate restore --output=FILE` can restore the state that you need.
+          $ quorate backup verify "$ARCHIVE" --identity=backup.key
         {_MOVE_DATA_ASIDE}
-        - On each member, restore the newest state. `ARCHIVE` is the archive's URL. For an earlier state, add
-          `--revision N`, or use `--to TIME` on one member and the flags that it prints on the others. Leave out
-          `--identity` if the archive is not encrypted. Finish this step on all members too, and check that they all
-          print the same cluster.
+        - On each member, restore the newest state. For an earlier state, add `--revision N`, or use `--to TIME` on one
+          member and the flags that it prints on the others. Finish this step on all members too, and check that they
+          all print the same cluster.
           $ quorate restore "$ARCHIVE" --identity=backup.key --data-dir="$DATA_DIR" \
               --name="$NAME" --initial-cluster="$INITIAL_CLUSTER"
           $ chown -R --reference="$DATA_DIR" "$DATA_DIR"
@@ -247,7 +250,8 @@ CLEAN_UP_LEAK = Procedure(
         - Delete the keys that you do not need. The prefix may hold others too; then give a longer prefix, or a range.
           Under Kubernetes, use `kubectl delete` instead. It rewrites Pods and objects with finalizers before it deletes
           them, which can cause NOSPACE. Delete those in batches, 10 seconds apart: first 2% of the quota, and then
-          twice as much each time.
+          twice as much each time. With a quota of 2 GB and objects of 10 kB (SIZE divided by KEYS in step 2), begin
+          with 4,000 objects.
           $ etcdctl del --prefix /LEAKING/PREFIX/
         - Run doctor again to check that the finding is gone. The limit is lifted within 10 seconds once half of the
           prefix is deleted, or live data takes less than 80% of the quota. Without autopilot, run `quorate maintain` to
