@@ -25,7 +25,7 @@ from quorate.console import users as accounts
 from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry
 from quorate.console.change import ConflictError
-from quorate.console.display import difference, is_text, metadata, render_value, shown
+from quorate.console.display import difference, is_text, json_warning, metadata, render_value, shown
 from quorate.console.escaping import escape_for_diff
 from quorate.console.health import Health
 from quorate.console.live import Feeds
@@ -34,6 +34,8 @@ from quorate.console.security import Session
 from quorate.console.space import SpaceScans
 from quorate.console.urls import query, quote_key
 from quorate.errors import OUT_OF_RANGE
+from quorate.ops.doctor.runbooks import RUNBOOKS
+from quorate.ops.doctor.runbooks.text import as_dict
 from quorate.ops.keys.history import DELETE, history
 from quorate.ops.keys.paging import Ranges
 from quorate.ops.keys.times import times_of
@@ -282,6 +284,14 @@ async def findings(request: Request) -> Response:
     return JSONResponse(await health.findings("again" in query(request)))
 
 
+async def runbook(request: Request) -> Response:
+    """Return the runbook of a check, as `quorate doctor --explain CHECK -w json` does."""
+    check = query(request)["check"].decode()
+    if check not in RUNBOOKS:
+        raise HTTPException(404, f"no check is named {check!r}")
+    return JSONResponse(as_dict(check, RUNBOOKS[check]))
+
+
 async def member_metrics(request: Request) -> Response:
     """Return each member's status and its metrics for the last hour."""
     health: Health = request.state.session.health
@@ -367,7 +377,10 @@ async def deletions(request: Request) -> Response:
 
 
 async def preview(request: Request) -> Response:
-    """Return the diff that saving a text would apply, and any conflicting change since the key was read."""
+    """Return the diff that saving a text would apply, and any conflicting change since the key was read.
+
+    The response has a `warning` only if the text would replace valid JSON with invalid JSON.
+    """
     params = await request.json()
     client, key, seen = client_of(request), unquote_to_bytes(params["key"]), int(params["mod"])
     pair = await client.get(key)
@@ -377,7 +390,10 @@ async def preview(request: Request) -> Response:
         problem = CHANGED if now else await change.explain_missing(client, key, seen)
     lines = await to_thread(difference, *escape_for_diff(old, params["text"]), DIFF_LINES)
     same = pair is not None and pair.value == params["text"].encode()
-    return JSONResponse({"lines": lines, "same": same, "mod": now, "problem": problem})
+    payload = {"lines": lines, "same": same, "mod": now, "problem": problem}
+    if warning := await to_thread(json_warning, old, params["text"]):
+        payload["warning"] = warning
+    return JSONResponse(payload)
 
 
 async def save(request: Request) -> Response:

@@ -72,6 +72,7 @@ READS: dict[str, Endpoint] = {
     "changes": api.live,
     "space": api.space,
     "findings": api.findings,
+    "runbook": api.runbook,
     "pulse": api.member_metrics,
     "member": api.member,
     "outage": api.outage,

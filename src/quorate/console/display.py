@@ -91,6 +91,28 @@ def is_text(data: bytes) -> bool:
     return "\r" not in text and "\0" not in text and escape_stacked_marks(text) == text
 
 
+def json_warning(old: str, new: str) -> str:
+    """Return a warning if `old` is valid JSON and `new` is not, and otherwise "".
+
+    A bare number or word counts as plain text, so that a change from `1.2` to `1.2.1` causes no warning.
+    """
+    if old.lstrip().startswith(("{", "[", '"')) and (error := _json_error(new)) and not _json_error(old):
+        return f"the stored value is valid JSON, but the new value is not. {error}"
+    return ""
+
+
+def _json_error(text: str) -> str:
+    """Return why a text cannot be parsed as JSON, or "" if it can."""
+    constants: list[str] = []  # Python also accepts NaN and Infinity
+    try:
+        json.loads(text, parse_int=str, parse_constant=constants.append)
+    except json.JSONDecodeError as error:
+        return f"{error.msg.removesuffix(' at')} at line {error.lineno}, column {error.colno}"
+    except RecursionError:
+        return "It is nested too deeply to parse"
+    return f"JSON does not allow {constants[0]}" if constants else ""
+
+
 def difference(old: str, new: str, limit: int) -> list[str]:
     """Return the lines of a unified diff, without the header. Lines beyond `limit` are replaced by their count."""
     lines = changes(old, new, CONTEXT_LINES)

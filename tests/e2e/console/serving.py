@@ -17,7 +17,9 @@ from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE_ETCDCTL, Member, environment, start_process
 from tests.support.waiting import until
 
-ON_DEMAND = ("audit", "autopilot", "backups", "clients", "leases", "lists", "member", "members", "space")
+ON_DEMAND = (
+    "audit", "autopilot", "backups", "clients", "editor", "leases", "lists", "member", "members", "runbook", "space",
+)  # fmt: skip
 """Static files that a browser loads only when it needs them. Each has its own size limit."""
 
 

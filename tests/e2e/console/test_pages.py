@@ -281,6 +281,26 @@ def test_saving_a_concurrently_modified_key_shows_the_conflict(page: Browser, cl
     assert client.range("/k").kvs[0].value == b"mine"
 
 
+def test_editor_warns_before_it_replaces_valid_json_with_invalid_json(page: Browser, client: BlockingClient) -> None:
+    def review(text: str) -> str:
+        page.run(f"document.querySelector('textarea').value = {text!r}")
+        page.click("Review changes")
+        return str(page.until("document.querySelector('dialog:has(.diff)')?.innerText"))
+
+    client.put("/k", "plain")
+    edit(page, "/k")
+    client.put("/k", "[1]")  # the value that would be overwritten counts, not the value that was opened
+    assert "line 1, column 3" in review("[2")
+    page.click("Back")
+    assert "JSON" not in review("[2]")
+    page.click("Back")
+    review("[3")
+    assert client.range("/k").kvs[0].value == b"[1]"
+    page.click("Save anyway")
+    page.until("!document.querySelector('dialog')")
+    assert client.range("/k").kvs[0].value == b"[3"
+
+
 def test_double_click_does_not_confirm_an_unreviewed_change(page: Browser, client: BlockingClient) -> None:
     client.put("/k", "1\n" * 9)
     edit(page, "/k")
@@ -752,7 +772,7 @@ def show_production_members(page: Browser, served: Console) -> list[dict[str, An
 def test_members_table_fits_the_window_without_scrolling(page: Browser, served: Console) -> None:
     members = show_production_members(page, served)
     try:
-        for width in (1200, 1000, 1400):
+        for width in (1200, 1000, 1400, 844, 390, 320):
             page.size(width, 800)
             overflow = page.run("(box => box.scrollWidth - box.clientWidth)(document.querySelector('.wide'))")
             assert overflow == 0, width

@@ -20,7 +20,7 @@ import {
 	toast,
 } from "./dom.js";
 import { head, session } from "./main.js";
-import { finding } from "./overview.js";
+import { finding, grouped } from "./overview.js";
 
 const DAY = 86400;
 const TICKS = [
@@ -94,7 +94,7 @@ function page(found, url) {
 				h("code", "--backup-url=URL"),
 				".",
 			),
-		findings.length > 0 && h("ul.findings", findings.map(finding)),
+		findings.length > 0 && h("ul.findings", grouped(findings).map(finding)),
 		...histories.toReversed().map((history) => section(history, found, url)),
 	];
 }

@@ -1,4 +1,4 @@
-// The Overview page: doctor findings, charts and members.
+// The Overview page: members, doctor findings and charts.
 
 import { bytes, count, facts, failure, get, h, plural, request, seconds, table, withCode } from "./dom.js";
 import { chart } from "./chart.js";
@@ -23,6 +23,7 @@ class Overview extends HTMLElement {
 	connectedCallback() {
 		this.verdict = h("span", "Checking…");
 		this.again = h("button", { click: () => this.check(1) }, "Check again");
+		this.alert = h("p.alert", { role: "alert" });
 		this.facts = h("div");
 		this.findings = h("ul.findings");
 		this.span = h("h2");
@@ -32,10 +33,11 @@ class Overview extends HTMLElement {
 		this.append(
 			head(this.verdict, () => "doctor", this.again),
 			this.facts,
+			this.alert,
+			this.members,
 			this.findings,
 			this.span,
 			this.charts,
-			this.members,
 			this.autopilot,
 		);
 		follow(this.charts, (metrics) => {
@@ -59,7 +61,10 @@ class Overview extends HTMLElement {
 		let all;
 		try {
 			const [found, warnings] = await Promise.all([get("findings", { again }), this.showAutopilot()]);
-			all = [...found.findings, ...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` }))];
+			all = [
+				...grouped(found.findings),
+				...warnings.map((text) => ({ severity: "warning", text: `Autopilot: ${text}` })),
+			];
 			title = verdict(all, found.unknown);
 			all.push(...found.unknown.map((text) => ({ severity: "note", text: `Not checked: ${text}` })));
 			this.again.title = `${found.checks} checks`;
@@ -72,10 +77,18 @@ class Overview extends HTMLElement {
 			this.rendered = rendered;
 			this.verdict.textContent = title;
 			this.findings.replaceChildren(...all.map(finding));
+			this.showFirstError(all);
 		}
 		this.again.disabled = false;
 		clearTimeout(this.next);
 		this.next = setTimeout(() => this.isConnected && this.check(), POLL_MS);
+	}
+
+	// The members may push the findings off the screen.
+	showFirstError(findings) {
+		const error = findings.find(({ severity }) => severity === "error");
+		const jump = h("button.link", { click: () => this.findings.scrollIntoView() }, "Show findings");
+		this.alert.replaceChildren(...(error ? [h("span", withCode(error.text)), jump] : []));
 	}
 
 	// Return its warnings.
@@ -117,8 +130,8 @@ export function members(all, columns = COLUMNS, more) {
 			h(member.leads ? "b" : "span.note", " ", [role(member), ...problems].filter(Boolean).join(", ")),
 			more?.(member),
 		];
-		const cells = Object.values(columns).map(([field, write]) =>
-			member[field] == null ? "–" : write(member[field]),
+		const cells = Object.entries(columns).map(([title, [field, write]]) =>
+			h("td", { "data-label": title }, member[field] == null ? "–" : write(member[field])),
 		);
 		if (loading) return [label, h("td.note", { colspan: cells.length }, "Connecting…")];
 		if (!error) return [label, ...cells];
@@ -156,14 +169,27 @@ export function summary({ members, margin, leader, loading }) {
 	);
 }
 
+// Join the findings that differ only in their text, which has each member's name and figures.
+export function grouped(findings) {
+	const groups = Map.groupBy(findings, ({ check, severity, advice }) => `${check} ${severity} ${advice}`);
+	return [...groups.values()].map((group) => ({ ...group[0], texts: group.map(({ text }) => text) }));
+}
+
 // A failed request has no `check` or `advice`.
-export function finding({ check, severity, text, advice }) {
+export function finding({ check, severity, text, texts = [text], advice }) {
+	const click = async () => (await import("./runbook.js")).showRunbook(check);
 	return h(
 		`li.${severity}`,
 		check && h("p.check", h("b", severity), " ", h("code", check)),
-		h("p", withCode(text)),
+		texts.map((each) => h("p", withCode(each))),
 		advice && h("p.note", withCode(advice)),
-		check && h("p.note", "Runbook: ", h("code", `quorate doctor --explain ${check}`)),
+		check &&
+			h(
+				"p.note",
+				h("button.link", { click }, "Open runbook"),
+				" or run ",
+				h("code", `quorate doctor --explain ${check}`),
+			),
 	);
 }
 

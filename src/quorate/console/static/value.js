@@ -5,7 +5,6 @@ import {
 	count,
 	dialog,
 	empty,
-	encode,
 	facts,
 	failure,
 	get,
@@ -191,73 +190,10 @@ export function diff(lines) {
 
 // -- Edits and deletions, each with a preview
 
-const reloadTree = () => dispatchEvent(new Event("changed"));
+export const reloadTree = () => dispatchEvent(new Event("changed"));
 
-function create(level) {
-	const name = h("input", { value: readable(level), "aria-label": "Key" });
-	const submit = (event) => {
-		event.preventDefault();
-		box.close();
-		const above = readable(level); // may escape non-text bytes
-		const key = name.value.startsWith(above) ? level + encode(name.value.slice(above.length)) : encode(name.value);
-		edit(key, "", 0, () => {
-			reloadTree();
-			go("keys", { key });
-		});
-	};
-	const box = dialog("New key", h("form", { submit }, name, h("div.row", h("button.main", "Next"))));
-}
-
-function edit(key, text, seen, done) {
-	const field = h("textarea", { "aria-label": "Value", rows: 18 });
-	field.value = text;
-	const problem = h("p.problem", { role: "alert" });
-	const changes = h("div");
-	let now;
-	const review = async () => {
-		field.readOnly = true; // save only what was reviewed
-		const {
-			lines,
-			same,
-			mod,
-			problem: others,
-		} = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
-		problem.textContent = others && sentence(others);
-		now = mod;
-		changes.replaceChildren(lines.length ? diff(lines) : h("p.note", same ? "No changes." : "The value is empty."));
-		field.hidden = true;
-		buttons.replaceChildren(
-			h("button", { click: back }, "Back"),
-			same ? "" : h("button.main", { click: save }, now ? "Save" : "Create"),
-		);
-	};
-	const back = () => {
-		field.hidden = false;
-		changes.replaceChildren();
-		buttons.replaceChildren(h("button.main", { click: review }, "Review changes"));
-	};
-	const save = async () => {
-		buttons.inert = true;
-		try {
-			const { revision } = await post("save", { key, text: field.value, mod: now });
-			box.close();
-			toast(`Saved as revision ${count(revision)}`);
-			done();
-		} catch (error) {
-			buttons.inert = false;
-			problem.textContent = sentence(error.message);
-			if (error.status === 409) await review();
-		}
-	};
-	const buttons = h("div.row");
-	const box = dialog(readable(key), field, problem, changes, buttons);
-	box.addEventListener(
-		"cancel",
-		(event) => field.value === text || confirm("Discard your changes?") || event.preventDefault(),
-	);
-	back();
-	field.focus();
-}
+const create = async (level) => (await import("./editor.js")).create(level);
+const edit = async (...args) => (await import("./editor.js")).edit(...args);
 
 async function remove(key, prefix, problem) {
 	const found = await get("doomed", { key, prefix: prefix || null });

@@ -1,0 +1,76 @@
+// The dialogs that create a key and edit a value. A diff is shown before saving.
+
+import { count, dialog, encode, h, post, readable, sentence, toast } from "./dom.js";
+import { go } from "./main.js";
+import { diff, reloadTree } from "./value.js";
+
+export function create(level) {
+	const name = h("input", { value: readable(level), "aria-label": "Key" });
+	const submit = (event) => {
+		event.preventDefault();
+		box.close();
+		const above = readable(level); // may escape non-text bytes
+		const key = name.value.startsWith(above) ? level + encode(name.value.slice(above.length)) : encode(name.value);
+		edit(key, "", 0, () => {
+			reloadTree();
+			go("keys", { key });
+		});
+	};
+	const box = dialog("New key", h("form", { submit }, name, h("div.row", h("button.main", "Next"))));
+}
+
+export function edit(key, text, seen, done) {
+	const field = h("textarea", { "aria-label": "Value", rows: 18 });
+	field.value = text;
+	const problem = h("p.problem", { role: "alert" });
+	const invalid = h("p.problem", { role: "alert", hidden: true });
+	const changes = h("div");
+	let now;
+	const review = async () => {
+		field.readOnly = true; // save only what was reviewed
+		const {
+			lines,
+			same,
+			mod,
+			warning,
+			problem: others,
+		} = await post("preview", { key, text: field.value, mod: seen }).finally(() => (field.readOnly = false));
+		problem.textContent = others && sentence(others);
+		invalid.hidden = !warning;
+		invalid.textContent = warning && sentence(warning);
+		now = mod;
+		changes.replaceChildren(lines.length ? diff(lines) : h("p.note", same ? "No changes." : "The value is empty."));
+		field.hidden = true;
+		const label = warning ? "Save anyway" : now ? "Save" : "Create";
+		buttons.replaceChildren(
+			h("button", { click: back }, "Back"),
+			same ? "" : h(warning ? "button.danger.main" : "button.main", { click: save }, label),
+		);
+	};
+	const back = () => {
+		field.hidden = false;
+		changes.replaceChildren();
+		buttons.replaceChildren(h("button.main", { click: review }, "Review changes"));
+	};
+	const save = async () => {
+		buttons.inert = true;
+		try {
+			const { revision } = await post("save", { key, text: field.value, mod: now });
+			box.close();
+			toast(`Saved as revision ${count(revision)}`);
+			done();
+		} catch (error) {
+			buttons.inert = false;
+			problem.textContent = sentence(error.message);
+			if (error.status === 409) await review();
+		}
+	};
+	const buttons = h("div.row");
+	const box = dialog(readable(key), field, problem, changes, invalid, buttons);
+	box.addEventListener(
+		"cancel",
+		(event) => field.value === text || confirm("Discard your changes?") || event.preventDefault(),
+	);
+	back();
+	field.focus();
+}
