@@ -36,7 +36,8 @@ def etcd():
 def variables(etcd):
     endpoints = ",".join(member.url for member in etcd.members)
     path = f"{Path(sys.executable).parent}:{environment()['PATH']}"
-    return {"ETCDCTL_ENDPOINTS": endpoints, "ETCDCTL_COMMAND_TIMEOUT": "25s", "PATH": path}
+    timeouts = {"ETCDCTL_DIAL_TIMEOUT": "20s", "ETCDCTL_COMMAND_TIMEOUT": "25s"}
+    return {"ETCDCTL_ENDPOINTS": endpoints, "PATH": path, **timeouts}
 
 
 def shell(etcd, script, folder=None):

@@ -60,8 +60,8 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
         if voters:
             requests.append(_ask_once(clients, voters, state))
-        if voters and compare:
-            requests.append(_look_for_hot_key(clients.of(*[each.endpoint for each in voters]), state))
+        if compare and (with_leader := [each.endpoint for each in voters if each.status.leader]):
+            requests.append(_look_for_hot_key(clients.of(*with_leader), access.connect_timeout_s, state))
         await asyncio.gather(*requests)
         await compare_revisions(clients, state)
         await _note_silent(access, state)
@@ -380,12 +380,14 @@ async def asks_for_users(client: Client) -> bool:
     return False
 
 
-async def _look_for_hot_key(client: Client, state: ClusterState) -> None:
+async def _look_for_hot_key(client: Client, connect_timeout_s: float, state: ClusterState) -> None:
     """Watch all keys briefly to find the most written one. Skipped if the user may not read all keys."""
     written: Counter[bytes] = Counter()
     with suppress(TimeoutError, EtcdError):
+        watcher = client.watch(b"", prefix=True)
+        await watcher.ready(timeout_s=connect_timeout_s)  # connecting and logging in can take longer than the sample
         async with asyncio.timeout(WATCHED_S):
-            async for batch in client.watch(b"", prefix=True):
+            async for batch in watcher:
                 written.update([event.kv.key for event in batch.events])
     for key, times in written.most_common(1):
         state.hot_key, state.hot_writes_s = key, times / WATCHED_S
