@@ -28,7 +28,7 @@ from tests.compat.http.scrape import scrape, value
 from tests.e2e.console.browser import Browser
 from tests.e2e.console.serving import address_of, console
 from tests.e2e.ops.archives import DAY, GOOD, HOUR, QUORATE, FakeHistory, agent, reporting
-from tests.support.oracle import run, running
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, run, running
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long]
@@ -139,13 +139,13 @@ def test_backups_api_requires_root_and_ignores_a_url_parameter(etcd: EmbeddedMem
         client.user_grant_role("root", "root")
         client.user_add("ada", "a")
         client.auth_enable()
-    with console(etcd.endpoint, f"--backup-url={tmp_path}/absent") as served:
+    with console(etcd.endpoint, f"--backup-url={tmp_path}/absent", *LONG_TIMEOUT_FLAGS) as served:
         assert served.send("GET", "/api/backups")[0] == 403
-        assert served.post("sign-in", user="root", password="r")[0] == 200
+        assert served.post("sign-in", user="root", password="r") == (200, {})
         found = until(lambda: (each := served.get(f"backups?url={tmp_path}/other"))["done"] and each)
         assert (found["url"], found["histories"]) == (f"{tmp_path}/absent", [])
         assert found["findings"][0]["text"].endswith("no such directory")
-        assert served.post("sign-in", user="ada", password="a")[0] == 200
+        assert served.post("sign-in", user="ada", password="a") == (200, {})
         assert served.send("GET", "/api/backups")[0] == 403
 
 

@@ -234,6 +234,13 @@ def test_long_diff_is_truncated(served: Console, client: BlockingClient) -> None
     assert (len(lines), lines[-1]) == (5001, " ... and 13001 more lines")
 
 
+def bring_back(served: Console, deletion: dict) -> tuple[int, dict]:
+    """Undo a deletion as the page does: a request ends after about a second, and says whether more is left."""
+    while (response := served.post("bring-back", id=deletion["id"]))[1].get("more"):
+        pass
+    return response
+
+
 def test_undo_restores_deleted_keys_except_those_written_since(served: Console, client: BlockingClient) -> None:
     before = {f"/d/{number:03}".encode(): b"x" * number for number in range(150)}
     for key, value in before.items():
@@ -249,7 +256,7 @@ def test_undo_restores_deleted_keys_except_those_written_since(served: Console, 
     assert (status, deletion["count"]) == (200, 150)
     assert [pair.key for pair in client.range("", prefix=True).kvs] == [b"/e"]
     client.put("/d/008", "written since")
-    status, undone = served.post("bring-back", id=deletion["id"])
+    status, undone = bring_back(served, deletion)
     assert (status, undone) == (200, {"written": 149, "more": False, "away": {"keys": [], "count": 0}})
     found = {pair.key: pair.value for pair in client.range("/d/", prefix=True).kvs}
     assert found == before | {b"/d/008": b"written since"}
@@ -266,7 +273,7 @@ def test_undo_does_not_restore_expired_leases_other_deletions_or_compacted_keys(
     client.lease_revoke(lease)
     (result,) = served.get("deletions")
     assert (result["key"], result["prefix"], result["count"], result["sure"]) == ("/locks/", True, 2, True)
-    undone = served.post("bring-back", id=result["id"])
+    undone = bring_back(served, result)
     assert undone == (200, {"written": 1, "more": False, "away": {"keys": ["/locks/a"], "count": 1}})
     assert [pair.key for pair in client.range("/locks/", prefix=True).kvs] == [b"/locks/b"]
     assert served.get("deletions") == []
@@ -279,7 +286,7 @@ def test_undo_does_not_restore_expired_leases_other_deletions_or_compacted_keys(
     client.put("k", "1")
     deletion = served.delete("k")[1]
     client.compact(deletion["revision"])
-    status, response = served.post("bring-back", id=deletion["id"])
+    status, response = bring_back(served, deletion)
     assert (status, response["error"]) == (410, "the history has been compacted: this deletion cannot be undone")
 
 
@@ -477,7 +484,7 @@ def test_deletion_can_be_undone_from_a_new_session_of_the_same_browser(member: M
         served.address = served.next_address()
         served.enter()
         assert served.cookie != earlier
-        assert served.post("bring-back", id=deletion["id"])[1]["written"] == 1
+        assert bring_back(served, deletion)[1]["written"] == 1
 
 
 def test_cache_control_forbids_caching_api_responses_and_revalidates_static_files(served: Console) -> None:
@@ -571,7 +578,7 @@ def test_users_see_what_the_cluster_permits_them_to_read(member: Member, client:
             assert served.post("bring-back", id=deletion["id"])[0] == 410
             assert served.post("sign-in", user="root", password="r")[0] == 200
             assert [each["key"] for each in served.get("deletions")] == ["/other/y"]
-            assert served.post("bring-back", id=deletion["id"])[1]["written"] == 1
+            assert bring_back(served, deletion)[1]["written"] == 1
     finally:
         with BlockingClient(member.endpoint, user="root", password="r") as root:
             root.auth_disable()
