@@ -81,6 +81,7 @@ def test_console_gets_no_sha_1_suites_by_default() -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     before = context.get_ciphers()
     settings = MemberSettings(listen_console_urls=parse_urls(["https://127.0.0.1:0"]))
+    settings.server.client_urls = ["https://127.0.0.1:2379"]
     TlsPolicy(**_config(settings, "")["tls_policy"]).apply(context)
     assert context.get_ciphers() == before
 
