@@ -114,10 +114,12 @@ UNDO_RECOVERY = Procedure(
 RESTORE_BACKUP = Procedure(
     "Restore the continuous backup",
     parse_steps(rf"""
-        - Before you stop any member, check on one machine that the archive restores with your key. `ARCHIVE` is the
-          archive's URL. If the archive is not encrypted, leave out `--identity`, here and below. If the check fails,
-          continue only if `quorate restore --output=FILE` can restore the state that you need.
-          $ quorate backup verify "$ARCHIVE" --identity=backup.key
+        - If the cluster still serves, first check on one machine that the archive restores with your key. For an
+          earlier state, add `--revision N` or `--to TIME`. If the check fails, leave the members running. Here and in
+          step 3, `ARCHIVE` is the archive's URL, and only an encrypted archive needs `--identity`. The file is not
+          encrypted, and its directory needs about three times the database's size.
+          $ quorate restore "$ARCHIVE" --identity=backup.key --output=restore-check.db
+          $ rm restore-check.db
         {_MOVE_DATA_ASIDE}
         - On each member, restore the newest state. For an earlier state, add `--revision N`, or use `--to TIME` on one
           member and the flags that it prints on the others. Finish this step on all members too, and check that they
