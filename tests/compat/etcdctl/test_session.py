@@ -11,6 +11,7 @@ from quorate.cli.etcdctl.session import CallError, Session
 from quorate.client import kv_codec
 from quorate.client.direct import DirectConnection
 from quorate.client.policy import client_limits
+from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
 from quorate.testing import EmbeddedMember
 from quorate.wire import frames
@@ -42,3 +43,17 @@ def test_call_skips_hung_endpoint_without_waiting_for_dial_timeout(etcd: Embedde
         session = Session(endpoints, None, False, 600, client_limits())
         session.call(kv_codec.RANGE, pb.RangeRequest(key=b"k"), 60)
         session.close()
+
+
+def test_dial_that_the_deadline_cuts_short_does_not_hide_the_earlier_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    def connect(_session: Session, _endpoint: str, until_s: float, attempt: int) -> None:
+        if not attempt:
+            raise ConnectionRefusedError
+        time.sleep(max(until_s - time.monotonic(), 0))
+        raise TimeoutError
+
+    monkeypatch.setattr(Session, "_connect", connect)
+    session = Session(["a:1", "b:1"], None, False, 30, client_limits())
+    with pytest.raises(RpcError, match="deadline"):
+        session.connection(time.monotonic() + 0.2)
+    assert isinstance(session.dial_error, ConnectionRefusedError)

@@ -157,8 +157,9 @@ class Session:
                 self.dial_error = None
                 continue
             except (OSError, ValueError) as error:
-                self.dial_error = error
-                self._dialled = self._picker.current
+                is_cut_short = isinstance(error, TimeoutError) and until_s is not None and time.monotonic() >= until_s
+                if not (attempt and is_cut_short):  # the deadline must not hide why the earlier attempts failed
+                    self.dial_error, self._dialled = error, self._picker.current
                 self._picker.advance()
                 attempt += 1
             pause_s = 0.0 if attempt < len(self.endpoints) else backoff_s(attempt - len(self.endpoints))
