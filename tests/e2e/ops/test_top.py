@@ -203,6 +203,7 @@ def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> N
 
             terminal.type("p")
             terminal.until(lambda: "no recent writes" in terminal.text)
+            terminal.until(lambda: [line.split()[-1:] for line in terminal.lines[4:7]].count(["1"]))  # its watch
             made.puts(leader, ["/registry/pods/a/b", "x\x1b[2Jy"])
             terminal.until(lambda: "/registry/pods/" in terminal.text and "x.[2Jy" in terminal.text)
             terminal.type("c")
