@@ -13,7 +13,8 @@ from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
 
-DETECTED = [fault for fault in FAULTS if fault.name in ("answer-before-sync", "compares-ignored", "quiet-days-expire")]
+BY_NAME = {fault.name: fault for fault in FAULTS}
+DETECTED = [BY_NAME[name] for name in ("answer-before-sync", "compares-ignored", "quiet-days-expire")]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)
@@ -23,7 +24,7 @@ def test_mutation_still_applies_to_the_source(fault: Fault) -> None:
 
 
 def test_mutation_names_are_unique() -> None:
-    assert len({fault.name for fault in FAULTS}) == len(FAULTS)
+    assert len(BY_NAME) == len(FAULTS)
 
 
 @pytest.fixture(scope="module")

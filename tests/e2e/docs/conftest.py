@@ -4,11 +4,15 @@ from tests.e2e.docs.lab import CREATE, Lab
 
 
 @pytest.fixture
-def unstarted(tmp_path):
-    """A cluster whose members have never run."""
+def shell(tmp_path):
+    """A home directory without a cluster."""
     made = Lab(tmp_path)
-    try:
-        made.run(CREATE)
-        yield made
-    finally:
-        made.kill_all()
+    yield made
+    made.discard()
+
+
+@pytest.fixture
+def unstarted(shell):
+    """A cluster whose members have never run."""
+    shell.run(CREATE)
+    return shell

@@ -103,6 +103,11 @@ class Lab:
     def close(self) -> None:
         """Stop all members as the manual says."""
         self.run(f"on etcd4; stop_member\n{STOP}")
+        self.discard()
+
+    def discard(self) -> None:
+        """Kill what is still running, and check the logs for the last time."""
+        self.kill_all()
         for log in self._logs:
             log.close()
 

@@ -35,7 +35,7 @@ def sample_cluster(tmp_path_factory):
         made.run(put_megabytes("/jobs/{done,queued}/{1,2} inventory inventory inventory"))
         yield made
     finally:
-        made.kill_all()
+        made.discard()
 
 
 lab = pytest.fixture(sample_cluster, scope="module", name="lab")
@@ -123,12 +123,12 @@ def test_command_runs_under_a_lock(lab):
     assert_prints_sample(lab, "Locks and elections with etcdctl", "operate/locks.md")
 
 
-def test_certs_lists_the_new_certificates(tmp_path):
-    assert_prints_sample(Lab(tmp_path), "Create certificates", "operate/certificates.md")
+def test_certs_lists_the_new_certificates(shell):
+    assert_prints_sample(shell, "Create certificates", "operate/certificates.md")
 
 
-def test_mirror_copies_a_key(tmp_path):
-    shell, section = Lab(tmp_path), ("Mirror keys to another cluster", "operate/mirror.md")
+def test_mirror_copies_a_key(shell):
+    section = ("Mirror keys to another cluster", "operate/mirror.md")
     with EmbeddedMember() as source, EmbeddedMember() as destination:
         mirror, check = (
             'unset "${!ETCDCTL_@}"; '
