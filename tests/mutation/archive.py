@@ -7,6 +7,9 @@ from typing import Final
 from tests.mutation.fault import ArchiveSeeds, Edit, Fault, Suite
 
 ADMISSION: Final = "ops/backup/agent/admission.py"
+ANCHOR: Final = "ops/backup/agent/anchor.py"
+UPKEEP: Final = "ops/backup/agent/upkeep.py"
+NO_ANCHOR: Final = Edit(ANCHOR, "bool(anchor) and not self._store.exists(anchor)", "False")
 MAINTENANCE: Final = "ops/backup/agent/maintenance.py"
 SUCCESSION: Final = "ops/backup/succession.py"
 
@@ -52,6 +55,48 @@ ARCHIVE: Final = (
         "A restore takes the history with the highest number, even an abandoned one.",
         ArchiveSeeds(8),
         (Edit("ops/backup/succession.py", "(each.seen_us, history_number(each.name))", "history_number(each.name)"),),
+    ),
+    Fault(
+        "late-mount-unnoticed",
+        "An agent that began on the bare mount point goes on in the archive of another cluster.",
+        ArchiveSeeds(1, "--only late_mount"),
+        (NO_ANCHOR,),
+    ),
+    Fault(
+        "remount-unnoticed",
+        "Uploads to the bare mount point count as done.",
+        ArchiveSeeds(1, "--only short_absence"),
+        (NO_ANCHOR,),
+    ),
+    Fault(
+        "mount-during-admission",
+        "An agent is admitted to one store, and writes its first head to another.",
+        ArchiveSeeds(1, "--only late_mount"),
+        (Edit("ops/backup/agent/start.py", "if is_other or (", "if ("),),
+    ),
+    Fault(
+        "unlisted-snapshot-lost",
+        "The agent replaces a snapshot that is only listed late.",
+        ArchiveSeeds(1, "--only late_listing"),
+        (Edit(UPKEEP, " and not await in_thread(store.exists, snapshot.name)", ""),),
+    ),
+    Fault(
+        "test-restore-before-listing",
+        "A test restore takes objects that are listed late for damage.",
+        ArchiveSeeds(1, "--only late_listing"),
+        (Edit(MAINTENANCE, "[job.snapshot, *job.recent]", "[job.snapshot]"),),
+    ),
+    Fault(
+        "snapshot-loop",
+        "Snapshots that do not help are uploaded again without a limit.",
+        ArchiveSeeds(1, "--only vanishing_snapshots"),
+        (Edit(UPKEEP, "self._is_limited = wait_s > 0", "self._is_limited = False"),),
+    ),
+    Fault(
+        "auth-enable-waits",
+        "The snapshot after `auth enable` waits like that of any other change of users.",
+        ArchiveSeeds(1, "--only new_users"),
+        (Edit(UPKEEP, "writer.lacks_auth or (", "("),),
     ),
     # admission, row 1
     Fault(

@@ -72,7 +72,7 @@ class AgentProcess:
         self._env = environment(short_intervals() | (DEFAULT_TICK if default_intervals else {}))
         self._can_fork = oracle.use_fork_server and not default_intervals  # a fork server has imported the intervals
         self._command = [*QUORATE, "backup", "run", str(archive), f"--endpoints={endpoints}", *flags]
-        self._log = archive.parent / f"agent-{id(self)}.log"
+        self._log = archive.parent.resolve() / f"agent-{id(self)}.log"
         self.process: subprocess.Popen[bytes] | Run | None = None
 
     def start(self) -> AgentProcess:

@@ -14,6 +14,7 @@ from quorate.ops.backup import database, objects, records, store
 from quorate.ops.backup.agent import continuity, maintenance, snapshots, upkeep
 from quorate.ops.backup.agent.agent import Agent
 from quorate.ops.backup.agent.feed import Revisions
+from quorate.ops.backup.agent.start import prune_full_store
 from quorate.ops.backup.errors import ArchiveError, RefusedError
 from tests.sim.archive.cluster import Cluster
 
@@ -27,6 +28,7 @@ class Process:
         self.machine = machine
         self.agent = Agent(cluster, settings, NullLog())
         self.writer = self.upkeep = None
+        self.is_admitted = False  # to `world.store`, and not to one in its place
         self.refusal = ""
 
     def tick(self, verify=False):
@@ -39,7 +41,7 @@ class Process:
                 self._take_snapshot()
                 if verify:
                     self._verify()
-                self._attempt("upload", self.writer.upload())
+                self._upload()
 
     def stop(self):
         if self.writer is not None:
@@ -47,7 +49,7 @@ class Process:
                 self.writer.head.stopped = True
                 self._attempt("upload", self.writer.upload())
 
-    def _attempt(self, activity, work):
+    def _attempt(self, activity, work, reports_success=True):
         try:
             run(work)
         except RefusedError as error:
@@ -55,10 +57,23 @@ class Process:
         except ArchiveError as error:
             self.agent._report(activity, error)
         else:
-            self.agent._report(activity, None)
+            if reports_success:
+                self.agent._report(activity, None)
+
+    def _upload(self):
+        async def upload():
+            if successor := await self.agent._upload_once(self.writer):
+                self.agent._failing.clear()
+                await self._use(successor)
+
+        self._attempt("start backing up", upload(), reports_success=False)
 
     async def _start(self):
-        self.writer = self.agent._writer = await self.agent._start_writer()
+        await self._use(await self.agent._start_writer())
+
+    async def _use(self, writer):
+        self.writer = self.agent._writer = writer
+        self.is_admitted = writer.store.anchor in self.world.store.objects
         self.world.admitted(self)
         self.upkeep = upkeep.Upkeep(self.cluster, self.writer, NullLog(), self.agent._report)
         assert await self.agent._resume(self.cluster, self.writer), "an admitted cluster cannot resume"
@@ -68,17 +83,16 @@ class Process:
         if events := [cluster.events[each] for each in range(writer.revision + 1, cluster.revision + 1)]:
             data = b"".join(events)
             run(writer.add_revisions(Revisions(cluster.revision, data, len(data) - len(events[-1]), {})))
-        writer.head.addresses = [cluster.address]
+        writer.head.addresses, writer.auth = [cluster.address], cluster.auth
         writer.mark(writer.now(), records.RaftMark(cluster.term, cluster.index, cluster.revision))
-        if writer.revision != writer.head.revision:
-            self._attempt("upload", writer.upload())
+        if writer.revision != writer.head.revision or writer.is_failing:
+            self._upload()
+        if self.writer is not writer:
+            self._poll()
 
     def _take_snapshot(self):
-        if reason := self.upkeep.snapshot_reason(self.cluster.auth):
+        if reason := self.upkeep.next_snapshot(self.cluster.auth):
             self._attempt("take a snapshot", self.upkeep._take_snapshot(self.cluster, reason))
-        else:
-            self.writer.head.snapshot_due_us = 0
-            self.agent._report("take a snapshot", None)
 
     def _verify(self):
         run(self.upkeep._check_snapshot())
@@ -87,7 +101,7 @@ class Process:
         run(self.upkeep.check_findings())
         if self.agent._is_full.is_set():
             self.agent._is_full.clear()
-            run(self.agent._prune(self.writer))
+            run(prune_full_store(self.writer))
         self._take_snapshot()
         if self.upkeep._should_verify():
             run(self.upkeep._verify())
@@ -136,7 +150,7 @@ def virtualized(world):
         id(sys.modules["secrets"]): world,
         id(ThreadPoolExecutor): _InlineExecutor,
         id(upkeep.in_thread): _inline,
-        id(store.open_store): lambda *args, **kwargs: world.store,
+        id(store.open_store): lambda *args, **kwargs: world.mount,
         id(upkeep._run_child): lambda job: _inline(maintenance.run_job, job),
         id(snapshots.take_snapshot): take_snapshot,
         id(continuity.position_of): Cluster.position_of,

@@ -15,6 +15,7 @@ from tests.sim.archive import format1
 from tests.sim.archive.agent import virtualized
 from tests.sim.archive.checks import Check
 from tests.sim.archive.ledger import DAY, HOUR, MINUTE, POLICIES, SECOND, YEAR, is_data, revisions_in
+from tests.sim.archive.store_steps import STORE_FAULTS
 from tests.sim.archive.world import World
 
 STEPS_PER_YEAR = 20
@@ -141,16 +142,6 @@ def _acknowledge(world):
             ledger = world.ledgers[history.name]
             ledger.accepted, ledger.accepted_us = set(ledger.lost), world.now_us
         acknowledge(history)
-
-
-def _lose(world, ledger, name):
-    before = ledger.restorable(world.store)
-    world.note(f"lost {name}")
-    world.store.remove(name)
-    ledger.lost |= before - ledger.restorable(world.store)
-    if world.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
-        ledger.lost |= ledger.dependents(world.store, name)
-    ledger.lost_us = world.now_us
 
 
 def _test_restores(world):
@@ -396,7 +387,7 @@ def flipped_value(world):
     world.note("a value flips")
     then = world.rng.choice(["test restore", "snapshot", "takeover", "lost snapshot"])
     if then == "lost snapshot":  # as for an agent that cannot decrypt it, only its hash is left
-        _lose(world, world.ledger, world.process.writer.head.snapshot)
+        world.lose(world.ledger, world.process.writer.head.snapshot)
     elif then != "test restore":
         world.write(key=b"b")
         world.wait(world.terms.slack_us)
@@ -416,14 +407,14 @@ def flipped_value(world):
 
 
 def new_users(world):
-    """The first change gets a snapshot at once, and the later ones share one after five minutes."""
+    """The first change and `auth enable` get a snapshot at once. The others share one after five minutes."""
     world.wait(6 * MINUTE)
     for number in range(4):
         before = world.process.writer.head.snapshot
-        world.cluster.auth += "1"
+        world.cluster.auth = world.cluster.auth.removesuffix(" enabled") + ("1 enabled" if number >= 2 else "1")
         world.wait(SECOND)
         is_taken = "-auth-" in world.process.writer.head.snapshot != before
-        assert is_taken == (number == 0), f"change {number} of the users got {'a' if is_taken else 'no'} snapshot"
+        assert is_taken == (number in (0, 2)), f"change {number} of the users got {'a' if is_taken else 'no'} snapshot"
         if world.rng.random() < 0.3:
             _stop(world)
             _start(world, skewed=0)
@@ -472,7 +463,7 @@ def lost_object(world):
     ledger = world.rng.choice([world.ledger, *world.ledgers.values()])
     folder = world.rng.choice(["snapshots", "snapshots", "changes", "changes", "retention", "checkpoints", "writers"])
     if entries := list(world.store.entries(f"{ledger.name}/{folder}")):
-        _lose(world, ledger, name := world.rng.choice(entries).name)
+        world.lose(ledger, name := world.rng.choice(entries).name)
         if folder == "retention":
             ledger.record_lost_us = world.now_us
         Check(world).run()
@@ -501,5 +492,5 @@ def manual_prune(world):
 FAULTS = [
     clock_jump, clock_jump, takeover, crash_halfway, downtime, failing_snapshots, store_outage, restore,
     abandoned_restore, drill, drill_during_downtime, rollback, empty_cluster, lost_object, policy_change, manual_prune,
-    clone, drill_after_disaster, move, move_back, move_without_snapshot, flipped_value, new_users,
+    clone, drill_after_disaster, move, move_back, move_without_snapshot, flipped_value, new_users, *STORE_FAULTS,
 ]  # fmt: skip

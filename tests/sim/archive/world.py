@@ -13,7 +13,8 @@ from quorate.ops.backup.objects import json_time
 from quorate.ops.backup.scratch import Scratch
 from tests.sim.archive.agent import Process
 from tests.sim.archive.cluster import Cluster
-from tests.sim.archive.ledger import DAY, HOUR, MINUTE, NEVER, POLICIES, SECOND, TOLERANCE, YEAR, Ledger, Terms
+from tests.sim.archive.ledger import DAY, HOUR, MINUTE, NEVER, POLICIES, SECOND, TOLERANCE, YEAR, Ledger, Terms, is_data
+from tests.sim.archive.mount import Mount
 from tests.support.fakes.store import MemoryStore
 
 
@@ -35,10 +36,11 @@ class World:
         self.end_us = self.now_us + YEAR
         self.log = []
         self.reached = Counter()
-        self.store = MemoryStore(lambda: self.now_us / SECOND)
+        self.store = self.new_store()
         self.store.page_size = rng.choice([0, 3, 1000])
         self.store.locked_s = rng.choice([0, 0, 0, 86400, 20 * 86400])
         self.store.on_put = self._stored
+        self.mount = Mount(self.store)
         self.archive = Archive(self.store, scratch=Scratch(folder))
         self.terms = Terms(rng.choice(POLICIES), rng.choice([10 * MINUTE, HOUR, HOUR, 6 * HOUR]))
         self.has_history_ids = rng.random() < 0.5  # upstream etcd has none
@@ -98,6 +100,18 @@ class World:
     def story(self):
         return "\n".join(f"  {json_time(time_us)} {text}" for time_us, text in self.log)
 
+    def new_store(self):
+        return MemoryStore(lambda: self.now_us / SECOND)
+
+    def lose(self, ledger, name):
+        before = ledger.restorable(self.store)
+        self.note(f"lost {name}")
+        self.store.remove(name)
+        ledger.lost |= before - ledger.restorable(self.store)
+        if self.store.locked_s and is_data(name):  # expired objects may hide the loss until their locks end
+            ledger.lost |= ledger.dependents(self.store, name)
+        ledger.lost_us = self.now_us
+
     def new_machine(self):
         return Machine(self.now_us - self.rng.randrange(YEAR))
 
@@ -140,11 +154,13 @@ class World:
             process.stop()
         self.processes.remove(process)
         self._end_wrong_clock(process.machine)
-        if process.writer:
+        if process.writer and process.writer.history in self.ledgers:
             self.ledgers[process.writer.history].is_watched = False
 
     def admitted(self, process):
         name = process.writer.history
+        if not process.is_admitted:  # other stores have no ledgers
+            return
         ledger = self.ledgers[name] = self.ledgers.pop(name, None) or Ledger(name, process.cluster)
         assert ledger.cluster is process.cluster, f"another cluster continues the history {name}"
         earlier = [ledger] if ledger.watched else [each for each in self.ledgers.values() if each.watched]
@@ -202,5 +218,6 @@ class World:
         history, folder = name.split("/")[:2]
         if folder == "snapshots":
             self.note(f"uploaded {name}")
-        if history in self.ledgers:
+        is_stray = any(each.machine is self.machine and not each.is_admitted for each in self.processes)
+        if history in self.ledgers and not is_stray:
             self.ledgers[history].stored(name, self.now_us, self.machine.error_us)

@@ -1,4 +1,4 @@
-"""A backup store in memory, which can be immutable, full or failing."""
+"""A backup store in memory, which can be immutable, full, failing, or late to list."""
 
 from __future__ import annotations
 
@@ -18,13 +18,23 @@ class MemoryStore(Store):
         self.is_full = False
         self.changes_left = math.inf  # how many objects can be written or deleted before all changes fail
         self.on_put = lambda name: None
+        self.lag_s = lambda: 0  # how long it takes until a new object is listed
+        self._listed_at_s = {}
         self._clock_s = clock_s
         self._folders = defaultdict(dict)
+
+    def copy(self):
+        """Return a store with the same objects, and no faults."""
+        other = MemoryStore(self._clock_s)
+        for name, content in self.objects.items():
+            other.add(name, content)
+        return other
 
     def add(self, name, content):
         """Store an object, regardless of faults."""
         self.objects[name] = content
         self._folder_of(name)[name] = Entry(name, len(content), self._clock_s())
+        self._listed_at_s[name] = self._clock_s() + self.lag_s()
         self.on_put(name)
 
     def remove(self, name):
@@ -45,8 +55,9 @@ class MemoryStore(Store):
         yield self.objects[name]
 
     def entries(self, folder, after=""):
-        start = f"{folder}/{after}"
-        return iter(sorted([each for name, each in self._folders[folder].items() if name > start]))
+        start, now_s = f"{folder}/{after}", self._clock_s()
+        found = [each for name, each in self._folders[folder].items() if name > start]
+        return iter(sorted([each for each in found if self._listed_at_s[each.name] <= now_s]))
 
     def folders(self):
         return sorted({name.partition("/")[0] for name, entries in self._folders.items() if name and entries})

@@ -19,6 +19,13 @@ class LockedError(StoreError):
     """The store's own retention period forbids a deletion for now."""
 
 
+class ReplacedError(StoreError):
+    """The store at the URL is not the one that the agent has been using."""
+
+    def __init__(self, url: str, sign: str) -> None:
+        super().__init__(f"the archive {url} seems to be unmounted, emptied or replaced: {sign}")
+
+
 class DamagedError(ArchiveError):
     """An object is missing, or its content is wrong."""
 

@@ -1,7 +1,8 @@
 """The backup agent: a client that writes a cluster's snapshots and changes to an archive.
 
 Reading order: `settings`, `feed` (the watch on all keys), `continuity` (whether a cluster continues a history),
-`admission` (which history it may write to), `writer` (uploading), `observer` (polling leases, users and compaction),
-`snapshots`, `maintenance` (the test restore and retention, in a child process), `survey` (findings in the archive),
-`upkeep` (when to run those three), `standby` (which member's agent uploads), `agent` (the main loop).
+`admission` (which history it may write to), `anchor` (whether the store is still the same), `writer` (uploading),
+`start` (a new writer), `observer` (polling leases, users and compaction), `snapshots` and `snapshot_limit`,
+`maintenance` (the test restore and retention, in a child process) and `listing_lag`, `survey` (findings in the
+archive), `upkeep` (when to run these), `standby` (which member's agent uploads), `agent` (the main loop).
 """

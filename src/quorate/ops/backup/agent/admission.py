@@ -156,6 +156,7 @@ class Admission:
     def __init__(self, settings: AgentSettings) -> None:
         self._settings = settings
         self._refused: dict[str, RefusedCluster] = {}
+        self._begun_us: dict[str, int] = {}  # tells apart the histories of one name in different stores
 
     def admit(
         self, histories: Sequence[ArchiveHistory], position: Position, fits: Mapping[str, Fit]
@@ -164,6 +165,10 @@ class Admission:
         if not histories:
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
         self._refuse_plaintext(latest(at_address(histories, position.address)))
+        for each in histories:
+            if self._begun_us.get(each.name) not in (0, each.head.begun_us):
+                self._refused.pop(each.name, None)
+            self._begun_us[each.name] = each.head.begun_us
         applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history)
         choice = choose(histories, applicant)
         history = choice.history

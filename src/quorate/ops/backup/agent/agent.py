@@ -3,6 +3,9 @@
 A session is one connection to the cluster. It begins by checking that the cluster continues the history, and ends when
 the watch breaks. The writer and its uploads go on across sessions, so what was received is uploaded even if the whole
 cluster has just died.
+
+If the store turns out to be another one (see `anchor`), the writer keeps its changes and retries. After ABSENCE_S, the
+agent also applies to the store that is there. Only if it is admitted does a new writer replace the old one.
 """
 
 from __future__ import annotations
@@ -26,20 +29,18 @@ from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup import codec
 from quorate.ops.backup.agent import continuity
-from quorate.ops.backup.agent.admission import Admission, tip_of
 from quorate.ops.backup.agent.feed import Feed
 from quorate.ops.backup.agent.observer import Observer
-from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S, AgentSettings
+from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S, AgentSettings
 from quorate.ops.backup.agent.standby import Standby
+from quorate.ops.backup.agent.start import Starter, Tip, prune_full_store
 from quorate.ops.backup.agent.upkeep import Upkeep
 from quorate.ops.backup.agent.writer import Writer
-from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import BUMP_MIN, history_names, load_history
-from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError
+from quorate.ops.backup.catalog import BUMP_MIN, history_names
+from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError, ReplacedError
 from quorate.ops.backup.objects import SECOND_US, snapshot_named
-from quorate.ops.backup.policy import is_shorter, parse_policy
+from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Head
-from quorate.ops.backup.retention import prune
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, open_store
 from quorate.ops.probe.access import Access
@@ -82,12 +83,17 @@ class Agent:
         self._failing: dict[str, tuple[str, Throttle]] = {}  # by activity: the error, and when to log it again
         self._established = settings.supervised  # until then, an error that suggests wrong settings ends the agent
         self._received_s = 0.0
-        self._admission = Admission(settings)
+        self._starter = Starter(access, self._store, settings, log)
         self._is_full = asyncio.Event()
+
+    @property
+    def lacks_auth(self) -> bool:
+        """Whether the snapshot after `auth enable` is still to be uploaded."""
+        return self._writer is not None and self._writer.lacks_auth
 
     def status(self) -> AgentStatus:
         """Return the current state."""
-        head = self._writer.written if self._writer else (self._standby.tip if self._standby else Head())
+        head = self._last_seen().head
         snapshot = snapshot_named(head.snapshot)
         return AgentStatus(
             active=self._writer is not None,
@@ -116,19 +122,28 @@ class Agent:
             try:
                 if self._standby is not None:
                     await self._standby.wait_for_turn(self._report)
-                await self._write(await self._start_writer())
+                writer: Writer | None = await self._start_writer()
+                while writer is not None:
+                    writer = await self._write(writer)
             except _RETRIED as error:
-                if not self._settings.supervised and (isinstance(error, RefusedError) or self._is_fatal(error)):
-                    raise
-                self._report("start backing up", error)
-                await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * random.uniform(0.5, 1))
+                await self._pause_after(error)
+
+    async def _pause_after(self, error: Exception) -> None:
+        """Report a failure to start a writer, and wait before the next attempt."""
+        if not self._settings.supervised and (isinstance(error, RefusedError) or self._is_fatal(error)):
+            raise error
+        self._report(START, error)
+        await asyncio.sleep(STALE_S if isinstance(error, RefusedError) else TICK_S * random.uniform(0.5, 1))
 
     def _is_fatal(self, error: Exception) -> bool:
-        return not self._established and isinstance(error, ArchiveError | PermissionDeniedError)
+        is_lasting = isinstance(error, ArchiveError | PermissionDeniedError) and not isinstance(error, ReplacedError)
+        return is_lasting and not self._established
 
     def _report(self, activity: str, error: Exception | None) -> None:
         """Log the failure or the recovery of an activity, without repeating it every second."""
         if error is None:
+            if activity == START:
+                self._starter.note_presence()
             if self._failing.pop(activity, None):
                 self._log.info(CALLER, f"able to {activity} again")
                 self._record_failures()
@@ -151,90 +166,80 @@ class Agent:
         if self._writer is not None:
             self._writer.head.failures = {each: self._failing[each][0] for each in RECORDED if each in self._failing}
 
-    async def _admit(self) -> tuple[str, Head]:
-        """Return the history to write to, and its tip."""
-        while True:
-            async with self._access.client() as client:
-                await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
-                names = await in_thread(history_names, self._store)
-                histories = [await in_thread(load_history, self._store, name) for name in names]
-                tips = {each.name: await in_thread(tip_of, each) for each in histories}
-                position = await continuity.position_of(client)  # after the tips, because another agent may be writing
-                fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
-            history, tip = await in_thread(self._admission.admit, histories, position, fits)
-            # That can take seconds, in which another agent may have started a history, even one of the same name.
-            if await in_thread(history_names, self._store) == names:
-                return history, tip
+    def _last_seen(self) -> Tip:
+        """Return the history that this agent is writing or watching."""
+        if self._writer is not None:
+            return Tip(self._writer.history, self._writer.written)
+        return Tip(self._standby.history, self._standby.tip) if self._standby else Tip("", Head())
 
     async def _start_writer(self) -> Writer:
-        history, tip = await self._admit()
-        writer = Writer(self._store, Scratch(self._settings.work_dir), self._settings, history, tip)
-        if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
-            text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
-            self._log.warn(CALLER, text, previous=tip.keep, agent=tip.agent, now=writer.head.keep)
-        try:
-            await writer.start()
-        except FullError:
-            await self._prune(writer)
-            await writer.start()
-        self._report("start backing up", None)
-        about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
-        self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
-        if tip.replaces and not tip.writer:
-            self._log.info(CALLER, "started a new history; `quorate backup prune` prunes the old one", old=tip.replaces)
-        if tip.snapshot and self._settings.recipients and not tip.recipients:
-            self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
-        elif tip.recipients not in ([], self._settings.recipients):
-            text = "the recipients differ from the previous agent's; a restore of earlier points needs the earlier key"
-            self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
+        writer = await self._starter.start(self._last_seen(), self._writer)
+        self._report(START, None)
         return writer
-
-    async def _prune(self, writer: Writer) -> None:
-        """Apply the policy to a full store, in which the snapshot for a test restore may not fit."""
-        with suppress(ArchiveError):  # the failed write is the error to report
-            history = await in_thread(load_history, self._store, writer.history)
-            await in_thread(prune, Archive(self._store), history, parse_policy(writer.head.keep), writer.now())
 
     async def _prune_when_full(self, writer: Writer) -> None:
         while True:
             await self._is_full.wait()
-            await self._prune(writer)
+            await prune_full_store(writer)
             await asyncio.sleep(PRUNE_AGAIN_S)
             self._is_full.clear()
 
-    async def _write(self, writer: Writer) -> None:
-        """Feed a writer until the cluster no longer continues its history, or another agent takes over."""
-        self._writer = writer
+    async def _write(self, writer: Writer) -> Writer | None:
+        """Feed a writer until the cluster no longer continues its history, or another agent takes over.
+
+        If the agent is admitted to another store meanwhile, return the writer for that one.
+        """
+        self._writer, successor = writer, None
         work = [self._upload(writer), self._follow(writer), self._prune_when_full(writer)]
         if self._standby is not None:
             work.append(self._standby.wait_for_relief(writer))
         try:
-            await _race(*work)
+            successor = await _race(*work)
         finally:
             self._writer = None
             self._failing.clear()
-            writer.head.stopped = True
-            try:
-                await asyncio.wait_for(writer.upload(), FINAL_UPLOAD_S)
-            except _RETRIED as error:
-                text = str(error) or "timed out"
-                self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
-            else:
-                self._log.info(CALLER, "stopped backing up", revision=writer.head.revision)
+            if successor is None:
+                await self._stop(writer)
+        return successor
 
-    async def _upload(self, writer: Writer) -> None:
+    async def _stop(self, writer: Writer) -> None:
+        writer.head.stopped = True
+        try:
+            await asyncio.wait_for(writer.upload(), FINAL_UPLOAD_S)
+        except _RETRIED as error:
+            text = str(error) or "timed out"
+            self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
+        else:
+            self._log.info(CALLER, "stopped backing up", revision=writer.head.revision)
+
+    async def _upload(self, writer: Writer) -> Writer:
+        """Upload every second. Return the writer for another store, once the agent is admitted to it."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(1.2 * TICK_S):  # usually a poll sets the event first
                     await writer.due.wait()
             try:
-                await writer.upload()
-            except (ArchiveError, OSError) as error:
-                self._report("upload", error)
+                if successor := await self._upload_once(writer):
+                    return successor
+            except _RETRIED as error:
+                await self._pause_after(error)
+            if writer.is_failing:
                 await asyncio.sleep(TICK_S)
-            else:
-                self._report("upload", None)
-                self._established |= writer.written.snapshot != ""
+
+    async def _upload_once(self, writer: Writer) -> Writer | None:
+        try:
+            await writer.upload()
+        except (ArchiveError, OSError) as error:
+            writer.is_failing = True
+            self._report("upload", error)
+            if isinstance(error, ReplacedError) and self._starter.has_waited():
+                return await self._start_writer()
+        else:
+            writer.is_failing = False
+            self._report("upload", None)
+            self._report(START, None)
+            self._established |= writer.written.snapshot != ""
+        return None
 
     async def _follow(self, writer: Writer) -> None:
         """Run sessions. Return when the cluster has diverged from the writer's history."""
@@ -317,12 +322,12 @@ class Agent:
             await asyncio.sleep(next_s - time.monotonic())
 
 
-async def _race(*work: Coroutine[Any, Any, None]) -> None:
+async def _race(*work: Coroutine[Any, Any, Writer | None]) -> Writer | None:
     """Run coroutines until one of them returns or raises, and cancel the others."""
     tasks = [asyncio.create_task(each) for each in work]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        done.pop().result()
+        return done.pop().result()
     finally:
         for task in tasks:
             task.cancel()

@@ -24,6 +24,8 @@ from typing import Final
 
 from quorate.base import child_bugs
 from quorate.errors import CorruptError
+from quorate.ops.backup.agent.anchor import AnchoredStore
+from quorate.ops.backup.agent.listing_lag import wait_until_listed
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import MISSING, ArchiveHistory, load_history, with_records
 from quorate.ops.backup.clock import Instant
@@ -64,6 +66,7 @@ class Job:
     compact_revision: int
     steady_us: int
     identities: list[str]
+    recent: list[str] = field(default_factory=list)  # the objects that a listing may still lack
     survey: bool  # also list all segments, to find the missing ones
 
     def __post_init__(self) -> None:
@@ -91,8 +94,9 @@ def run_job(job: Job) -> Outcome:
     """Verify, and prune if that succeeded."""
     scratch = Scratch(job.work_dir)
     try:
-        archive = Archive(open_store(job.url), job.identities, scratch)
+        archive = Archive(AnchoredStore(open_store(job.url), job.snapshot), job.identities, scratch)
         scratch.require(2 * job.size)
+        wait_until_listed(archive.store, [job.snapshot, *job.recent])
         history = load_history(archive.store, job.history)
     except ArchiveError as error:
         return Outcome(str(error))
@@ -110,8 +114,8 @@ def run_job(job: Job) -> Outcome:
         return replace(outcome, error=str(error), damaged=not isinstance(error, StoreError))
     try:
         if job.survey:
-            gaps = [str(each) for each in history.gaps(history.windows()) if each.reason == MISSING]
-            outcome.damage = [*history.damage(), *gaps][:DAMAGE_MAX]
+            gaps = [each for each in history.gaps(history.windows()) if each.first <= job.revision]  # listed by now
+            outcome.damage = [*history.damage(), *[str(each) for each in gaps if each.reason == MISSING]][:DAMAGE_MAX]
             outcome.segments = sum(each.count for each in history.load_segments())
         # The test restore can take minutes, in which somebody else may have pruned.
         history = with_records(history, [])

@@ -15,7 +15,7 @@ from quorate.client.aio import Client
 from quorate.client.errors import CompactedError, EtcdError, PermissionDeniedError
 from quorate.ops.backup import frames
 from quorate.ops.backup.agent.continuity import addresses_of
-from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.agent.writer import AUTH_ENABLED, Writer
 from quorate.ops.backup.frames import Frame, pack_numbers
 from quorate.ops.backup.objects import history_cluster, now_us
 from quorate.ops.backup.records import RaftMark
@@ -204,14 +204,15 @@ class Observer:
         """Record a change at the earliest revision at which it can have happened."""
         if (self.auth or self._writer.head.auth) not in ("", auth):
             self._held.append(Frame(frames.AUTH_CHANGED, now_us(), min(self._writer.auth_revision + 1, revision)))
-        self.auth, self._writer.auth_revision, self._auth_index = auth, revision, -1
+        self.auth = self._writer.auth = auth
+        self._writer.auth_revision, self._auth_index = revision, -1
 
     async def _read_auth(self) -> str:
         """Return a text that changes whenever a user, a role or the enabling of authentication does."""
         self._has_auth_status = self._has_auth_status or await _is_past_3_4(self._client)
         if self._has_auth_status:
             status = await self._client.auth_status()
-            return f"{status.authRevision}{' enabled' if status.enabled else ''}"
+            return f"{status.authRevision}{AUTH_ENABLED if status.enabled else ''}"
         with suppress(OSError, ValueError):  # etcd 3.4 has only the metric
             async with asyncio.timeout(self._access.timeout_s):
                 page = await scrape(self._client.channel.picker.current, self._access.tls)

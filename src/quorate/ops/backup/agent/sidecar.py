@@ -86,11 +86,13 @@ async def _report(agent: Agent) -> None:
 
 
 async def _flush(agent: Agent) -> None:
-    """Wait until all writes up to now are archived, unless the agent is unable to start."""
+    """Wait until all writes up to now and `auth enable` are archived, unless the agent is unable to start."""
     now_s = time.time()
     with suppress(TimeoutError):
         async with asyncio.timeout(FLUSH_S):
             while (status := agent.status()).upload_s < now_s and (status.active or not status.error):
+                await asyncio.sleep(FLUSH_POLL_S)
+            while agent.lacks_auth:
                 await asyncio.sleep(FLUSH_POLL_S)
     if (status := agent.status()).upload_s < now_s:
         text = "the member is stopping, and its last writes may not be archived"

@@ -7,6 +7,7 @@ temporary file, where its last revision is looked up.
 from __future__ import annotations
 
 import hashlib
+import time
 from contextlib import closing
 from typing import IO, Final
 
@@ -18,9 +19,11 @@ from quorate.client.methods import SNAPSHOT
 from quorate.client.process import in_thread
 from quorate.errors import CorruptError, RpcError
 from quorate.ops.backup import codec
+from quorate.ops.backup.agent.snapshot_limit import REPAIRS
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database
+from quorate.ops.backup.errors import FullError
 from quorate.ops.backup.objects import Snapshot, history_cluster, snapshot_name
 from quorate.ops.backup.store import CHUNK_BYTES
 from quorate.proto import rpc_pb2 as pb
@@ -54,13 +57,26 @@ async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reas
         stored, tail, suffix = await in_thread(writer.prepare, packed, spare)
         name = snapshot_name(writer.history, revision, taken.wall_us, reason, f"{taken.steady_us:019}-{tail}") + suffix
         await writer.record_jumps(revision)
-        await in_thread(writer.store.put, name, stored)
+        await _put(writer, name, stored, reason)
         snapshot = Snapshot(
             revision, taken.steady_us, taken.wall_us, name, reason, writer.head.writer, stored.seek(0, 2)
         )
         await in_thread(spare.close)
     writer.add_snapshot(snapshot, size)
     return snapshot
+
+
+async def _put(writer: Writer, name: str, stored: IO[bytes], reason: str) -> None:
+    limit = writer.snapshot_limit
+    limit.take(reason, time.monotonic())
+    try:
+        await in_thread(writer.store.put, name, stored)
+    except FullError:
+        if not writer.store.page_size:  # a directory refuses before it writes
+            limit.refund(reason)
+        raise
+    if reason not in REPAIRS:
+        limit.refund(reason)
 
 
 async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:

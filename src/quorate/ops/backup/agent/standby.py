@@ -18,7 +18,7 @@ from quorate.client.errors import EtcdError
 from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent.continuity import addresses_of
-from quorate.ops.backup.agent.settings import CALLER, STALE_S, TICK_S
+from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S
 from quorate.ops.backup.agent.upkeep import Report
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import history_names, read_tip
@@ -42,7 +42,7 @@ class Standby:
         self._access = access
         self._store = store
         self._log = log
-        self._history = ""
+        self.history = ""
         self._tried = ""  # the last stopped writer that this agent has tried to take over from, or its own
         self.tip = Head()  # of the agent that is uploading
 
@@ -72,7 +72,7 @@ class Standby:
                         changed_s = time.monotonic()
                         if before.writer and can_serve:
                             read_at_s = changed_s + CALM_POLL_S
-                            report("start backing up", None)
+                            report(START, None)
                     elif time.monotonic() >= changed_s + patience_s:
                         self._log.info(CALLER, "no other agent is uploading; taking over")
                         return
@@ -80,13 +80,13 @@ class Standby:
 
     def _read_tip(self, cluster_id: int, address: str) -> None:
         """Update `tip`. While an agent is writing, that takes one short listing and one download."""
-        later = read_heads_after(self._store, self._history, self.tip.steady_us) if self.tip.writer else []
+        later = read_heads_after(self._store, self.history, self.tip.steady_us) if self.tip.writer else []
         if running := [each for each in later if not each.stopped and each.is_at(address)]:
             self.tip = newest_head(running)
         elif names := [each for each in history_names(self._store) if history_cluster(each) == cluster_id]:
             tips = [(name, read_tip(self._store, name)) for name in names]
             tips = [each for each in tips if each[1].is_at(address)] or tips  # a copy has the same cluster ID
-            self._history, self.tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
+            self.history, self.tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
 
     async def wait_for_relief(self, writer: Writer) -> None:
         """Return when this member is not the leader, and another agent is uploading.
@@ -111,7 +111,7 @@ class Standby:
                 for head in others.values():
                     changes[head.writer] += seen.get(head.writer, head) != head and head.snapshot != ""
                     if changes[head.writer] >= (1 if head.writer < writer.head.writer else CHANGES_TO_YIELD):
-                        self._history, self.tip, self._tried = writer.history, head, writer.head.writer
+                        self.history, self.tip, self._tried = writer.history, head, writer.head.writer
                         self._log.info(CALLER, "another agent is uploading; standing by", agent=head.agent)
                         return
                 seen = others

@@ -15,6 +15,7 @@ from quorate.base.units import human_bytes
 from quorate.client.errors import CompactedError, EtcdError
 from quorate.client.process import in_thread
 from quorate.interfaces import Log
+from quorate.ops.backup.agent.listing_lag import unlisted
 from quorate.ops.backup.agent.maintenance import MODULE, Job, Outcome
 from quorate.ops.backup.agent.observer import Observer
 from quorate.ops.backup.agent.settings import CALLER, TICK_S
@@ -55,7 +56,7 @@ class Upkeep:
         self._verify_at_s = 0.0  # no test restore starts earlier
         self._verified_at = Instant(writer.head.verified_us, writer.now().steady_us)
         self._survey_at_s = 0.0
-        self._kept: list[str] = []  # the snapshots that the last test restore has left
+        self._is_limited = False
         self._compacted = 0  # a revision that the cluster could not hash
         self._failures = 0
         self._acknowledged: set[str] = set()
@@ -65,10 +66,7 @@ class Upkeep:
         retry_s = RETRY_S
         while True:
             await asyncio.sleep(CHECK_S)
-            if not (reason := self.snapshot_reason(observer.auth)):
-                if observer.auth:  # the reason for a failed snapshot may be gone
-                    self._writer.head.snapshot_due_us = 0
-                    self._report("take a snapshot", None)
+            if not (reason := self.next_snapshot(observer.auth)):
                 continue
             begun_s = time.monotonic()
             try:
@@ -82,8 +80,23 @@ class Upkeep:
                 retry_s = RETRY_S
             await asyncio.sleep(time.monotonic() - begun_s)  # the member is not asked for snapshots all the time
 
-    def snapshot_reason(self, auth: str) -> str:
-        """Return why a snapshot is due, or "". `auth` is the observer's."""
+    def next_snapshot(self, auth: str) -> str:
+        """Return the reason for a snapshot that should be taken now, or "". `auth` is the observer's."""
+        writer, head = self._writer, self._writer.head
+        if not (reason := self._snapshot_reason(auth)):
+            if auth:  # the reason for a failed snapshot may be gone
+                head.snapshot_due_us = 0
+                self._report("take a snapshot", None)
+            return ""
+        head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us
+        wait_s = writer.snapshot_limit.wait_s(reason, time.monotonic())
+        if wait_s and not self._is_limited:
+            text = "delaying a full snapshot, because the last ones did not help"
+            self._log.warn(CALLER, text, reason=reason, delay=f"{wait_s:.0f}s")
+        self._is_limited = wait_s > 0
+        return "" if self._is_limited or writer.is_failing else reason
+
+    def _snapshot_reason(self, auth: str) -> str:
         writer, head = self._writer, self._writer.head
         snapshot = snapshot_named(head.snapshot)
         if writer.has_gap:
@@ -92,7 +105,7 @@ class Upkeep:
             return "gap" if head.window_start_us else "first"
         if head.new_recipients:
             return "recipients"
-        if (
+        if writer.lacks_auth or (
             auth not in ("", head.auth)
             and writer.now().steady_us >= head.auth_snapshot_us + AUTH_INTERVAL_S * SECOND_US
         ):
@@ -109,7 +122,6 @@ class Upkeep:
     async def _take_snapshot(self, observer: Observer, reason: str) -> None:
         writer, head = self._writer, self._writer.head
         begun_s, change_bytes, is_damaged = time.monotonic(), head.change_bytes, head.snapshot == self._damaged
-        head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us
         self._log.info(CALLER, "taking a full snapshot", reason=reason)
         auth = await observer.check_auth()
         async with self._access.client() as client:  # its own connection, so that it does not delay the watch
@@ -124,7 +136,7 @@ class Upkeep:
         self._log.info(CALLER, "uploaded a full snapshot", revision=snapshot.revision, size=stored, took=took)
 
     async def watch_store(self) -> None:
-        """Tidy up, and notice within seconds if the archive is emptied, because all uploads would go on succeeding."""
+        """Tidy up, and notice within seconds if the newest snapshot is deleted."""
         while True:
             await asyncio.sleep(STORE_CHECK_S)
             await self._check_snapshot()
@@ -155,17 +167,17 @@ class Upkeep:
         snapshot = snapshot_named(writer.head.snapshot)
         if snapshot is None or snapshot.name == self._damaged:
             return
-        folder, _, name = snapshot.name.rpartition("/")
-        with suppress(ArchiveError):
-            listed = await in_thread(list, writer.store.entries(folder, name[:-1]))
-            if snapshot.name not in [each.name for each in listed]:
-                horizon = await in_thread(read_horizon, writer.store, writer.history, [])
+        store = writer.store
+        with suppress(ArchiveError):  # a listing costs less than the start of a download
+            if await in_thread(unlisted, store, [snapshot.name]) and not await in_thread(store.exists, snapshot.name):
+                horizon = await in_thread(read_horizon, store, writer.history, [])
+                await in_thread(store.check)
                 self._damaged = snapshot.name
                 if not horizon.expires(snapshot):
                     self._survey_at_s = 0.0
                     writer.head.verify_error = str(MissingError(snapshot.name))
                     self._report("verify the archive", MissingError(snapshot.name))
-                    await writer.record_loss([*self._kept, snapshot.name])
+                    await writer.record_loss([*writer.kept, snapshot.name])
 
     def _is_verification_due(self) -> bool:
         head = self._writer.head
@@ -224,6 +236,7 @@ class Upkeep:
             compact_revision=hashed[1],
             steady_us=writer.now().steady_us,
             identities=identities,
+            recent=[*writer.recent, writer.store.anchor],
             survey=begun_s >= self._survey_at_s,
         )
         outcome = await _run_child(job)
@@ -240,7 +253,7 @@ class Upkeep:
         if outcome.damage is not None:
             head.damage, self._survey_at_s = outcome.damage, begun_s + outcome.segments / SURVEYED_PER_S
             self._report("find all objects", ArchiveError(outcome.damage[0]) if outcome.damage else None)
-        self._kept = outcome.kept or self._kept
+        writer.kept = outcome.kept or writer.kept
         took_s = time.monotonic() - begun_s
         self._failures = self._failures + 1 if outcome.error else 0
         rest_s = max(VERIFY_REST * took_s, 2 ** min(self._failures, 20)) if outcome.error else VERIFY_REST * took_s

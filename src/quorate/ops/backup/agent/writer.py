@@ -17,9 +17,11 @@ from typing import IO, Final
 
 from quorate.client.process import in_thread
 from quorate.ops.backup import codec, journal
+from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.continuity import change_hash_of
 from quorate.ops.backup.agent.feed import Revisions
 from quorate.ops.backup.agent.settings import AgentSettings
+from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.clock import TOLERANCE_US, Clock, Instant
 from quorate.ops.backup.errors import StoreError
 from quorate.ops.backup.frames import EVENTS, HEADER, Frame
@@ -33,7 +35,7 @@ from quorate.ops.backup.objects import (
     snapshot_named,
 )
 from quorate.ops.backup.policy import DEFAULT_POLICY
-from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, Record, head_name, horizon_name
+from quorate.ops.backup.records import FORMAT, Head, Horizon, Period, RaftMark, head_name, horizon_name
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import CHUNK_BYTES, Store
 
@@ -41,7 +43,9 @@ SEGMENT_BYTES: Final = 4 << 20  # a segment this large is uploaded at once, and 
 FRAME_OVERHEAD: Final = 200  # the memory of a frame besides its payload
 MARKS_MAX: Final = 100
 PERIODS_MAX: Final = 20  # how many gaps and unobserved periods a head lists
-HEADS_KEPT: Final = 10  # a reader needs time between its listing and its download
+HEADS_KEPT: Final = 60  # a listing can lag, and a reader needs time between its listing and its download
+RECENT_SEGMENTS: Final = 60
+AUTH_ENABLED: Final = " enabled"  # the end of `Head.auth`
 
 
 @dataclass
@@ -62,9 +66,10 @@ class _Batch:
 class Writer:
     """One agent's uploads to one history. Methods raise ArchiveError or OSError."""
 
-    def __init__(self, store: Store, scratch: Scratch, settings: AgentSettings, history: str, tip: Head) -> None:
-        self.store = store
-        self.scratch = scratch
+    def __init__(self, store: Store, limit: SnapshotLimit, settings: AgentSettings, history: str, tip: Head) -> None:
+        self.store = AnchoredStore(store)
+        self.snapshot_limit = limit
+        self.scratch = Scratch(settings.work_dir)
         self.settings = settings
         self.history = history
         self.clock = Clock(Instant(tip.clock_us, tip.steady_us), tip.jumps, tip.revision)
@@ -82,6 +87,10 @@ class Writer:
             compared=tip.compared or tip.snapshot,
         )
         self.written = Head()  # the head as it is in the store
+        self.is_failing = False  # the last upload has failed
+        self.recent: deque[str] = deque(maxlen=RECENT_SEGMENTS)  # the segments that a listing may still lack
+        self.kept: list[str] = []  # the snapshots that the last test restore has left
+        self.auth = ""  # like `head.auth`, as last polled
         self.auth_revision = tip.raft.revision or tip.revision
         """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
 
@@ -104,6 +113,11 @@ class Writer:
         """The last revision that was received."""
         return self._open.last
 
+    @property
+    def lacks_auth(self) -> bool:
+        """Whether the cluster requires authentication, and a restore from the archive would not."""
+        return self.auth.endswith(AUTH_ENABLED) and not self.head.auth.endswith(AUTH_ENABLED)
+
     def tip(self) -> Head:
         """Return the head as it will be once all that was received is uploaded."""
         self._note_change_hash()
@@ -119,23 +133,18 @@ class Writer:
 
     async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
-        if not self.head.revision:
-            await self._create(horizon_name(self.history), Horizon())
+        if not self.head.revision and not await in_thread(self.store.exists, horizon_name(self.history)):
+            await in_thread(journal.write_record, self.store, horizon_name(self.history), Horizon())
         head = self._stamped()
         await in_thread(journal.write_record, self.store, head_name(self.history, head.writer), head)
         self.written = head
 
     async def record_loss(self, snapshots: list[str]) -> None:
-        """Record that some snapshots should exist, even if the whole archive is gone, so that they stay reported."""
+        """Record that some snapshots should exist, so that they stay reported."""
         horizon = await in_thread(journal.read_horizon, self.store, self.history, [])
         named = [each.name for each in map(snapshot_named, snapshots) if each and not horizon.expires(each)]
         horizon = replace(horizon, kept=sorted({*horizon.kept, *named}))
         await in_thread(journal.write_horizon, self.store, self.history, horizon)
-        await self._create(head_name(self.history, self.head.writer), self.written)
-
-    async def _create(self, name: str, record: Record) -> None:
-        if not await in_thread(self.store.exists, name):
-            await in_thread(journal.write_record, self.store, name, record)
 
     def renew_key(self) -> None:
         """Call before a snapshot. From then on, objects are also encrypted to a key that only this process has.
@@ -171,6 +180,7 @@ class Writer:
         for each in await in_thread(list, journal.list_records(self.store, self.history, journal.HEADS, start_us)):
             self._current_us += self.clock.advance_to(each.number)
         names = [self._head_names.popleft() for _ in range(len(self._head_names) - HEADS_KEPT)]
+        names = [each for each in names if each != self.store.anchor]  # an old one, if reads have been failing
         if names and start_us >= self._delete_at_us:
             assert max(names) < self._head_names[0], "only superseded heads are deleted"
             try:
@@ -261,6 +271,7 @@ class Writer:
                 # Each attempt has its own file objects, because the thread of a canceled one may still be reading.
                 await in_thread(self.store.put, name, io.BytesIO(stored))
                 head.segment = name
+                self.recent.append(name)
                 head.change_bytes += batch.size
                 if period := batch.unobserved:
                     earlier = [each for each in head.unobserved_us if abs(each.start_us - period.start_us) > SECOND_US]

@@ -1,0 +1,31 @@
+"""Some buckets serve a new object at once, but list it only later. Such an object must not count as lost."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+from typing import Final
+
+from quorate.ops.backup.errors import StoreError
+from quorate.ops.backup.store import Store
+
+LAG_MAX_S: Final = 60
+
+
+def unlisted(store: Store, names: Collection[str]) -> list[str]:
+    """Return the names that the listings lack. This takes one short listing for each folder."""
+    listed: set[str] = set()
+    for folder, first in dict(name.rsplit("/", 1) for name in sorted(names, reverse=True)).items():
+        listed.update(each.name for each in store.entries(folder, first[:-1]))
+    return [name for name in names if name not in listed]
+
+
+def wait_until_listed(store: Store, names: Collection[str]) -> None:
+    """Wait for those of some objects that exist. Raises StoreError."""
+    until_s = time.monotonic() + LAG_MAX_S
+    late = list(filter(store.exists, unlisted(store, names)))
+    while late and time.monotonic() < until_s:
+        time.sleep(1)
+        late = unlisted(store, late)
+    if name := next(filter(store.exists, late), None):
+        raise StoreError(f"{store.url} has not listed {name} within {LAG_MAX_S} s, so a restore would not find it")

@@ -1,0 +1,133 @@
+"""Starts a writer: reads the archive, applies for admission, and writes the first head.
+
+An agent that has seen a history does not take its absence for an empty archive until ABSENCE_S have passed. It then
+refills the history under the same name, and records the snapshots that are lost.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+from quorate.client.process import in_thread
+from quorate.interfaces import Log
+from quorate.ops.backup.agent import continuity
+from quorate.ops.backup.agent.admission import Admission, tip_of
+from quorate.ops.backup.agent.settings import ABSENCE_S, CALLER, AgentSettings
+from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
+from quorate.ops.backup.agent.writer import Writer
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import history_names, load_history
+from quorate.ops.backup.errors import ArchiveError, FullError, ReplacedError, StoreError
+from quorate.ops.backup.journal import newest_head, read_heads
+from quorate.ops.backup.policy import is_shorter, parse_policy
+from quorate.ops.backup.records import Head
+from quorate.ops.backup.retention import prune
+from quorate.ops.backup.store import Store
+from quorate.ops.probe.access import Access
+
+
+class Tip(NamedTuple):
+    """A history, and how far it has got."""
+
+    history: str
+    head: Head
+
+
+class Starter:
+    """Starts the writers of one agent process. Methods raise ArchiveError, EtcdError or OSError."""
+
+    def __init__(self, access: Access, store: Store, settings: AgentSettings, log: Log) -> None:
+        self._access = access
+        self._store = store
+        self._settings = settings
+        self._log = log
+        self._admission = Admission(settings)
+        self._snapshot_limit = SnapshotLimit()
+        self._absent_since_s: float | None = None
+
+    def note_presence(self) -> None:
+        """Note that this agent or another one is writing to the archive."""
+        self._absent_since_s = None
+
+    def has_waited(self) -> bool:
+        """Note that the archive is absent, and return whether that has lasted for ABSENCE_S."""
+        if self._absent_since_s is None:
+            self._absent_since_s = time.monotonic()
+        return time.monotonic() >= self._absent_since_s + ABSENCE_S
+
+    async def start(self, seen: Tip, previous: Writer | None) -> Writer:
+        """Return a new writer. `seen` is what the agent last saw, and `previous` a writer whose store is absent."""
+        (history, tip), newest = await self._admit(seen)
+        writer = Writer(self._store, self._snapshot_limit, self._settings, history, tip)
+        if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
+            text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
+            self._log.warn(CALLER, text, previous=tip.keep, agent=tip.agent, now=writer.head.keep)
+        try:
+            await writer.start()
+        except FullError:
+            await prune_full_store(writer)
+            await writer.start()
+        await in_thread(_confirm, writer, newest, previous)
+        if history == seen.history and seen.head.snapshot and not tip.revision:
+            await writer.record_loss([*(previous.kept if previous else []), seen.head.snapshot])
+        if previous is not None:
+            self._log.warn(CALLER, "the archive has not returned; using the one in its place", archive=self._store.url)
+        about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
+        self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
+        if tip.replaces and not tip.writer:
+            self._log.info(CALLER, "started a new history; `quorate backup prune` prunes the old one", old=tip.replaces)
+        if tip.snapshot and self._settings.recipients and not tip.recipients:
+            self._log.warn(CALLER, "the archive's earlier objects stay unencrypted until retention deletes them")
+        elif tip.recipients not in ([], self._settings.recipients):
+            text = "the recipients differ from the previous agent's; a restore of earlier points needs the earlier key"
+            self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
+        return writer
+
+    async def _admit(self, seen: Tip) -> tuple[Tip, Head]:
+        """Return what to continue from, and the newest head that the store has of that history."""
+        while True:
+            async with self._access.client() as client:
+                await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
+                names = await in_thread(history_names, self._store)
+                if seen.history and seen.history not in names and not self.has_waited():
+                    raise ReplacedError(self._store.url, f"{seen.history} is missing")
+                histories = [await in_thread(load_history, self._store, name) for name in names]
+                tips = {each.name: await in_thread(tip_of, each) for each in histories}
+                position = await continuity.position_of(client)  # after the tips, because another agent may be writing
+                fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
+                is_emptied = seen.head.revision and not any(each.revision for each in tips.values())
+                refills = is_emptied and not await continuity.divergence(client, position, *seen)
+            if refills and seen.head.is_at(position.address):
+                tip = Tip(seen.history, _emptied(seen.head))
+            else:
+                tip = Tip(*await in_thread(self._admission.admit, histories, position, fits))
+            # That can take seconds, in which another agent may have started a history, even one of the same name.
+            if await in_thread(history_names, self._store) == names:
+                return tip, next((each.head for each in histories if each.name == tip.history), Head())
+
+
+def _emptied(last: Head) -> Head:
+    """Return the head of a history that has lost all objects. It goes on, so that the old ones can be copied back."""
+    head = Head(keep=last.keep, addresses=last.addresses, begun_us=last.begun_us, history_id=last.history_id)
+    return replace(head, steady_us=last.steady_us, clock_us=last.clock_us)
+
+
+def _confirm(writer: Writer, newest: Head, previous: Writer | None) -> None:
+    """Withdraw a writer's first head if the store has changed since the admission, when it had `newest`."""
+    others = [each for each in read_heads(writer.store, writer.history, []) if each.writer != writer.head.writer]
+    revision = newest_head(others).revision
+    is_other = revision < newest.revision or (revision and all(each.writer != newest.writer for each in others))
+    if is_other or (previous is not None and writer.store.exists(previous.store.anchor)):
+        with suppress(StoreError):
+            writer.store.delete([writer.store.anchor])
+        raise ReplacedError(writer.store.url, "it has changed while the agent was starting")
+
+
+async def prune_full_store(writer: Writer) -> None:
+    """Apply the policy to a full store, in which the snapshot for a test restore may not fit."""
+    with suppress(ArchiveError):  # the failed write is the error to report
+        history = await in_thread(load_history, writer.store, writer.history)
+        await in_thread(prune, Archive(writer.store), history, parse_policy(writer.head.keep), writer.now())
