@@ -22,6 +22,7 @@ class AgentStatus:
     problems: int = 0
     disagreements: int = 0
     shared: bool = False
+    encrypted: bool = False
     error: str = ""  # what is failing now, if anything
 
 
@@ -69,8 +70,17 @@ METRICS: Final = (
         "Times that the archive and the cluster had different data, and that nobody has acknowledged.",
     ),
     ("shared", "quorate_backup_shared", "gauge", "1 if another cluster writes to the archive, or tries to."),
+    (
+        "encrypted",
+        "quorate_backup_encrypted",
+        "gauge",
+        "1 if the newest full snapshot is encrypted to a recipient. 0 if it is not, or if that is not known yet.",
+    ),
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""
+
+IDENTITY_WITHOUT_RECIPIENT: Final = "quorate_backup_identity_without_recipient"
+"""A metric of the member itself, because an agent has no identity."""
 
 
 def metrics_text(status: AgentStatus) -> str:

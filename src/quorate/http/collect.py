@@ -12,6 +12,7 @@ import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT
 from quorate.base.gotext import quote
 from quorate.base.histogram import Histogram
 from quorate.errors import CODE_NAMES
@@ -53,6 +54,10 @@ FAMILIES = {
         "limited. While authentication is enabled, the prefix is hidden.",
     ),
     "quorate_prefix_growth_refusals_total": ("counter", "The total number of writes that a prefix limit has refused."),
+    IDENTITY_WITHOUT_RECIPIENT: (
+        "gauge",
+        "1 if this member has --backup-identity but no --backup-recipient, so that it does not encrypt its backups.",
+    ),
     "quorate_certificate_not_after_timestamp_seconds": (
         "gauge",
         "When a certificate expires. The 'certificate' label is server, client-ca, peer, peer-client or peer-ca.",

@@ -18,13 +18,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.backup_status import METRICS
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, METRICS
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.runtime.child import MALFORMED, POLL_INTERVAL_NS, Child, spawn
 from quorate.runtime.listen import Listener
 from quorate.runtime.loop import UvLoop
-from quorate.runtime.settings import MemberSettings
+from quorate.runtime.settings import MemberSettings, has_identity_without_recipient
 from quorate.server.core import Server
 from quorate.wire.rpc import Router
 from quorate.wire.server import ServerConnection
@@ -105,6 +105,7 @@ class BackupAgent(Child):
         values = {name: self._status[field] + self._earlier.get(field, 0) for field, name, *_ in METRICS}
         if self._down:
             values[PROBLEMS] += 1
+        values[IDENTITY_WITHOUT_RECIPIENT] = float(has_identity_without_recipient(self._settings))
         return values
 
     def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:

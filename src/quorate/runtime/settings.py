@@ -202,6 +202,11 @@ class MemberSettings:
         return ""
 
 
+def has_identity_without_recipient(settings: MemberSettings) -> bool:
+    """Return whether the member can decrypt backups, but does not encrypt its own."""
+    return bool(settings.backup_url and settings.backup_identity and not settings.backup_recipients)
+
+
 def member_has_data(settings: MemberSettings) -> bool:
     """A dedicated WAL directory alone does not count, because an interrupted restore leaves one."""
     from quorate.runtime.disk import OsDisk

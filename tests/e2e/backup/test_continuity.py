@@ -228,4 +228,5 @@ def test_agent_does_not_write_to_the_cluster_and_serves_metrics(kind, tmp_path):
             found = metrics()
         assert content_of_cluster(client) == before
     assert (found["active"], found["revision"], found["errors_total"]) == (1, revision, 0)
+    assert found["encrypted"] == 0
     assert found["last_upload_timestamp_seconds"] > found["last_snapshot_timestamp_seconds"] > 0

@@ -14,7 +14,7 @@ from typing import Final
 from quorate.cli.etcd.values import SettingError, Values
 from quorate.interfaces import Log
 from quorate.membership.member import parse_initial_cluster
-from quorate.runtime.settings import MemberSettings, member_has_data
+from quorate.runtime.settings import MemberSettings, has_identity_without_recipient, member_has_data
 
 STAGING: Final = "self-restore.tmp"
 """The directory in the data directory in which a member builds its restored `member` directory."""
@@ -40,6 +40,8 @@ def check_backup(values: Values, settings: MemberSettings, log: Log) -> None:
             )
     if settings.backup_restore_if_empty and settings.backup_recipients and not settings.backup_identity:
         log.warn(_CALLER, "--backup-restore-if-empty cannot restore an encrypted archive without --backup-identity")
+    if has_identity_without_recipient(settings):
+        log.warn(_CALLER, "--backup-identity does not encrypt backups; set --backup-recipient to its public key")
 
 
 def _check_unused(values: Values, _: MemberSettings) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from quorate.base.backup_status import METRICS
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, METRICS
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_duration
 from quorate.ops.backup.progress import Progress as ShowProgress
@@ -110,12 +110,25 @@ def reported_progress(state: ClusterState) -> Progress | None:
     )
 
 
+def is_encrypted(state: ClusterState) -> bool | None:
+    """Return whether the cluster's newest archived snapshot is encrypted, or None if that is not known."""
+    if (history := own_history(state)) and history["snapshots"]:
+        return bool(history["encrypted"])
+    reports = [
+        (metrics.value(_METRIC["upload_s"]), bool(metrics.value(_METRIC["encrypted"])))
+        for each in state.answering()
+        if (metrics := each.metrics) and metrics.has(_METRIC["encrypted"]) and metrics.value(_METRIC["snapshot_s"])
+    ]
+    return max(reports)[1] if reports else None
+
+
 def continuous_backup(state: ClusterState) -> Found:
     """A continuous backup that has stopped, has gaps, or is not verified."""
     archive, history, progress = state.archive, own_history(state), reported_progress(state)
     if archive and archive.error:
         advice = "Check --backup-url and the store's credentials, and that a backup agent has been started."
         yield WARNING, f"cannot read the backup archive: {archive.error}", advice
+    yield from _identity_without_recipient(state)
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
         yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
@@ -137,6 +150,16 @@ def continuous_backup(state: ClusterState) -> Found:
         yield from _uploads(progress)
         yield from _verification(progress)
         yield from _reported_problems(progress)
+
+
+def _identity_without_recipient(state: ClusterState) -> Found:
+    if labels := [m.label for m in state.answering() if m.metrics and m.metrics.value(IDENTITY_WITHOUT_RECIPIENT)]:
+        text = f"backups by {', '.join(labels)} are not encrypted: --backup-identity is set, but not --backup-recipient"
+        advice = (
+            "Set --backup-recipient (in the chart, backup.recipient) to the identity's public key. If you want "
+            "plaintext backups, remove the identity."
+        )
+        yield WARNING, text, advice
 
 
 def _reported_problems(progress: Progress) -> Found:

@@ -20,11 +20,12 @@ from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.cli.framework.terminal import BOLD, RED, YELLOW, clean, is_ansi_terminal, paint
+from quorate.cli.quorate.shared.hints import plural
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import path_error
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.doctor import finding as found
-from quorate.ops.doctor.backup import list_archive
+from quorate.ops.doctor.backup import is_encrypted, list_archive, own_history
 from quorate.ops.doctor.checks import CHECKS, run_checks
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
@@ -149,6 +150,16 @@ def _grouped(title: str, values: list[tuple[str, str]]) -> str:
     return clean(f"{title}: " + ", ".join([f"{each} ({', '.join(names[each])})" for each in names])) + "\n"
 
 
+def _backup_line(state: ClusterState) -> str:
+    """Return the line that says whether the backup is encrypted, or "" if that is not known."""
+    encrypted, history = is_encrypted(state), own_history(state)
+    if encrypted is None:
+        return ""
+    if encrypted and history and (count := history["unencrypted_objects"]):
+        return f"backup: encrypted, except for {plural(count, 'object')}\n"
+    return f"backup: {'encrypted' if encrypted else 'not encrypted'}\n"
+
+
 def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     lines = []
     for finding in findings:
@@ -159,6 +170,7 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
     if any(refuses_clients(each) for _, each in states(state)):
         lines.append(_grouped("states", states(state)))
+    lines.append(_backup_line(state))
     if running := versions(state):
         lines.append(_grouped("versions", running))
     counts = [sum(finding.severity == each for finding in findings) for each in (found.ERROR, found.WARNING)]
@@ -176,7 +188,8 @@ def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
     running = [{"member": name, "version": version} for name, version in versions(state)]
     serving = [{"member": name, "state": each} for name, each in states(state)]
-    return json.dumps({**report, "unknown": state.not_checked(), "versions": running, "states": serving}) + "\n"
+    facts = {"versions": running, "states": serving, "backup_encrypted": is_encrypted(state)}
+    return json.dumps({**report, "unknown": state.not_checked(), **facts}) + "\n"
 
 
 def states(state: ClusterState) -> list[tuple[str, str]]:

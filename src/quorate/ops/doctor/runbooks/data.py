@@ -256,7 +256,8 @@ RUNBOOKS = {
             {limit.FIRST_SNAPSHOT_S // 60} minutes, or the agent's test restore failed or has not succeeded for
             {limit.VERIFICATION_AGE_S // 3600} hours. Or snapshots or retention are failing, objects are missing, or
             the last upload is dated in the future. Or the archive and the cluster have had different data, or another
-            cluster uses the archive. Doctor reads this from the metrics of members that have `--backup-url`. With
+            cluster uses the archive. Or a member has `--backup-identity` but no `--backup-recipient`, so it does not
+            encrypt. Doctor reads this from the metrics of members that have `--backup-url`. With
             `quorate doctor --backup-url=URL` it reads the archive instead. It then also reports gaps and clock jumps of
             the last {limit.RECENT_GAP_S // 3600} hours, and an archive that is unreadable. This is a warning. A cluster
             without continuous backup does not get it.
@@ -284,6 +285,8 @@ RUNBOOKS = {
             - A disagreement and a lost snapshot stay reported until you acknowledge them. After that, a restore of
               REVISION can give the cluster's version, and the archive's version expires like any other backup.
               $ quorate backup acknowledge URL
+            - If a member has an identity but no recipient, set `--backup-recipient` on all members to the public key,
+              which is in the identity's file. Earlier backups stay in plaintext until retention deletes them.
             - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
             - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set
               `--auto-compaction-retention` to more than the longest outage of the agent or the store.
