@@ -38,7 +38,7 @@ from quorate.ops.backup.agent.upkeep import Upkeep
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import BUMP_MIN, history_names
 from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError, ReplacedError
-from quorate.ops.backup.objects import SECOND_US, snapshot_named
+from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, snapshot_named
 from quorate.ops.backup.policy import parse_policy
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.scratch import Scratch
@@ -105,6 +105,7 @@ class Agent:
             verification_failed=bool(head.verify_error),
             problems=len(head.failing()) + len(head.damage) + head.disagreements + head.shared,
             shared=head.shared,
+            encrypted=head.snapshot.endswith(ENCRYPTED) if snapshot else bool(head.recipients),
             disagreements=head.disagreements,
             gaps=self._gaps,
             errors=self._errors,
