@@ -78,7 +78,25 @@ def _newest(store: Store) -> str:
     return f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
 
 
-def restore_if_empty(store: Store, identity: str, work_dir: str, options: RestoreOptions, address: str) -> None:
+def _refuse_plaintext_after_encryption(histories: list[ArchiveHistory], last: ArchiveHistory) -> None:
+    """An agent does not continue an encrypted archive in plaintext, so such a backup is probably another cluster's."""
+    newest = [each.name for each in last.snapshots[-1:]]
+    if last.head.snapshot and not last.head.recipients:  # a copy with the same cluster ID lands in the same history
+        newest.append(last.head.snapshot)
+    encrypted = [each for each in histories if any(one.name.endswith(ENCRYPTED) for one in each.snapshots)]
+    if encrypted and not all(name.endswith(ENCRYPTED) for name in newest):
+        raise ArchiveError(
+            f"the newest backup, in the history {last.name}, is not encrypted, although this member has "
+            f"--backup-recipient and the history {latest(encrypted).name} has encrypted backups. It may be another "
+            "cluster's. Choose a history and a point from `quorate backup list`, and restore it with `quorate restore "
+            "--history --data-dir`, which also accepts plaintext. If the member is waiting, first stop it and move "
+            "its directory `member` elsewhere"
+        )
+
+
+def restore_if_empty(
+    store: Store, identity: str, work_dir: str, options: RestoreOptions, address: str, *, encrypts: bool
+) -> None:
     """Create the member's directory, unless it has data or the archive is new. The caller holds the lock."""
     paths, staging = options.paths, f"{options.data_dir}/{STAGING}"
     _clean_up(options)
@@ -91,6 +109,8 @@ def restore_if_empty(store: Store, identity: str, work_dir: str, options: Restor
     if _has_files(paths.member):
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     last = certain_history(histories, address)
+    if encrypts:
+        _refuse_plaintext_after_encryption(histories, last)
     if last.head.snapshot.endswith(ENCRYPTED) and not identity:
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)
@@ -178,7 +198,8 @@ def main() -> None:
             result = Result(backup=_newest(open_store(config["url"])))
         else:
             address = address_of(options.peer_urls, config["client_urls"])
-            restore_if_empty(open_store(config["url"]), config["identity"], config["work_dir"], options, address)
+            store, encrypts = open_store(config["url"]), config["encrypts"]
+            restore_if_empty(store, config["identity"], config["work_dir"], options, address, encrypts=encrypts)
     except (ArchiveError, BackupError, CorruptError, OSError) as error:
         verb = "read" if config["task"] == "find" else "restore from"
         _LOG.error(CALLER, f"failed to {verb} the archive", error=str(error))

@@ -1,0 +1,165 @@
+"""Plaintext backups are visible, and a member that encrypts does not restore them in place of encrypted ones."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from contextlib import closing
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pyrage
+import pytest
+
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, AgentStatus
+from quorate.cli.etcd import self_restore
+from quorate.cli.quorate.doctor.command import as_json, as_text
+from quorate.client import BlockingClient
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.objects import ENCRYPTED
+from quorate.ops.backup.store import open_store
+from quorate.ops.doctor.backup import list_archive
+from quorate.ops.offline.restore import RestoreOptions
+from quorate.ops.probe.metrics import Metrics
+from tests.e2e.backup.harness import short_intervals
+from tests.e2e.backup.members import RESTORE, put, refusal, wait_archived
+from tests.e2e.ops.archives import DAY, GOOD, HOUR, FakeHistory, T, reporting
+from tests.support.oracle import QUORATE, Member, quorate_path, run
+from tests.support.waiting import until
+
+SECRET = pyrage.x25519.Identity.generate()
+RECIPIENT = f"--backup-recipient={SECRET.to_public()}"
+REFUSED = "is not encrypted, although this member has --backup-recipient"
+PLAIN = replace(GOOD, snapshot_s=T - HOUR)
+
+
+def write_archive(folder, layout):
+    """Write a history for each word, with a snapshot for each letter: e is encrypted, p is plaintext."""
+    for number, word in enumerate(layout.split(), 1):
+        history = FakeHistory(folder, 7, T, number)
+        for at, letter in enumerate(word):
+            head = history.window((10 - number) * DAY - at * HOUR).head
+            if letter == "e":
+                (folder / head.snapshot).rename(folder / (head.snapshot + ENCRYPTED))
+                head.snapshot += ENCRYPTED
+        history.finish()
+    return history
+
+
+def reported(state):
+    return re.findall(r"(?m)^backup: (.*)", as_text(state, [])), json.loads(as_json(state, []))["backup_encrypted"]
+
+
+@pytest.mark.parametrize(
+    ("agents", "expected"),
+    [
+        ([], ([], None)),
+        ([AgentStatus(active=True)], ([], None)),
+        ([PLAIN], (["not encrypted"], False)),
+        ([replace(PLAIN, upload_s=T - DAY), replace(PLAIN, encrypted=True)], (["encrypted"], True)),
+        ([replace(PLAIN, upload_s=T - DAY, encrypted=True), PLAIN], (["not encrypted"], False)),
+    ],
+)
+def test_doctor_reports_encryption_from_the_newest_metrics(agents, expected):
+    assert reported(reporting(*agents)) == expected
+
+
+def test_doctor_does_not_call_the_backup_of_an_earlier_release_plaintext():
+    state = reporting()
+    state.members[0].metrics = Metrics(f"quorate_backup_last_snapshot_timestamp_seconds {T}\n")
+    assert reported(state) == ([], None)
+
+
+@pytest.mark.parametrize(
+    ("layout", "line"), [("p", "not encrypted"), ("e", "encrypted"), ("ppe", "encrypted, except for 2 objects")]
+)
+def test_doctor_reports_encryption_from_the_archive(tmp_path, layout, line):
+    write_archive(tmp_path, layout)
+    state = reporting()
+    state.archive = list_archive(open_store(str(tmp_path)))
+    assert reported(state) == ([line], layout != "p")
+
+
+@pytest.fixture
+def outcome(tmp_path, monkeypatch):
+    """Return a function that runs an automatic restore up to its first download, and returns how it ended."""
+    monkeypatch.setattr(self_restore, "restore_member", Mock(side_effect=ArchiveError("accepted")))
+    (tmp_path / "key").write_text(f"{SECRET}\n")
+
+    def restore(encrypts):
+        store, options = open_store(str(tmp_path)), RestoreOptions("", data_dir=str(tmp_path))
+        with pytest.raises(ArchiveError) as raised:
+            self_restore.restore_if_empty(store, f"{tmp_path}/key", "", options, "", encrypts=encrypts)
+        return str(raised.value)
+
+    return restore
+
+
+@pytest.mark.parametrize("layout", ["e p", "ep", "e p p", "pe p"])
+def test_plaintext_after_encryption_is_refused_only_by_a_member_that_encrypts(tmp_path, outcome, layout):
+    write_archive(tmp_path, layout)
+    assert REFUSED in outcome(True)
+    assert outcome(False) == "accepted"
+
+
+@pytest.mark.parametrize("layout", ["p", "p p", "pe", "p e", "e p e"])
+def test_turning_encryption_on_does_not_prevent_an_automatic_restore(tmp_path, outcome, layout):
+    write_archive(tmp_path, layout)
+    assert outcome(True) == "accepted"
+
+
+def test_head_with_an_older_plaintext_snapshot_is_refused_unless_its_agent_encrypts(tmp_path, outcome):
+    history = write_archive(tmp_path, "pe")
+    history.finish(snapshot=history.snapshots[0])
+    assert REFUSED in outcome(True)
+    history.finish(recipients=[str(SECRET.to_public())])
+    assert outcome(True) == "accepted"
+
+
+@pytest.fixture
+def member(tmp_path):
+    (tmp_path / "key").write_text(f"{SECRET}\n")
+    (tmp_path / "archive").mkdir()
+    flags = [f"--backup-url={tmp_path}/archive", RESTORE, f"--backup-identity={tmp_path}/key"]
+    with closing(Member("quorate", flags=flags)) as made:
+        made.env = short_intervals(quorate_path())
+        yield made
+
+
+@pytest.mark.process
+@pytest.mark.long
+def test_identity_without_recipient_warns_until_the_recipient_is_set(member):
+    wait_archived(member.start(), 1)
+    printed = run(*QUORATE, "doctor", f"--endpoints={member.endpoint}").stdout
+    assert "--backup-identity is set, but not --backup-recipient" in printed
+    assert "\nbackup: not encrypted\n" in printed
+    member.stop()
+    member.flags.append(RECIPIENT)
+    member.start()
+    until(lambda: member.metric("quorate_backup_encrypted"), 60, member.log_tail)
+    assert member.metric(IDENTITY_WITHOUT_RECIPIENT) == 0
+    assert member.log().count("--backup-identity does not encrypt backups") == 1
+
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_operator_can_restore_the_plaintext_that_a_member_has_refused(member, tmp_path):
+    archive, encrypting = tmp_path / "archive", [*member.flags, RECIPIENT]
+    for key, flags in (("a", encrypting), ("b", [f"--backup-url={tmp_path}/other", "--initial-cluster-token=other"])):
+        member.flags = flags
+        wait_archived(member.start(), put(member, key))
+        member.stop()
+        shutil.rmtree(member.data_dir)
+    shutil.copytree(tmp_path / "other", archive, dirs_exist_ok=True)
+    member.flags = encrypting
+    history = re.search(rf"in the history (\S+), {REFUSED}", refusal(member))[1]
+
+    own = [f"--name={member.name}", f"--initial-advertise-peer-urls={member.peer_url}", f"--data-dir={member.data_dir}"]
+    done = run(*QUORATE, "restore", str(archive), f"--history={history}", *own)
+    assert done.returncode == 0, done.stderr
+    wait_archived(member.start(), put(member, "c"))
+    member.stop()
+    shutil.rmtree(member.data_dir)
+    with BlockingClient(member.start().endpoint) as client:
+        assert [key for key in "abc" if client.get(key)] == ["b", "c"]
