@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import io
 import json
 import os
@@ -22,6 +23,9 @@ from tests.e2e.backup.s3 import KEY_ID, SECRET
 from tests.support.oracle import Member, quorate_path, run
 
 VALID = f"AWS_ACCESS_KEY_ID={KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET}\n"
+AZURE = "AZURE_STORAGE_ACCOUNT=a\nAZURE_STORAGE_ACCOUNT_KEY=YQ==\n"
+KEYS = [base64.b64encode(each * 32).decode() for each in (b"a", b"b")]
+SSE, SSE_HEADER = f"{VALID}AWS_SERVER_SIDE_ENCRYPTION=", "x-amz-server-side-encryption"
 
 
 @pytest.fixture
@@ -117,6 +121,29 @@ def test_azure_uses_only_the_credentials_of_the_file(server, file, monkeypatch):
     )
     request = request_of(store, server)
     assert (request.form["client_id"], request.form["client_secret"], request.path[:3]) == ("a", "b", "/c/")
+
+
+@pytest.mark.parametrize(
+    ("scheme", "content", "name", "values", "header"),
+    [
+        ("s3", VALID, "AWS_SERVER_SIDE_ENCRYPTION", ["AES256", "aws:kms"], SSE_HEADER),
+        ("s3", f"{SSE}aws:kms", "AWS_SSE_KMS_KEY_ID", ["a", "b"], f"{SSE_HEADER}-aws-kms-key-id"),
+        ("s3", f"{SSE}aws:kms", "AWS_SSE_BUCKET_KEY_ENABLED", ["false", "true"], f"{SSE_HEADER}-bucket-key-enabled"),
+        ("s3", f"{SSE}sse-c", "AWS_SSE_CUSTOMER_KEY_BASE64", KEYS, f"{SSE_HEADER}-customer-key"),
+        ("az", AZURE, "AZURE_STORAGE_ENCRYPTION_KEY", KEYS, "x-ms-encryption-key"),
+    ],
+    ids=["sse", "kms", "bucket-key", "sse-c", "azure"],
+)
+def test_encryption_setting_comes_from_the_file_or_else_the_environment(
+    server, file, monkeypatch, scheme, content, name, values, header
+):
+    monkeypatch.setenv(name, values[0])
+    for line, expected in zip(("", f"{name}={values[1]}"), values, strict=True):
+        file.write_text(f"{content}\n{line}")
+        with pytest.raises(StoreError, match="Refused"):
+            store_of(scheme, server, file).put("h/a", io.BytesIO(b"a"))
+        uploads = [each for each in server.requests if each.method == "PUT"]
+        assert uploads[-1].headers.get(header) == expected
 
 
 def test_google_uses_only_the_key_that_the_file_names(server, file, monkeypatch):

@@ -26,14 +26,20 @@ _REQUIRED: Final[dict[str, list[list[str]]]] = {
     ],
 }
 _OPTIONAL: Final[dict[str, list[str]]] = {
-    "s3": ["AWS_SESSION_TOKEN", "AWS_SERVER_SIDE_ENCRYPTION", "AWS_SSE_KMS_KEY_ID"],
-    "gs": [],
-    "az": ["AZURE_AUTHORITY_HOST"],
+    "s3": [
+        "AWS_SESSION_TOKEN",
+        "AWS_SERVER_SIDE_ENCRYPTION",
+        "AWS_SSE_KMS_KEY_ID",
+        "AWS_SSE_BUCKET_KEY_ENABLED",
+        "AWS_SSE_CUSTOMER_KEY_BASE64",
+    ],
+    "gs": [],  # obstore has no encryption settings for Google
+    "az": ["AZURE_AUTHORITY_HOST", "AZURE_STORAGE_ENCRYPTION_KEY"],
 }
 # The variables that obstore would add to a file's credentials, or prefer to them.
 _COMPETING: Final = re.compile(
     r"AWS_(SESSION_)?TOKEN|(GOOGLE_)?SERVICE_ACCOUNT\w*|GOOGLE_\w*TOKEN"
-    r"|AZURE_\w*(KEY|TOKEN|SECRET|CREDENTIAL|EMULATOR)\w*|(AWS|AZURE|GOOGLE)_SKIP_SIGNATURE"
+    r"|AZURE_\w*((?<!ENCRYPTION_)KEY|TOKEN|SECRET|CREDENTIAL|EMULATOR)\w*|(AWS|AZURE|GOOGLE)_SKIP_SIGNATURE"
 )
 _LINE: Final = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*?(?:"([^"]*)"\s*|'([^']*)'\s*|([^\s"'].*?)??)(?:\s#.*)?""")
 _ENVIRONMENT_LOCK: Final = threading.Lock()
