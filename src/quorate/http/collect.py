@@ -51,7 +51,7 @@ FAMILIES = {
     "quorate_prefix_growth_bytes": (
         "gauge",
         "The estimated size of a 'prefix' that causes most of the database's growth. Its 'state' is growing or "
-        "limited. While authentication is enabled, the prefix is hidden.",
+        "limited. If clients need a login or a certificate, the prefix and the client are hidden.",
     ),
     "quorate_prefix_growth_refusals_total": ("counter", "The total number of writes that a prefix limit has refused."),
     IDENTITY_WITHOUT_RECIPIENT: (
@@ -170,6 +170,9 @@ class Metrics:
         self.client_requests: Callable[[], Iterable[tuple[str, bytes, int]]] = tuple
         """Client request counts: (type, API version, count)."""
 
+        self.clients_need_certificates = False
+        """If so, key prefixes and clients are hidden, as they are with authentication."""
+
         self._families = FAMILIES
         self._optional: list[Callable[[], Mapping[str, float]]] = []
         self._received = 0
@@ -206,8 +209,9 @@ class Metrics:
         """Build a page for all scrapes received so far."""
         asked = self._received
         out = Exposition(self._families)
-        for add in (_server, _autopilot, _cluster, _mvcc, _disk):
+        for add in (_server, _cluster, _mvcc, _disk):
             self._collect(add, out, self.server)
+        self._collect(_autopilot, out, self.server, self.clients_need_certificates)
         yield
         for number, (_, method) in enumerate(sorted(self.router.methods.items()), 1):
             self._collect(_calls, out, method)
@@ -378,17 +382,18 @@ def _server(out: Exposition, server: Server) -> None:
     out.histogram("etcd_debugging_snap_save_total_duration_seconds", times.total_seconds)
 
 
-def _autopilot(out: Exposition, server: Server) -> None:
+def _autopilot(out: Exposition, server: Server, clients_need_certificates: bool) -> None:
     for (action, cause), count in server.autopilot.journal.counts.items():
         out.add("quorate_autopilot_actions_total", count, (("action", action), ("reason", cause)))
     gate = server.autopilot.gate
     out.add("quorate_prefix_growth_refusals_total", gate.refusals)
+    # The metrics port needs no login and often no certificate, so it must not show keys that need one.
+    hidden = server.auth.enabled or clients_need_certificates
     for number, each in enumerate(gate.prefixes, 1):
-        # Metrics need no login, so they must not show keys that do.
-        prefix = f"(hidden {number})" if server.auth.enabled else quote(each.prefix)[1:-1]
+        prefix = f"(hidden {number})" if hidden else quote(each.prefix)[1:-1]
         labels = (("prefix", prefix), ("state", "limited" if each.limited else "growing"))
         out.add("quorate_prefix_growth_bytes", each.size, labels)
-        host = "" if server.auth.enabled else client_host(each)
+        host = "" if hidden else client_host(each)
         rate = each.grown // max(1, each.grown_seconds)
         out.add("quorate_prefix_growth_bytes_per_second", rate, (("client", host), ("prefix", prefix)))
 

@@ -61,6 +61,7 @@ class Handlers:
             PAUSES.summary,
             loop.steps.histogram,
         )
+        self.metrics.clients_need_certificates = settings.client_tls.verifies_clients
         self.metrics.add_families({}, self.saturation.values)
         self.metrics.add_families({}, listeners.connection_metrics)
         self.metrics.add_families({}, lambda: {"quorate_log_dropped_lines_total": log.dropped()})

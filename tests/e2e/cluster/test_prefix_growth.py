@@ -11,6 +11,7 @@ import pytest
 
 from quorate.client import BlockingClient, EtcdError, PermissionDeniedError
 from quorate.proto.v3lock_pb2 import LockRequest
+from tests.e2e.deploy.files import certs
 from tests.support.autopilot import LEAK_FLAGS, leak_until
 from tests.support.oracle import QUORATE_ETCDCTL, Member, run, running
 from tests.support.rpc import Client
@@ -53,3 +54,18 @@ def test_a_leak_is_reported_then_refused_and_named_only_to_those_with_permission
                 user.put(PREFIX + b"new", "v")
         assert b"/secret" not in member.get("/metrics")
         assert finding(member, "--user=guest:p") == "error: new keys under a prefix are refused"
+
+
+@pytest.mark.long
+def test_metrics_hide_the_prefix_and_the_client_if_clients_need_certificates(tmp_path: Path) -> None:
+    certs(tmp_path, "m1")
+    # A trusted CA requires certificates even without --client-cert-auth. The test itself uses an http:// URL.
+    with running("quorate", flags=[*LEAK_FLAGS, f"--trusted-ca-file={tmp_path}/m1/ca.pem"]) as member:
+        leak_until(member, PREFIX, "growing")
+        leak_until(member, PREFIX, "limited")
+        page = member.get("/metrics")
+        assert b'quorate_prefix_growth_bytes_per_second{client="",prefix="(hidden 1)"}' in page
+        assert b"/secret" not in page
+        text = finding(member)
+        assert SHOWN in text
+        assert "most come from 127.0.0.1:" in text

@@ -205,6 +205,13 @@ etcdPrefixGrowing:
       minutes: 1
       labels: {prefix: /leak/}
       description: New keys under /leak/ will be refused if it keeps growing. It has 1.5GB. It grew by 2MB/s, mostly from 127.0.0.1.
+    the prefix is hidden:
+      series:
+        quorate_prefix_growth_bytes{prefix="(hidden 1)",state="growing"}: 1500000000
+        quorate_prefix_growth_bytes_per_second{prefix="(hidden 1)",client=""}: 2000000
+      minutes: 1
+      labels: {prefix: (hidden 1)}
+      description: New keys under (hidden 1) will be refused if it keeps growing. It has 1.5GB. It grew by 2MB/s. Run `quorate doctor` to see the prefix.
   silent:
     the prefix is limited:
       series:
@@ -221,6 +228,13 @@ etcdPrefixLimited:
       minutes: 1
       labels: {prefix: /leak/}
       description: New keys under /leak/ are refused. It had reached 1.5GB. It grew by 2MB/s, mostly from 127.0.0.1.
+    the prefix is hidden:
+      series:
+        quorate_prefix_growth_bytes{prefix="(hidden 1)",state="limited"}: 1500000000
+        quorate_prefix_growth_bytes_per_second{prefix="(hidden 1)",client=""}: 2000000
+      minutes: 1
+      labels: {prefix: (hidden 1)}
+      description: New keys under (hidden 1) are refused. It had reached 1.5GB. It grew by 2MB/s. Run `quorate doctor` to see the prefix.
   silent:
     the prefix is growing:
       series:

@@ -167,8 +167,9 @@ groups:
             {{- range query `topk by (job, prefix) (1, quorate_prefix_growth_bytes_per_second)` }}
             {{- if and (eq .Labels.job $labels.job) (eq .Labels.prefix $labels.prefix) }}
             It grew by {{ .Value | humanize }}B/s{{ with .Labels.client }}, mostly from {{ . }}{{ end }}.{{ end }}{{ end }}
+            {{- if match "^[(]hidden " $labels.prefix }} Run `quorate doctor` to see the prefix.{{ end }}
           runbook: >-
-            Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
+            Run `quorate doctor` to see the prefix and its client. See `quorate doctor --explain prefix-growth`.
       - alert: etcdPrefixLimited
         expr: |
           max by (job, prefix) (quorate_prefix_growth_bytes{job=~".*etcd.*", state="limited"})
@@ -181,8 +182,9 @@ groups:
             {{- range query `topk by (job, prefix) (1, quorate_prefix_growth_bytes_per_second)` }}
             {{- if and (eq .Labels.job $labels.job) (eq .Labels.prefix $labels.prefix) }}
             It grew by {{ .Value | humanize }}B/s{{ with .Labels.client }}, mostly from {{ . }}{{ end }}.{{ end }}{{ end }}
+            {{- if match "^[(]hidden " $labels.prefix }} Run `quorate doctor` to see the prefix.{{ end }}
           runbook: >-
-            Run `quorate doctor` to see its growth and its client. See `quorate doctor --explain prefix-growth`.
+            Run `quorate doctor` to see the prefix and its client. See `quorate doctor --explain prefix-growth`.
       - alert: etcdDatabaseHighFragmentationRatio
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"} / etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"} < 0.5
