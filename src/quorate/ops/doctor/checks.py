@@ -7,10 +7,10 @@ read.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 
+from quorate.base.shell import shell_word
 from quorate.base.units import human_bytes
 from quorate.errors import FILES_GONE, NOT_SUPPORTED_FOR_LEARNER
 from quorate.ops.doctor import thresholds
@@ -327,7 +327,7 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
         return "Start all voters before you promote it."
     leader = next((each.endpoint for each in state.answering() if each.id == each.status.leader), "LEADER_URL")
     # A learner catches up even if its peer URL is wrong. Unlike `etcdctl member promote`, this command checks the URL.
-    command = f"ETCDCTL_ENDPOINTS={leader} quorate member replace {shlex.quote(learner.name)}"
+    command = f"ETCDCTL_ENDPOINTS={shell_word(leader)} quorate member replace {shell_word(learner.name)}"
     if any(learner.ID in (one.id, other.id) for one, other in _disconnected_pairs(state)):
         return (
             "Do not promote it yet, because it is not connected to all members. Check that they can reach it at "

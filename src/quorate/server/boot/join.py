@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.base.start_error import StartError
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
@@ -215,7 +216,7 @@ def _obstacle(running: RunningCluster, cluster_id: int, local_id: int) -> str:
 
 
 def _replace_command(own: Member) -> str:
-    return f"quorate member replace {own.name} --peer-urls={','.join(own.peer_urls)}"
+    return f"quorate member replace {shell_word(own.name)} --peer-urls={shell_word(','.join(own.peer_urls))}"
 
 
 def join(initial: Cluster, local_id: int, probe: PeerProbe, log: Log) -> Cluster:

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.interfaces import DISK_FULL
 from quorate.membership.member import hex_id
 from quorate.raft.types import MSG_APP, MSG_HEARTBEAT, MSG_SNAP, NO_LIMIT, Message
@@ -227,7 +228,7 @@ class HistoryGuard:
         return must_stop_serving(len(voters), foreign, self._raft.lead != 0, led)
 
     def _explanation(self) -> str:
-        data_dir = self._components.config.data_dir
+        data_dir = shell_word(self._components.config.data_dir)
         peers = ", ".join([hex_id(peer_id) for peer_id in sorted(self.foreign)])
         return (
             f"its data is from another history than that of its peers ({peers}), although the cluster ID is the same. "
@@ -236,5 +237,5 @@ class HistoryGuard:
             f"copy. To continue with this data, stop all members and run `quorate recover --data-dir={data_dir}` "
             "on this member alone. To continue with the peers' data, stop this member, keep a copy of its data "
             "directory, and run "
-            f"`quorate member replace {self._components.config.name}`."
+            f"`quorate member replace {shell_word(self._components.config.name)}`."
         )

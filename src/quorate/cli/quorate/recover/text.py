@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 import textwrap
 
+from quorate.base.shell import shell_word
 from quorate.cli.framework.terminal import clean, columns
 from quorate.membership.member import Member, hex_id
 from quorate.ops.offline.recover.install import Options
@@ -67,7 +67,7 @@ def elsewhere(plan: Plan) -> str:
         f"nothing was changed, because the best survivor is {_name(best)} on {clean(best.host)}. Leave the members on "
         "this machine stopped, and describe them with --write-report. "
         "Run this there, with a --report for each other survivor:\n"
-        f"  {clean(shlex.join(['quorate', 'recover', *flags]))}"
+        f"  quorate recover {' '.join(map(shell_word, flags))}"
     )
 
 
@@ -256,7 +256,7 @@ def rejoin_commands(plan: Plan) -> list[str]:
     endpoints = [f"--endpoints={own.client_urls[0]}"] if own and own.client_urls else []
     voters = [(each.name or "NAME", ",".join(each.peer_urls)) for each in plan.former_members if not each.is_learner]
     return [
-        clean(shlex.join(["quorate", "member", "replace", name, f"--peer-urls={urls}", *endpoints]))
+        " ".join(map(shell_word, ["quorate", "member", "replace", name, f"--peer-urls={urls}", *endpoints]))
         for name, urls in voters or [("NAME", "URL")]
     ]
 
