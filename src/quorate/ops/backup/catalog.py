@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -27,6 +27,7 @@ from quorate.ops.backup.journal import (
     read_refusals,
     write_acknowledgement,
 )
+from quorate.ops.backup.lineage import Lineage, find_mixture, read_lineages
 from quorate.ops.backup.objects import (
     FOREVER,
     HISTORY,
@@ -36,6 +37,7 @@ from quorate.ops.backup.objects import (
     history_number,
     parse_name,
     show_revisions,
+    show_time,
     snapshot_named,
 )
 from quorate.ops.backup.progress import Progress, no_progress
@@ -111,6 +113,14 @@ class ArchiveHistory:
     progress: Progress = no_progress
     listed: list[Run] | None = None
     part_of: ArchiveHistory | None = None  # set in a result of `since`
+    lineages: list[Lineage] = field(default_factory=list)
+    mixture: str = ""  # what shows that the history has the objects of several clusters; see `separated`
+
+    @property
+    def label(self) -> str:
+        """The value of --history that selects this history, or this lineage of a mixed one."""
+        is_lineage = self.mixture and len(self.lineages) == 1
+        return f"{self.name}/{self.lineages[0].heads[0].writer}" if is_lineage else self.name
 
     @cached_property
     def head(self) -> Head:
@@ -196,6 +206,32 @@ class ArchiveHistory:
             runs = list(runs_of(each for each in self.segments() if each.name not in names))
         return replace(self, snapshots=[each for each in self.snapshots if each.name not in names], listed=runs)
 
+    def without_writers(self, writers: Collection[str]) -> ArchiveHistory:
+        """Return the history as it would be without the snapshots, segments and heads of some writers."""
+        if not writers:
+            return self
+        return replace(
+            self,
+            snapshots=[each for each in self.snapshots if each.writer not in writers],
+            listed=list(runs_of(each for each in self.segments() if each.writer not in writers)),
+            heads=[each for each in self.heads if each.writer not in writers],
+        )
+
+    def by_lineage(self) -> list[ArchiveHistory]:
+        """Return the history as each lineage has written it. If there are several, this calls `load_segments`."""
+        if len(self.lineages) < 2:
+            return [self]
+        writers = {writer for each in self.lineages for writer in each.writers}
+        return [
+            replace(self.without_writers(writers - each.writers), heads=each.heads, lineages=[each], part_of=None)
+            for each in self.lineages
+        ]
+
+    def bases(self, revision: int) -> list[Snapshot]:
+        """Return the snapshots from which segments lead to a revision."""
+        first = next((each.first for each in self.windows() if each.first <= revision <= each.last), FOREVER)
+        return [each for each in self.snapshots if first <= each.revision <= revision]
+
     def absent(self, names: Collection[str]) -> list[Snapshot | Segment]:
         """Return the snapshots and segments of these names that do not exist, unless that is explained."""
         unlisted = set(names) - {each.name for each in self.snapshots} - self.acknowledged
@@ -262,10 +298,10 @@ class ArchiveHistory:
         return MISSING if before.last < uploaded or not self.heads else ""
 
     def damage(self) -> list[str]:
-        """Describe the objects that the listing shows to be missing or corrupt, except those that leave a gap."""
+        """Describe a mixture, and the objects that the listing shows to be missing or corrupt, except for gaps."""
         found = [*self.damaged, *[MissingError(each.name) for each in self.lost_snapshots()]]
         found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt if name not in self.acknowledged]
-        return [str(each) for each in found] + [
+        return [str(each) for each in (self.mixture, *found) if each] + [
             f"the segment with revision {after.first} is missing"
             for before, after in pairwise(self.windows())
             if after.first == before.last + 1 and self._why_apart(before, after) == MISSING
@@ -301,7 +337,25 @@ def load_history(store: Store, name: str, progress: Progress = no_progress) -> A
     history = early.result() if early else None
     if history is None or head.snapshot not in [each.name for each in history.snapshots]:  # it may be new
         history = _read_snapshots(store, name)
+    history.lineages = read_lineages(store, name, heads)
+    if sign := find_mixture(store, name, history.lineages, history.snapshots):
+        history.mixture = f"the history {name} mixes the backups of different clusters ({sign})"
     return replace(history, heads=heads, refusals=refusals, damaged=damaged + history.damaged, progress=progress)
+
+
+def separated(histories: Iterable[ArchiveHistory]) -> list[ArchiveHistory]:
+    """Return the histories, with one for each lineage in the place of a mixed one."""
+    return [each for history in histories for each in (history.by_lineage() if history.mixture else [history])]
+
+
+def safe_points(lineages: Iterable[ArchiveHistory]) -> str:
+    """Describe the newest window of each lineage of a mixed history."""
+    choices = [
+        f"--history={each.label} for {show_revisions(window.first, window.last)} (until {show_time(window.end_us)})"
+        for each in lineages
+        for window in each.windows()[-1:]
+    ]
+    return f"choose one cluster: {', or '.join(choices)}; `quorate backup list` shows all safe points"
 
 
 def _read_snapshots(store: Store, name: str) -> ArchiveHistory:

@@ -1,7 +1,7 @@
 """Reads what a point depends on: a snapshot, and the segments from there to the point.
 
 Segments of several writers may overlap. Each revision is taken from the first segment that has it, so a damaged object
-matters only if no other has its content.
+matters only if no other has its content. `lineage` decides which writers' segments belong to the snapshot.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ from quorate.ops.backup.archive import Archive, SegmentContent
 from quorate.ops.backup.database import BATCH_BYTES, Batch, Database, Spool, live_records, selected
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
 from quorate.ops.backup.frames import Frame, changes_in
+from quorate.ops.backup.lineage import Kinship
 from quorate.ops.backup.objects import FOREVER, Segment, Snapshot, parse_name, show_time
+from quorate.ops.backup.overlap import Overlaps
 from quorate.ops.backup.target import Point, naming_readable_points, unrestorable
 from quorate.storage import schema
 
@@ -35,7 +37,8 @@ class State:
 
     def __init__(self, archive: Archive, point: Point, base: Snapshot, database: Database, spool: Spool) -> None:
         self.archive = archive
-        self.point = point
+        self._kinship = Kinship(point.history.lineages, bool(point.history.mixture), base)
+        self.point = replace(point, history=point.history.without_writers(self._kinship.foreign))
         self.base = base
         self.database = database
         self.revision = base.revision
@@ -88,23 +91,39 @@ class State:
         # The segment after the point is read too: it may say that a lease was revoked at the point's revision.
         segments = [each for each in history.segments(self.base.revision, wanted + 1) if each.follows(self.base)]
         total, done = sum(each.size for each in segments), 0
+        overlaps = Overlaps(self.base.revision + 1, wanted)
         for segment, content in self.archive.segments(segments):
             if segment.first > self.revision + 1:
                 break
-            if not isinstance(content, DamagedError):
+            if isinstance(content, DamagedError):
+                if self._precedes(segment):
+                    self.damaged[segment.name] = content
+            elif self._kinship.admits(segment, (content.previous, content.snapshot)):
+                if conflict := overlaps.compare(segment, content.frames):
+                    raise self._safe_until(conflict.revision - 1, conflict)
                 self._apply(segment, content)
-            elif self._precedes(segment):
-                self.damaged[segment.name] = content
             done += segment.size
             self.archive.progress("Replaying changes", done, total)
         self._flush()
         self._note_missing(segments)
+        if self.revision < wanted and self._kinship.foreign and not self.damaged:
+            raise self._safe_until(
+                self.revision,
+                f"nothing shows that the changes after revision {self.revision} come from the same cluster as the "
+                f"snapshot of revision {self.base.revision}",
+            )
         if self.revision < wanted:
             cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
             raise unrestorable(history.without(self.damaged), wanted, cause)
         self._observed += self._late_auth_changes()
         for frame in sorted(self._observed, key=lambda each: each.time_us):
             self._observe(frame)
+
+    def _safe_until(self, revision: int, cause: object) -> ArchiveError:
+        return ArchiveError(
+            f"cannot restore revision {self.point.revision}: {cause}; the nearest earlier restorable point is "
+            f"--revision {revision}, and the revision of each snapshot can be restored too"
+        )
 
     def _late_auth_changes(self) -> Iterator[Frame]:
         """Yield the changes of users or roles that the agent noticed after it had uploaded the point's segment."""
@@ -222,11 +241,14 @@ def state_at(archive: Archive, point: Point) -> Iterator[State]:
     with ExitStack() as files, naming_readable_points(archive, point):
         while True:
             intact = history.without(damaged)
-            window = next((each for each in intact.windows() if each.first <= point.revision <= each.last), None)
-            if window is None:
+            # Prefer a snapshot whose own lineage reaches the point, even if it is older.
+            usable = sorted(each for lineage in intact.by_lineage() for each in lineage.bases(point.revision))
+            if not usable and history.part_of:
+                history = history.part_of
+                continue
+            if not (usable := usable or intact.bases(point.revision)):
                 cause = "; ".join(map(str, damaged.values())) or "the snapshot or a segment before it is missing"
                 raise unrestorable(intact, point.revision, cause)
-            usable = [each for each in intact.snapshots if each.revision >= window.first]
             # Up to a disagreement, restore the archive's version. The cluster's version is in the later revisions.
             disputed = [s for s, last in intact.disputed().items() if s in usable and point.revision <= last]
             base = next(filter(point.includes, disputed), None) or max(

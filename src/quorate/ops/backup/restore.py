@@ -56,7 +56,7 @@ def restore_file(archive: Archive, point: Point, file: IO[bytes], keep_history: 
         damaged = list(state.damaged.values())
         warnings = list(dict.fromkeys(state.warnings))
         return Restored(
-            point.history.name,
+            point.history.label,
             state.revision,
             state.time_us,
             builder.keys,

@@ -25,7 +25,7 @@ from quorate.ops.backup import journal
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.clock import Instant
-from quorate.ops.backup.errors import DamagedError, FullError, LockedError
+from quorate.ops.backup.errors import ArchiveError, DamagedError, FullError, LockedError
 from quorate.ops.backup.objects import (
     CHANGES,
     DAY_US,
@@ -65,6 +65,7 @@ def archive_time(histories: Sequence[ArchiveHistory]) -> Instant:
 
 def prune(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instant, dry_run: bool = False) -> Pruned:
     """Apply a policy to a history. Raises ArchiveError."""
+    refuse_mixed(history)
     store, horizon = archive.store, _decide(archive, history, policy, now)
     _assert_expendable(filter(horizon.expires, history.snapshots), history, horizon)
     result = Pruned(history.name, horizon.base_snapshot)
@@ -78,6 +79,15 @@ def prune(archive: Archive, history: ArchiveHistory, policy: Policy, now: Instan
             history = replace(history, snapshots=[each for each in history.snapshots if not cautious.expires(each)])
     _delete_expired(history, horizon, result, dry_run)
     return result
+
+
+def refuse_mixed(history: ArchiveHistory) -> None:
+    """Raise ArchiveError for a mixed history, in which one cluster's snapshot would expire the other's only backup."""
+    if history.mixture:
+        raise ArchiveError(
+            f"{history.mixture}, so nothing is deleted from it; back up to a new URL, and delete this history's "
+            "folder when you no longer need it"
+        )
 
 
 def _with_evidence(history: ArchiveHistory, horizon: Horizon) -> Horizon:

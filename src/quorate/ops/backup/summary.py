@@ -6,7 +6,7 @@ from itertools import chain
 from typing import Any
 
 from quorate.ops.backup import succession
-from quorate.ops.backup.catalog import ArchiveHistory, Gap, Window, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, Gap, Window, load_histories, separated
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, json_time
 from quorate.ops.backup.progress import Progress, no_progress
 from quorate.ops.backup.store import Store
@@ -14,7 +14,7 @@ from quorate.ops.backup.store import Store
 
 def summarize(store: Store, progress: Progress = no_progress) -> dict[str, Any]:
     """List an archive. Raises ArchiveError."""
-    histories = load_histories(store, progress)
+    histories = separated(load_histories(store, progress))
     return {"url": store.url, "histories": [_history(each, histories) for each in histories]}
 
 
@@ -24,7 +24,7 @@ def _history(history: ArchiveHistory, histories: list[ArchiveHistory]) -> dict[s
     is_latest = history is succession.latest(histories)
     steady_us = max(each.steady_us for each in histories)
     return {
-        "name": history.name,
+        "name": history.label,
         "cluster_id": f"{history_cluster(history.name):x}",
         "agent": head.agent,
         "addresses": head.addresses,

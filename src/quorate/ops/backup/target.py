@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.ops.backup import succession, timeline
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import EXPIRED, MISSING, ArchiveHistory, Window
+from quorate.ops.backup.catalog import EXPIRED, MISSING, ArchiveHistory, Window, safe_points, separated
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
@@ -27,7 +27,7 @@ class Target:
     revision: int = 0
     time_us: int | None = None
     before_delete: bytes | None = None
-    history: str = ""  # its name or number; empty: choose one
+    history: str = ""  # its name or number, and /WRITER for one lineage of a mixed history; empty: choose one
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class Point:
 def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target) -> Point:
     """Return the point for a target. Raises ArchiveError, which names the nearest restorable point."""
     history = choose_history(histories, target)
-    doubts = [] if target.history else succession.doubts(histories, history)
+    doubts = [] if target.history or history.mixture else succession.doubts(histories, history)
     if target.time_us is not None:
         point = _point_at(archive, history, target.time_us)
         if len(histories) > 1 and not target.history:
@@ -64,6 +64,8 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
     windows = history.windows()
     if not any(each.first <= point.revision <= each.last for each in windows):
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
+    if history.mixture:
+        point = replace(point, warnings=[*point.warnings, f"{history.mixture}; using only {history.label}"])
     return replace(point, warnings=[*point.warnings, *_disagreements(histories, history)])
 
 
@@ -82,7 +84,27 @@ def _disagreements(histories: Sequence[ArchiveHistory], chosen: ArchiveHistory) 
 
 
 def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> ArchiveHistory:
-    """Return the history that the target names, or else the only one that can be meant."""
+    """Return the history that the target names, or else the only one that can be meant.
+
+    Of a mixed history, return one lineage in the same way.
+    """
+    name, _, writer = target.history.partition("/")
+    history = _choose_folder(histories, replace(target, history=name))
+    found = lineages = separated([history])
+    if writer:
+        found = [each for each in lineages if any(writer in lineage.writers for lineage in each.lineages)]
+        if not found:
+            raise ArchiveError(f"--history {target.history!r} must name one of: {_names(lineages)}")
+    elif len(lineages) > 1 and target.revision:
+        found = [each for each in lineages if each.bases(target.revision)]
+    elif len(lineages) > 1 and target.time_us is not None:
+        found = timeline.histories_at([each for each in lineages if each.snapshots], target.time_us)
+    if len(found) != 1 or not found[0].snapshots:
+        raise ArchiveError(f"{history.mixture}; {safe_points(lineages)}")
+    return found[0]
+
+
+def _choose_folder(histories: Sequence[ArchiveHistory], target: Target) -> ArchiveHistory:
     if target.history:
         named = [
             h for h in histories if target.history.lstrip("0") in (h.name.lstrip("0"), str(history_number(h.name)))
@@ -142,7 +164,7 @@ def _nearest(before: list[Window], after: list[Window]) -> str:
 
 
 def _names(histories: Sequence[ArchiveHistory]) -> str:
-    return ", ".join(history.name for history in histories)
+    return ", ".join(history.label for history in histories)
 
 
 def _why_not(archive: Archive, history: ArchiveHistory, windows: list[Window], revision: int) -> object:

@@ -11,10 +11,11 @@ from dataclasses import dataclass, field, replace
 
 from quorate.errors import CorruptError
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import ArchiveHistory, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, load_histories, separated
 from quorate.ops.backup.errors import ArchiveError, DamagedError, MissingError, StoreError
 from quorate.ops.backup.journal import read_horizon
 from quorate.ops.backup.objects import Segment, Snapshot
+from quorate.ops.backup.overlap import Conflict, Overlaps
 from quorate.ops.backup.progress import no_progress
 from quorate.ops.backup.records import Horizon, head_name
 from quorate.ops.backup.replay import open_snapshot
@@ -41,17 +42,19 @@ def verify(archive: Archive, only: str = "") -> list[Verdict]:
         histories = [choose_history(histories, Target(history=only))]
     if not any(history.snapshots or history.head.snapshot for history in histories):
         raise ArchiveError("nothing can be restored yet: the archive has no snapshot")
-    verdicts = {history.name: _verify_history(archive, history) for history in histories}
+    histories = separated(histories)
+    verdicts = {history: _verify_history(archive, history) for history in histories}
     if not (newest := latest(histories)).snapshots:
-        verdicts[newest.name].problems.append(f"the newest history, {newest.name}, has no snapshot to restore from")
+        verdicts[newest].problems.append(f"the newest history, {newest.label}, has no snapshot to restore from")
     return list(verdicts.values())
 
 
 def _verify_history(archive: Archive, history: ArchiveHistory) -> Verdict:
     count = len(history.snapshots) + sum(each.count for each in history.load_segments())
     size = sum(each.size for each in history.snapshots) + sum(each.size for each in history.load_segments())
-    damaged = _read_all(archive, history, size)
-    verdict = Verdict(history.without({each.name for each in damaged}), count, size, list(map(str, damaged)))
+    damaged, conflict = _read_all(archive, history, size)
+    verdict = Verdict(history.without({each.name for each in damaged}), count, size)
+    verdict.problems += [str(each) for each in (history.mixture, conflict, *damaged) if each]
     verdict.problems += map(str, history.disagreements.values())
     if history.snapshots:
         try:
@@ -64,8 +67,10 @@ def _verify_history(archive: Archive, history: ArchiveHistory) -> Verdict:
     return verdict
 
 
-def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> list[DamagedError]:
-    """Return the objects that are corrupt or missing."""
+def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> tuple[list[DamagedError], Conflict | None]:
+    """Return the objects that are corrupt or missing, and the first difference between two writers."""
+    overlaps = Overlaps()
+    conflict: Conflict | None = None
     failed: list[DamagedError] = []
     named = {history.horizon.base, *history.horizon.kept}
     named |= {name for head in history.heads for name in (head.segment, head.snapshot)}
@@ -81,6 +86,7 @@ def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> list[Dam
         if isinstance(content, DamagedError):
             failed.append(content)
         else:
+            conflict = conflict or overlaps.compare(segment, content.frames)
             named |= {content.previous, content.snapshot} - {last_objects.get(segment.writer, segment).name}
         last_objects[segment.writer] = segment
         done += segment.size
@@ -91,7 +97,7 @@ def _read_all(archive: Archive, history: ArchiveHistory, total: int) -> list[Dam
     heads = [head_name(history.name, writer) for writer, item in last_objects.items() if not horizon.expires(item)]
     missing += [name for name in heads if not archive.store.exists(name)]
     corrupt = [each for each in failed if not isinstance(each, MissingError)]
-    return [*history.damaged, *corrupt, *map(MissingError, missing)]
+    return [*history.damaged, *corrupt, *map(MissingError, missing)], conflict
 
 
 def _read_snapshot(archive: Archive, snapshot: Snapshot) -> list[DamagedError]:

@@ -75,12 +75,16 @@ def run_prune(context: Context) -> None:
         now = retention.archive_time(histories)
         if not dry_run and _can_ask(context):
             _confirm_policy(archive, histories, keep)
-        results = [retention.prune(archive, each, parse_policy(keep), now, dry_run) for each in histories]
+        policy = parse_policy(keep)
+        results = [retention.prune(archive, each, policy, now, dry_run) for each in histories if not each.mixture]
     if wants_json:
         listed = [{**asdict(each), "base": each.base.name if each.base else None} for each in results]
         context.print(json.dumps({"keep": keep, "dry_run": dry_run, "histories": listed}) + "\n")
     else:
         context.print(f"Retention policy: {clean(keep)}\n" + "".join(pruned_text(each, dry_run) for each in results))
+    with explained():
+        for history in histories:
+            retention.refuse_mixed(history)
 
 
 def run_acknowledge(context: Context) -> None:
@@ -113,7 +117,7 @@ def _confirm_policy(archive: Archive, histories: list[ArchiveHistory], keep: str
     if recorded and not is_shorter(policy, parse_policy(recorded)):
         return
     now = retention.archive_time(histories)
-    plans = [retention.prune(archive, each, policy, now, dry_run=True) for each in histories]
+    plans = [retention.prune(archive, each, policy, now, dry_run=True) for each in histories if not each.mixture]
     if text := "".join(pruned_text(each, dry_run=True) for each in plans if each.size):
         sys.stderr.write(f"--keep={clean(keep)} replaces the whole policy, {clean(recorded or 'unknown')}.\n{text}")
         confirm("Delete these backups?")

@@ -91,7 +91,7 @@ def _with_age(text: str) -> str:
 
 def verdict_json(verdict: Verdict) -> dict[str, Any]:
     return {
-        "name": verdict.history.name,
+        "name": verdict.history.label,
         "objects": verdict.objects,
         "size_bytes": verdict.size,
         "problems": verdict.problems,
@@ -119,7 +119,7 @@ def verdict_text(verdict: Verdict) -> str:
         lines.append(
             f"Newest restorable window: revisions {last.first} to {last.last}, until {show_time(last.end_us)}."
         )
-    return f"History {verdict.history.name}\n" + "".join(f"  {clean(line)}\n" for line in lines)
+    return f"History {verdict.history.label}\n" + "".join(f"  {clean(line)}\n" for line in lines)
 
 
 def pruned_text(pruned: Pruned, dry_run: bool) -> str:

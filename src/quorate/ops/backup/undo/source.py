@@ -11,7 +11,7 @@ from quorate.client.errors import CompactedError, PermissionDeniedError
 from quorate.mvcc.record import key_of, key_value_fields
 from quorate.ops.backup.agent.continuity import divergence, position_of
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import ArchiveHistory, load_histories
+from quorate.ops.backup.catalog import ArchiveHistory, load_histories, separated
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
 from quorate.ops.backup.replay import state_at
@@ -86,19 +86,22 @@ class Source:
             self._usable = [choose_history(histories, self._target)]
             self.origin.foreign = bool(why := await self._divergence(self._usable[0]))
             if why:
-                self.origin.warnings.append(f"using the history {self._usable[0].name}, although {why}")
+                self.origin.warnings.append(f"using the history {self._usable[0].label}, although {why}")
             return
+        histories = separated(histories)
         reasons = [await self._divergence(history) for history in histories]
         for history, why in zip(histories, reasons, strict=True):
             (self._others if why else self._usable).append(history)
         if not self._usable:
-            name = histories[-1].name
+            name = histories[-1].label
             raise UndoError(
                 f"refusing to use the archive's history {name}: {reasons[-1]}. Check --endpoints and --from. "
                 f"To copy its keys into this cluster anyway, add --history={name}"
             )
 
     async def _divergence(self, history: ArchiveHistory) -> str:
+        if history.mixture and not history.head.revision:
+            return "it is part of a mixed history, and no head is left to show that it is this cluster's"
         try:
             return await divergence(self._client, await position_of(self._client), history.name, history.head)
         except PermissionDeniedError:
@@ -145,7 +148,7 @@ class Source:
         except ArchiveError as error:
             if not self._others:
                 raise
-            names = ", ".join(history.name for history in self._others)
+            names = ", ".join(history.label for history in self._others)
             raise UndoError(
                 f"{error}. To use another cluster's history, or one from before a restore, give --history: {names}"
             ) from None
@@ -174,7 +177,7 @@ class Source:
                 if key_of(record) in self._scope:
                     key, created, _, _, value, lease = key_value_fields(record)
                     keys.add((key, value, lease, created), len(record))
-            self.origin.history, self.origin.time_us = point.history.name, state.time_us
+            self.origin.history, self.origin.time_us = point.history.label, state.time_us
             self.origin.warnings += map(str, state.damaged.values())
         return keys
 

@@ -1,0 +1,268 @@
+"""A history that has the objects of several clusters never gives a mixed restore, and sound ones still restore."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import json
+import re
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.mvcc.record import encode_key_value, key_value_fields
+from quorate.mvcc.revision import revision_key
+from quorate.ops.backup import codec, database
+from quorate.ops.backup.agent.continuity import Position, compare
+from quorate.ops.backup.archive import Archive
+from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.clock import Instant
+from quorate.ops.backup.errors import ArchiveError
+from quorate.ops.backup.frames import EVENTS, HEADER, Frame
+from quorate.ops.backup.journal import CHECKPOINTS, HEADS, record_name, write_record
+from quorate.ops.backup.objects import DAY_US, SECOND_US, Segment, segment_name, snapshot_name
+from quorate.ops.backup.overlap import Overlaps
+from quorate.ops.backup.policy import parse_policy
+from quorate.ops.backup.records import Head, Horizon, RaftMark, head_name, horizon_name
+from quorate.ops.backup.replay import state_at
+from quorate.ops.backup.retention import prune
+from quorate.ops.backup.summary import summarize
+from quorate.ops.backup.target import Target, locate
+from quorate.ops.backup.undo import source
+from quorate.ops.backup.verify import verify
+from quorate.proto import rpc_pb2 as pb
+from quorate.server.history.evidence import UNRECORDED
+from quorate.storage import schema
+from quorate.storage.bolt.page import Pages
+from tests.support.fakes.store import MemoryStore
+
+HISTORY = "0001-00000000000000aa"
+START_US = 1_800_000_000 * SECOND_US
+LAYOUT = SimpleNamespace(pages=Pages("test", memoryview(bytes(2048)), 1024, 2))
+# A cluster is the values that it writes, from revision 2 on.
+OLD, NEW, ROLLED_BACK = "o" * 20, "n" * 20, "o" * 3 + "n" * 17
+
+
+class Uploader:
+    """Writes one revision per second, to whichever store it is given."""
+
+    def __init__(self, store, writer, cluster, start_s, tip=None, term=2, **fields):
+        self.store, self.cluster, self.term = store, cluster, term
+        self.now_us = START_US + start_s * SECOND_US
+        tip = tip or Head(begun_us=self.now_us, window_start_us=self.now_us)
+        self.head = replace(tip, writer=writer * 12, steady_us=self.now_us, clock_us=self.now_us)
+        self.head.begun_us = fields.get("begun_us", tip.begun_us)
+        write_record(store, horizon_name(HISTORY), Horizon())
+        write_record(store, head_name(HISTORY, self.head.writer), self.head)
+        self.head = replace(self.head, **{"revision": tip.revision or 1, **fields})
+
+    def snapshot(self):
+        head, file, revisions = self.head, io.BytesIO(), range(2, self.head.revision + 1)
+        batch = [revision_key(each, 0) for each in revisions], list(map(self._record, revisions))
+        database.write_snapshot(file, LAYOUT, [(schema.KEY, [batch])])
+        content, tail = self._pack(file.getvalue())
+        head.snapshot = snapshot_name(HISTORY, head.revision, self.now_us, "age", tail)
+        self._upload(head.snapshot, content)
+        return self
+
+    def until(self, last):
+        head = self.head
+        for revision in range(head.revision + 1, last + 1):
+            header = {"format": 2, "previous": head.segment, "snapshot": head.snapshot, "unobserved_us": []}
+            payloads = {HEADER: json.dumps(header).encode(), EVENTS: self.event(revision)}
+            frames = [Frame(kind, self.now_us, revision, payload) for kind, payload in payloads.items()]
+            content, tail = self._pack(b"".join(each.prefix() + each.payload for each in frames))
+            head.segment = segment_name(HISTORY, (revision, revision), (self.now_us, self.now_us), tail)
+            head.revision, head.change_hash = revision, self.cluster[revision - 2]
+            self._upload(head.segment, content)
+        return self
+
+    def mount(self, store):
+        self.store = store
+        write_record(store, head_name(HISTORY, self.head.writer), self.head)
+        return self
+
+    def event(self, revision):
+        response = pb.WatchResponse()
+        response.events.add().kv.ParseFromString(self._record(revision))
+        return response.SerializeToString()
+
+    def _record(self, revision):
+        return encode_key_value(b"%d" % revision, revision, revision, 1, self.cluster[revision - 2].encode(), 0)
+
+    def _pack(self, plain):
+        content = codec.zstd().compress(plain)
+        return content, f"{self.head.writer}-{hashlib.sha256(content).hexdigest()[:16]}"
+
+    def _upload(self, name, content):
+        head = self.head
+        self.store.add(name, content)
+        head.time_us = head.clock_us = head.steady_us = head.seen_us = self.now_us
+        head.raft = RaftMark(self.term, head.revision, head.revision)
+        write_record(self.store, record_name(HISTORY, HEADS, self.now_us, head.writer), head)
+        self.now_us += SECOND_US
+
+
+@pytest.fixture(autouse=True)
+def _one_partition(monkeypatch):
+    monkeypatch.setattr(database, "PARTITIONS", 1)
+
+
+def restored(store, revision=0, **target):
+    archive = Archive(store)
+    with state_at(archive, locate(archive, load_histories(store), Target(revision, **target))) as state:
+        return b"".join(key_value_fields(each)[4] for each in state.key_values()).decode()
+
+
+def problems(store):
+    return [problem for verdict in verify(Archive(store)) for problem in verdict.problems]
+
+
+def delete(store, pattern):
+    store.delete([name for name in store.objects if re.search(pattern, name)])
+
+
+def mounted_late(mounted=5, snapshot=6, last=7, ids=("old", "new"), **fields):
+    """The old cluster has reached revision 10."""
+    store = MemoryStore()
+    Uploader(store, "a", OLD, 0, history_id=ids[0], **fields).snapshot().until(10)
+    new = Uploader(MemoryStore(), "b", NEW, 100, history_id=ids[1], **fields).snapshot().until(mounted)
+    new.mount(store).until(snapshot).snapshot().until(last)
+    write_record(store, record_name(HISTORY, CHECKPOINTS, new.now_us, new.head.writer), new.head)
+    return store
+
+
+@pytest.mark.parametrize(
+    ("revisions", "fields", "deleted"),
+    [
+        ((5, 6, 7), {}, "^$"),
+        ((5, 6, 13), {}, "^$"),
+        ((11, 12, 13), {}, "^$"),
+        ((10, 12, 13), {"ids": ("", "")}, "^$"),
+        ((5, 6, 7), {"ids": ("", "")}, "heads/.*a{12}"),
+        ((5, 12, 13), {"ids": ("same", "same")}, "^$"),
+        ((5, 6, 7), {"ids": ("", ""), "begun_us": 0}, CHECKPOINTS),
+    ],
+    ids=["behind", "overtakes", "ahead", "equal revision", "old heads expired", "rollback", "format 1"],
+)
+def test_mixture_is_reported_and_each_listed_point_restores_one_cluster(revisions, fields, deleted):
+    store = mounted_late(*revisions, **fields)
+    delete(store, deleted)
+    with pytest.raises(ArchiveError, match="mixes the backups") as refusal:
+        restored(store, history="1")
+    assert "mixes the backups" in problems(store)[0]
+    expected = [(OLD, 1, 10), (NEW, *revisions[1:])]
+    for listed, (cluster, first, last) in zip(summarize(store)["histories"], expected, strict=True):
+        assert "mixes the backups" in listed["problems"][0]
+        assert [(each["first_revision"], each["last_revision"]) for each in listed["windows"]] == [(first, last)]
+        assert f"--history={listed['name']} for revisions {first} to {last}" in str(refusal.value)
+        assert restored(store, history=listed["name"]) == cluster[: last - 1]
+        for revision in range(first, last):
+            assert restored(store, revision, history=listed["name"]) == cluster[: revision - 1]
+
+
+def test_point_needs_a_choice_only_if_both_clusters_have_it():
+    store = mounted_late()
+    assert restored(store, 10) == OLD[:9]
+    assert restored(store, time_us=START_US + 6 * SECOND_US) == OLD[:6]
+    with pytest.raises(ArchiveError, match="choose one cluster"):
+        restored(store, 7)
+    with pytest.raises(ArchiveError, match=f"must name one of: {HISTORY}/aaaa"):
+        restored(store, 7, history="1/unknown")
+
+
+def test_retention_deletes_nothing_from_a_mixed_history():
+    store, later_us = mounted_late(), START_US + 9 * DAY_US
+    before = dict(store.objects)
+    with pytest.raises(ArchiveError, match="nothing is deleted"):
+        prune(Archive(store), load_histories(store)[0], parse_policy("all:1h"), Instant(later_us, later_us))
+    assert store.objects == before
+
+
+@pytest.mark.parametrize("deleted", ["^$", "heads/.*a{12}"])
+def test_undo_does_not_read_the_other_cluster(monkeypatch, deleted):
+    async def position_of(_):
+        return Position(0xAA, 20, 2, 20, "new", "", [])
+
+    async def divergence(_, position, history, head):
+        return compare(position, history, head, "").objection
+
+    monkeypatch.setattr(source, "position_of", position_of)
+    monkeypatch.setattr(source, "divergence", divergence)
+    archive = Archive(mounted_late(last=13))
+    delete(archive.store, deleted)
+    undo = source.Source(None, None, Target(time_us=START_US + 3 * SECOND_US), archive)
+    with pytest.raises(source.UndoError, match=f"give --history: {HISTORY}/aaaa"):
+        asyncio.run(undo.read(archive.scratch, None))
+
+
+@pytest.mark.parametrize("deleted", ["writers/b", "heads/.*a{12}", r"b{12}\.json", r"[ab]{12}\.json"])
+def test_changes_of_an_unrelated_writer_are_not_applied_even_if_no_mixture_shows(deleted):
+    store = mounted_late(10, 12, 13, (UNRECORDED, UNRECORDED))
+    delete(store, deleted)
+    with pytest.raises(ArchiveError, match=r"nothing shows .* --revision 10"):
+        restored(store, 11)
+    assert (restored(store, 10), restored(store)) == (OLD[:9], NEW[:12])
+
+
+def forked(last):
+    """The cluster and its store return to revision 4, and then the current store comes back."""
+    store = MemoryStore()
+    old = Uploader(store, "a", OLD, 0).snapshot().until(4)
+    new = Uploader(MemoryStore(), "b", ROLLED_BACK, 100, old.head, term=3)
+    old.until(10)
+    new.until(6).store = store
+    new.snapshot().until(last)
+    return store
+
+
+def test_rollback_that_continued_the_same_writer_is_told_apart_by_its_raft_term():
+    assert restored(forked(6), 10) == OLD[:9]
+
+
+def test_overlapping_segments_that_differ_are_refused():
+    store = forked(13)
+    with pytest.raises(ArchiveError, match=r"different changes at revision 7.* --revision 6"):
+        restored(store)
+    assert restored(store, 6) == ROLLED_BACK[:5]
+    assert problems(store)[0].startswith("the writers aaaaaaaaaaaa and bbbbbbbbbbbb")
+    delete(store, "a{12}")
+    assert restored(store) == ROLLED_BACK[:12]
+
+
+@pytest.mark.parametrize(("history_id", "start_s"), [("", 100), ("same", 100), ("same", -100)])
+def test_old_objects_that_are_copied_into_a_refilled_archive_are_no_mixture(history_id, start_s):
+    store = MemoryStore()
+    Uploader(store, "a", OLD, 0, history_id=history_id).snapshot().until(6)
+    Uploader(store, "b", OLD, start_s, history_id=history_id, revision=6).snapshot().until(9)
+    assert not problems(store)
+    assert [restored(store, each) for each in (4, 6, 7, 0)] == [OLD[:3], OLD[:5], OLD[:6], OLD[:8]]
+
+
+@pytest.mark.parametrize(("history_id", "skew_s"), [("", 1), ("same", 4)])
+def test_agents_that_began_a_history_together_share_their_snapshots(history_id, skew_s):
+    store = MemoryStore()
+    Uploader(store, "a", OLD, 0, history_id=history_id).snapshot().until(7)
+    Uploader(store, "b", OLD, skew_s, history_id=history_id).until(9)
+    assert not problems(store)
+    assert restored(store) == OLD[:8]
+
+
+def test_successive_writers_restore_without_any_head():
+    store = MemoryStore()
+    first = Uploader(store, "a", OLD, 0).snapshot().until(4)
+    Uploader(store, "b", OLD, 100, first.head).until(9)
+    delete(store, r"\.json")
+    assert restored(store) == OLD[:8]
+
+
+@pytest.mark.parametrize(("first", "last", "differs"), [(2, 4, None), (3, 6, 5), (4, 12, 5), (8, 9, 8), (9, 9, None)])
+def test_segments_with_different_bounds_are_compared_where_they_overlap(first, last, differs):
+    overlaps = Overlaps()
+    for cluster, low, high in [(OLD, 2, 8), (OLD, 2, 3), (ROLLED_BACK, first, last)]:
+        uploader = Uploader(MemoryStore(), "a", cluster, 0)
+        frames = [Frame(EVENTS, 0, each, uploader.event(each)) for each in range(low, high + 1)]
+        conflict = overlaps.compare(Segment(low, 0, high, 0, "", cluster, 0), frames)
+    assert (conflict and conflict.revision) == differs
