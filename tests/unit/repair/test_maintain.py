@@ -176,3 +176,10 @@ def test_maintain_waits_for_a_defragmentation_started_by_another_command() -> No
     session.state.nodes[2].metrics = Metrics("etcd_disk_defrag_inflight 1")
     assert "m3 is being defragmented" in maintain(session)
     assert not session.calls
+
+
+def test_fragmented_learner_is_referred_to_autopilot() -> None:
+    session = FakeSession("up learner")
+    status = session.state.nodes[1].status
+    status.dbSize = status.dbSizeQuota
+    assert "Only autopilot defragments a running learner" in maintain(session)

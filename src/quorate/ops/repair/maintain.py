@@ -300,7 +300,8 @@ class Round:
             return f"The quota of {name} is unknown. If it has room, run `etcdctl alarm disarm`."
         used = f"{human_bytes(node.in_use)} of {human_bytes(node.quota)}"
         if node.in_use < FULL_SHARE * node.quota:
-            advice = "" if node.is_voter else " A learner cannot be defragmented; promote or replace it."
+            learner = " Only autopilot defragments a running learner: set --autopilot on all members, or replace it."
+            advice = "" if node.is_voter else learner
             return f"The database file of {name} fills its quota, although only {used} are in use.{advice}"
         return self._why_used(node, "fill")
 
