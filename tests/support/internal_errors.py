@@ -45,6 +45,7 @@ class InternalError(AssertionError):
 deferred: list[InternalError] | None = None  # if set, failures are appended here instead of being raised
 expected_by_test: list[str] = []
 open_logs: list[LogCheck] = []
+closed_logs: list[tuple[str, bytes]] = []  # the names and contents of those that the current test has closed
 
 
 def find(output: str) -> list[str]:
@@ -94,6 +95,11 @@ class LogCheck:
         finally:
             with self._lock, suppress(ValueError):
                 open_logs.remove(self)
+                if deferred is not None:
+                    closed_logs.append(self.named_contents())
+
+    def named_contents(self) -> tuple[str, bytes]:
+        return self._name, self._read(0)
 
     def _new_lines(self) -> str:
         data = self._read(self._offset)
@@ -126,11 +132,16 @@ def _unexpected(records: Sequence[str], expected: Sequence[str]) -> list[str]:
     return [record for record in records if not any(text in record for text in (*expected, *expected_by_test))]
 
 
-def _fail(name: str, records: list[str], log: bytes) -> None:
+def keep(log: bytes) -> str:
+    """Write a log to a file that outlasts the tests, and return its path."""
     with tempfile.NamedTemporaryFile(prefix="quorate-failed-", suffix=".log", delete=False) as kept:
         kept.write(log)
+    return kept.name
+
+
+def _fail(name: str, records: list[str], log: bytes) -> None:
     shown = "\n".join(records[:RECORDS_SHOWN]).replace("\\n", "\n").replace('\\"', '"')
-    error = InternalError(f"{name} crashed or logged an internal error; its log is kept in {kept.name}\n{shown}")
+    error = InternalError(f"{name} crashed or logged an internal error; its log is kept in {keep(log)}\n{shown}")
     if deferred is None:
         raise error
     deferred.append(error)

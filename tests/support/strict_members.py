@@ -1,6 +1,7 @@
 """A pytest plugin that fails a test if `tests.support.internal_errors` finds something, or if a thread raises.
 
-It also checks every member that runs in a thread of the test process. The tests of users do not load it.
+It also checks every member that runs in a thread of the test process, and keeps the members' logs if a test fails.
+The tests of users do not load it.
 """
 
 from __future__ import annotations
@@ -38,6 +39,12 @@ def pytest_runtest_makereport(call: pytest.CallInfo[None]):
     if call.when != "setup":
         for log in list(internal_errors.open_logs):
             log.check()
+    if report.failed:
+        logs = [*internal_errors.closed_logs, *(log.named_contents() for log in list(internal_errors.open_logs))]
+        if kept := [f"{name}: {internal_errors.keep(contents)}" for name, contents in logs if contents]:
+            report.sections.append(("kept logs", "\n".join(kept)))
+    if call.when == "teardown":
+        internal_errors.closed_logs.clear()
     if _failures:
         text = "\n\n".join(str(_failures.pop(0)) for _ in range(len(_failures)))
         if report.failed:
