@@ -13,8 +13,10 @@ always runs, because compiled modules also embed the constants that they import 
 import hashlib
 import os
 import re
+import runpy
 import shutil
 import sys
+import tomllib
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -176,6 +178,27 @@ class ParallelBuild(build_ext):
             super().build_extensions()
 
 
+def description(root: Path) -> str:
+    """Return the README for a package index, where relative links do not work.
+
+    They point to the release's tag in `project.urls.Repository`. Without that URL, only their text is kept.
+    """
+    text = (root / "README.md").read_text("utf-8")
+    link = re.compile(r"\[([^]]+)\]\((?!\w+:|#)([^\s)]+)\)")
+    urls = tomllib.loads((root / "pyproject.toml").read_text("utf-8"))["project"].get("urls", {})
+    if "Repository" not in urls:
+        return re.sub(r"<picture>.*</picture>", "", link.sub(r"\1", text))
+    repository = urls["Repository"].rstrip("/").removesuffix(".git")
+    tag = "v" + runpy.run_path(str(root / "src/quorate/version.py"))["VERSION"]
+    text = link.sub(rf"[\1]({repository}/blob/{tag}/\2)", text)
+    return re.sub(r'\b(src|srcset)="(?!\w+:)', rf'\1="{repository}/raw/{tag}/', text)
+
+
 # pip also runs this file to read the metadata, and so does an sdist build.
 compiling = os.environ.get("QUORATE_PURE") != "1" and not {"egg_info", "dist_info", "sdist"} & set(sys.argv)
-setup(ext_modules=extensions() if compiling else [], cmdclass={"build_ext": ParallelBuild})
+setup(
+    ext_modules=extensions() if compiling else [],
+    cmdclass={"build_ext": ParallelBuild},
+    long_description=description(ROOT),
+    long_description_content_type="text/markdown",
+)
