@@ -274,6 +274,9 @@ client-wheel: .venv/.dev ## Build a wheel of the client alone in dist/
 
 ENGINE ?= podman
 IMAGE_TAG = $(call version_field,IMAGE_TAG)
+image-tag: ## Print the tag of the images
+	@echo $(IMAGE_TAG)
+
 image: ## Build both images, and save them in dist/: ENGINE=podman or docker. ARGS goes to the build
 	mkdir -p dist
 	$(ENGINE) build $(ARGS) -f deploy/container/Containerfile -t localhost/quorate:$(IMAGE_TAG) .
@@ -289,6 +292,26 @@ image-check: image ## Build both images, and start a member in each: ENGINE=podm
 chart: helm ## Package the Helm chart in dist/
 	$(CACHE)/helm/bin/helm package -d dist deploy/helm/etcd
 
+# A wheel is described as installed, with its dependencies in the versions of the lock file.
+# direct_url.json would add the path of this checkout.
+SYFT := SYFT_CHECK_FOR_APP_UPDATE=false SYFT_FILE_METADATA_SELECTION=none $(CACHE)/syft/bin/syft scan
+SBOM_OPTIONS = --source-name $$name --source-version $(call version_field,VERSION) -o cyclonedx-json=dist/sbom-$$name.cdx.json
+sbom: .venv/.base $(CACHE)/syft/bin/syft ## Write a CycloneDX bill of materials for each wheel and image in dist/; needs micromamba
+	@ls dist | grep -qE '\.(whl|tar)$$' || { echo "dist/ has no wheel or image; run make dist or make image" >&2; exit 1; }
+	for name in $$(ls dist | grep '\.whl$$'); do rm -rf build/sbom && \
+	  $(LOCKED) $(BIN)/pip install -q --disable-pip-version-check --no-compile --target build/sbom dist/$$name && \
+	  rm build/sbom/*/direct_url.json && \
+	  $(SYFT) dir:build/sbom --override-default-catalogers image,file $(SBOM_OPTIONS) || exit 1; done
+	for name in $$(ls dist | grep '\.tar$$'); do $(SYFT) docker-archive:dist/$$name $(SBOM_OPTIONS) || exit 1; done
+
+checksums: ## Write dist/SHA256SUMS for the files that are now in dist/
+	cd dist && rm -f SHA256SUMS && sums=$$(sha256sum -- *) && echo "$$sums" >SHA256SUMS
+
+release-files: dist client-wheel image chart sbom checksums ## Build all of these files in dist/, for this Python and architecture
+
+scan: .venv/scan/.installed ## Fail if a version in requirements.lock has a known vulnerability; asks PyPI. ARGS goes to pip-audit
+	.venv/scan/bin/pip-audit --strict --disable-pip --no-deps -r requirements.lock $(ARGS)
+
 ##@ Regenerate checked-in files
 
 docs: export PYTHONPATH = src
@@ -297,10 +320,13 @@ docs: .venv/.dev ## The generated pages, the package diagram and the home page's
 	for page in config commands limits monitoring client; do $(BIN)/python tools/gen_$${page}_doc.py || exit 1; done
 	PYTHONPATH=src:. $(BIN)/python tools/gen_chart.py
 
-lock: .venv/.base ## requirements.lock; ARGS=--upgrade takes the newest versions that pyproject.toml allows
+lock: .venv/.base ## requirements.lock and the image's hashes; ARGS=--upgrade takes the newest versions that pyproject.toml allows
 	$(BIN)/python tools/requirements.py lock | xargs $(BIN)/pip install -q --disable-pip-version-check
 	$(BIN)/uv pip compile -q $(ARGS) pyproject.toml -o requirements.lock --universal --python-version 3.11 --all-extras \
 	  --group compile --group dev --group site --no-annotate --custom-compile-command "make lock"
+	echo setuptools | $(BIN)/uv pip compile -q $(ARGS) - pyproject.toml -o deploy/container/requirements.txt -c requirements.lock \
+	  --universal --python-version 3.11 --all-extras --group compile --generate-hashes --no-annotate \
+	  --custom-compile-command "make lock"
 
 proto: .venv/.dev ## The protobuf modules
 	$(BIN)/python tools/gen_proto.py
@@ -366,10 +392,10 @@ endif
 
 # Other programs
 
-# The site generator has its own environment, so that neither it nor the package needs the other.
-.venv/site/.installed: pyproject.toml requirements.lock
-	$(PYTHON) -m venv .venv/site
-	.venv/site/bin/python tools/requirements.py site | $(LOCKED) xargs .venv/site/bin/pip install -q --disable-pip-version-check --no-compile
+# The site generator and the scanner have their own environments, so that neither they nor the package need the other.
+.venv/%/.installed: pyproject.toml requirements.lock
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/python tools/requirements.py $* | $(LOCKED) xargs $(@D)/bin/pip install -q --disable-pip-version-check --no-compile
 	touch $@
 
 # etcd 3.5 has its own folder, because its commands have the same names as Quorate's.
@@ -438,6 +464,9 @@ $(CACHE)/promtool/promtool:
 	cd $(@D)/work && { apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; } && dpkg -x *.deb .
 	mv $(@D)/work/usr/bin/promtool $@
 	rm -rf $(@D)/work
+
+$(CACHE)/syft/bin/syft:
+	micromamba create -q -y -p $(CACHE)/syft -c conda-forge syft
 
 $(CACHE)/actionlint/bin/actionlint:
 	micromamba create -q -y -p $(CACHE)/actionlint -c conda-forge actionlint shellcheck

@@ -116,7 +116,8 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
         "containers": Stage(IMAGE, ["containers WHEEL=1"]),
         "cluster": Stage(f"{IMAGE} docs/recover tests/cluster tests/e2e/backup", ["cluster WHEEL=1"]),
         "install": Stage(
-            f"src {WHEEL}", ["install-check", "smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"]
+            f"src {WHEEL}",
+            ["install-check sbom checksums", "smoke PY=3.12", "smoke PY=3.13", "smoke PY=3.14", "smoke-compiled"],
         ),
         "guests": Stage(
             f"{COMMANDS} {HARNESS} tests/guests tests/e2e/deploy/page.py tools/smoke.py deploy/systemd "

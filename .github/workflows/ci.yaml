@@ -22,5 +22,11 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/run
+      - if: failure() || cancelled()  # a timeout cancels the job
+        uses: ./.github/actions/keep-logs
+        with:
+          name: logs

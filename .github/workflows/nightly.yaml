@@ -23,6 +23,11 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0  # three stages build the last release
+          persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: .ci/install release
       - run: make release-check STAGES=${{ matrix.stage }} ARGS=--verbose
+      - if: failure() || cancelled()  # a timeout cancels the job
+        uses: ./.github/actions/keep-logs
+        with:
+          name: logs-${{ matrix.stage }}

@@ -175,8 +175,10 @@ def build_checkout(name: str, checkout: Path, *options: str) -> None:
         # Podman's layer cache tells base images apart by their history, but not by their variables.
         run("podman", "import", f"--message={stand_in}", *changes, base / "base.tar", stand_in)
     file = checkout / CONTAINERFILE
-    run("podman", "tag", stand_in, *set(re.findall(r"FROM (python:\S+)", file.read_text())))
+    # Earlier releases have no argument BASE.
+    run("podman", "tag", stand_in, BASE, *re.findall(r"FROM (python:\S+)", file.read_text()))
     offline = [f"--volume={wheels}:/wheels:ro", f"--volume={base}/archives:/var/cache/apt/archives:O"]
+    offline.append(f"--build-arg=BASE={BASE}")  # the stand-in cannot match a digest
     # The build stage has a tag so that pruning keeps its layers.
     for target in ("build", "kubernetes"):
         run(*BUILD, *offline, *options, f"--target={target}", "-t", f"{name}:{target}", "-f", file, checkout)

@@ -59,3 +59,12 @@ def test_stages_share_the_optimized_wheel_until_it_is_outdated_or_deleted(tree, 
     assert "pip wheel" not in make(tree, *stages)
     (tree / name).unlink()
     assert make(tree, *stages).count("pip wheel") == 1
+
+
+def test_checksums_cover_exactly_the_files_that_are_in_dist(tree):
+    (tree / "dist").mkdir()
+    for name in ("a.whl", "b.tar", ".built"):
+        (tree / "dist" / name).write_text(name)
+        make(tree, "checksums")
+    checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tree / "dist", text=True)
+    assert checked == "a.whl: OK\nb.tar: OK\n"

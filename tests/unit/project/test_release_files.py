@@ -13,18 +13,23 @@ from tests.containers.sandbox import BASE, CONTAINERFILE
 from tests.support.oracle import ROOT
 
 
-def test_lock_file_pins_every_requirement_within_its_range():
-    lines = [line for line in (ROOT / "requirements.lock").read_text().splitlines() if not line.startswith("#")]
-    pins = [re.fullmatch(r"([\w-]+)==([\w.]+)( ; [^/]+)?", line) for line in lines]
-    assert all(pins), "the lock file must hold only versions, and no URL or option"
+def requirements(*groups):
+    """Return what the package needs with all of its extras, and with these dependency groups."""
     config = tomllib.loads((ROOT / "pyproject.toml").read_text())
     wanted = [
         *config["build-system"]["requires"],
         *config["project"]["dependencies"],
         *(each for extra in config["project"]["optional-dependencies"].values() for each in extra),
-        *(each for group in ("compile", "dev", "site") for each in config["dependency-groups"][group]),
+        *(each for group in groups for each in config["dependency-groups"][group]),
     ]
-    for requirement in map(Requirement, wanted):
+    return map(Requirement, wanted)
+
+
+def test_lock_file_pins_every_requirement_within_its_range():
+    lines = [line for line in (ROOT / "requirements.lock").read_text().splitlines() if not line.startswith("#")]
+    pins = [re.fullmatch(r"([\w-]+)==([\w.]+)( ; [^/]+)?", line) for line in lines]
+    assert all(pins), "the lock file must hold only versions, and no URL or option"
+    for requirement in requirements("compile", "dev", "site"):
         versions = [pin[2] for pin in pins if pin[1] == canonicalize_name(requirement.name)]
         assert versions, f"run `make lock`: {requirement}"
         assert all(each in requirement.specifier for each in versions), f"run `make lock`: {requirement}"
@@ -57,4 +62,24 @@ def test_classifiers_wheels_and_readme_name_the_python_versions_that_are_tested(
 
 
 def test_image_names_the_debian_release_that_its_tests_use():
-    assert set(re.findall(r"^FROM (\S+:\S+)", (ROOT / CONTAINERFILE).read_text(), re.MULTILINE)) == {BASE}
+    text = (ROOT / CONTAINERFILE).read_text()
+    assert re.findall(r"^(?:FROM |ARG BASE=)([^\s:]+:[^\s@]+)", text, re.MULTILINE) == [BASE]
+
+
+def test_image_has_hashes_for_the_versions_of_the_lock_file():
+    text = (ROOT / "deploy/container/requirements.txt").read_text().replace("\\\n", "")
+    lines = [line for line in text.splitlines() if not line.startswith("#")]
+    pins = [re.fullmatch(r"(([\w-]+)==[\w.]+)( ; [^/]+?)?( +--hash=sha256:\w{64})+", line) for line in lines]
+    assert all(pins), "each line must hold a version with hashes, and no URL or option"
+    assert {pin[1] for pin in pins} <= set((ROOT / "requirements.lock").read_text().split()), "run `make lock`"
+    wanted = {canonicalize_name(each.name) for each in requirements("compile")}
+    assert wanted <= {pin[2] for pin in pins}, "run `make lock`"
+
+
+def test_every_job_that_can_publish_needs_the_owners_variable_and_the_attestation():
+    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yaml").read_text())["jobs"]
+    del jobs["attest"]
+    publishing = [job for job in jobs.values() if "permissions" in job or "secrets." in str(job)]
+    variables = re.findall(r"^ *\| `(PUBLISH_\w+)`", (ROOT / "CONTRIBUTING.md").read_text(), re.MULTILINE)
+    assert [job.get("if") for job in publishing] == [f"vars.{name} == 'true'" for name in variables]
+    assert all("attest" in job["needs"] for job in publishing)

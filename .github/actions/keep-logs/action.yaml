@@ -1,0 +1,22 @@
+name: Keep the logs
+description: Uploads the log files that tests, cluster nodes and the release check have left.
+
+inputs:
+  name:
+    description: The name of the artifact, which must be unique in the run.
+    required: true
+
+runs:
+  using: composite
+  steps:
+    # An archive, because an artifact refuses some characters in file names. Not every job creates all of these folders.
+    - shell: bash
+      run: |
+        { find /tmp build/cluster/logs ~/.cache/quorate/release-check -xdev -type f \
+          \( -name log -o -name '*.log' -o -path 'build/*' \) -print0 || true; } |
+          tar -czf logs.tar.gz --ignore-failed-read --null -T - || test $? = 1  # 1: a log was still growing
+    - uses: actions/upload-artifact@v6
+      with:
+        name: ${{ inputs.name }}-attempt-${{ github.run_attempt }}
+        path: logs.tar.gz
+        retention-days: 14

@@ -1,0 +1,25 @@
+# This is not part of CI, because a new advisory must not fail unrelated changes.
+name: Scan dependencies
+
+on:
+  pull_request:
+    paths: [requirements.lock]
+  schedule:
+    - cron: "47 1 * * *"
+  workflow_call:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  scan:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"  # the image's; the lock file's markers are evaluated for it
+      - run: make scan
