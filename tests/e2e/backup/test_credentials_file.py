@@ -12,6 +12,7 @@ from contextlib import closing
 
 import pytest
 import trustme
+from werkzeug import Response
 
 from quorate.ops.backup.credentials import FILE_BYTES_MAX, read_variables
 from quorate.ops.backup.errors import StoreError
@@ -144,6 +145,20 @@ def test_encryption_setting_comes_from_the_file_or_else_the_environment(
             store_of(scheme, server, file).put("h/a", io.BytesIO(b"a"))
         uploads = [each for each in server.requests if each.method == "PUT"]
         assert uploads[-1].headers.get(header) == expected
+
+
+@pytest.mark.parametrize("line", ["", f"AZURE_STORAGE_ENCRYPTION_KEY={KEYS[1]}"], ids=["environment", "file"])
+def test_azure_object_that_was_written_without_the_key_stays_readable(server, file, monkeypatch, line):
+    def answer(request, forward):
+        if "x-ms-encryption-key" in request.headers:
+            return s3.refuse(409, "BlobDoesNotUseCustomerSpecifiedEncryption")(request, forward)
+        return Response(b"old", headers={"ETag": '"1"', "Last-Modified": "Mon, 21 Dec 2026 14:05:30 GMT"})
+
+    monkeypatch.setenv("AZURE_STORAGE_ENCRYPTION_KEY", KEYS[0])
+    file.write_text(AZURE + line)
+    server.fault = answer
+    assert b"".join(store_of("az", server, file).read("h/a")) == b"old"
+    assert ["x-ms-encryption-key" in each.headers for each in server.requests] == [True, False]
 
 
 def test_google_uses_only_the_key_that_the_file_names(server, file, monkeypatch):

@@ -90,6 +90,7 @@ class RejectionReason(Enum):
     FULL = r"^507 |StorageFull|QuotaExceeded|InsufficientCapacity|storage cap exceeded"
     THROTTLED = r"^429 |SlowDown|ServerBusy"
     NO_CHECKSUM = r"^400 .*(checksum|Content-?MD5)"
+    NO_CUSTOMER_KEY = r"BlobDoesNotUseCustomerSpecifiedEncryption"
     DENIED = r"<Code>AccessDenied<"
     PERMANENT = r"^(?!408|429)(4\d\d|501) "
 

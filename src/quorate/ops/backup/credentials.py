@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -83,10 +83,11 @@ def environment() -> dict[str, str]:
 
 
 @contextmanager
-def client_environment(has_file: bool) -> Iterator[None]:
-    """Hide the environment's credentials while a client with a file is created. obstore cannot ignore them."""
+def client_environment(has_file: bool, overridden: Collection[str] = ()) -> Iterator[None]:
+    """Hide variables that obstore cannot ignore: those of some settings, and the credentials if a file has others."""
     with _ENVIRONMENT_LOCK:
-        hidden = {name: os.environ.pop(name) for name in list(os.environ) if has_file and _COMPETING.fullmatch(name)}
+        names = [name for name in os.environ if name.lower() in overridden or (has_file and _COMPETING.fullmatch(name))]
+        hidden = {name: os.environ.pop(name) for name in names}
         try:
             yield
         finally:

@@ -318,14 +318,14 @@ class BucketStore(Store):
                 self._client()
 
     def _client(self, is_large: bool = False, **config: str) -> Any:
-        """Return the client for large uploads or for all other requests, with additional settings."""
+        """Return the client for large uploads or for all other requests, with further settings. "" unsets one."""
         with self._lock:
             path = self._bucket.credentials_file
             if path and (variables := read_variables(path)) != self._from_file:
                 self._bucket = parse_bucket(self.url, variables)
                 self._from_file, self._clients = variables, {}
             if (key := (is_large, *config)) not in self._clients:
-                with client_environment(bool(path)):
+                with client_environment(bool(path), config):
                     self._clients[key] = self._open(is_large, config)
             return self._clients[key]
 
@@ -343,7 +343,7 @@ class BucketStore(Store):
         return kind(
             bucket.name,
             prefix=bucket.prefix or None,
-            config=bucket.config | config,
+            config={name: value for name, value in (bucket.config | config).items() if config.get(name) != ""},
             client_options=timeouts | bucket.client_options,
             retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=retry_s), "backoff": backoff},
         )
@@ -431,7 +431,13 @@ class BucketStore(Store):
                 raise EOFError(f"the download ended after {done} of {size} bytes")
 
     def _start_download(self, name: str, options: object) -> tuple[dict[str, Any], bytes, Iterator[bytes]]:
-        response = self._client().get(name, options=options)
+        try:
+            response = self._client().get(name, options=options)
+        except Exception as error:
+            if not RejectionReason.NO_CUSTOMER_KEY.matches(error):
+                raise
+            # With a credentials file, version 0.3.0 wrote objects without the key.
+            response = self._client(azure_storage_encryption_key="").get(name, options=options)
         chunks = map(bytes, response.stream(DOWNLOAD_CHUNK_BYTES))
         return response.meta, next(chunks, b""), chunks
 
