@@ -63,6 +63,15 @@ ARCHIVE: Final = (
         (NO_ANCHOR,),
     ),
     Fault(
+        "reader-trusts-writers",
+        "A restore applies the changes of any writer in the history to a snapshot.",
+        ArchiveSeeds(1, "--only mixed_copy"),
+        (
+            Edit("ops/backup/catalog.py", "read_lineages(store, name, heads)", "[]"),
+            Edit("ops/backup/lineage.py", "return segment.writer in self._writers", "return True"),
+        ),
+    ),
+    Fault(
         "remount-unnoticed",
         "Uploads to the bare mount point count as done.",
         ArchiveSeeds(1, "--only short_absence"),
@@ -72,7 +81,7 @@ ARCHIVE: Final = (
         "mount-during-admission",
         "An agent is admitted to one store, and writes its first head to another.",
         ArchiveSeeds(1, "--only late_mount"),
-        (Edit("ops/backup/agent/start.py", "if is_other or (", "if ("),),
+        (Edit("ops/backup/agent/start.py", "if names or is_other or (", "if ("),),
     ),
     Fault(
         "unlisted-snapshot-lost",

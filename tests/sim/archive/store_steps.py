@@ -149,6 +149,29 @@ def late_mount(world):
     _settle(world)
 
 
+def mixed_copy(world):
+    """The objects of a second cluster with the same ID get into a copy of the archive, as with an agent of 0.3.0."""
+    _write_for(world, 4, writes=4)
+    original, name = world.cluster, world.ledger.name
+    world.stop(world.process)
+    world.wait(MINUTE)
+    second = world.new_cluster(original.cluster_id, max(original.revision - world.rng.randrange(7), 1))
+    world.write(second)
+    world.mount.switch(other := world.new_store())
+    process = world.start(second)
+    for _ in range(world.rng.randrange(6)):
+        world.write(second)
+        world.wait(SECOND)
+    world.stop(process)
+    world.mount.switch(world.store)
+    mixed, names = world.store.copy(), list(other.objects)
+    for each in names[world.rng.choice([1, world.rng.randrange(1, len(names))]) :]:  # the rest is under the mount point
+        mixed.add(each, other.objects[each])
+    _expect_no_mixture(world, mixed, name, [original, second])
+    world.start()
+    world.trouble()
+
+
 def late_listing(world):
     """Each new object is listed up to 30 s late. That causes no snapshot and no finding."""
     _settle(world)
@@ -181,4 +204,4 @@ def vanishing_snapshots(world):
     _settle(world)
 
 
-STORE_FAULTS = [short_absence, long_absence, late_mount, late_listing, vanishing_snapshots]
+STORE_FAULTS = [short_absence, long_absence, late_mount, mixed_copy, late_listing, vanishing_snapshots]

@@ -51,7 +51,7 @@ class Lineage:
 
     def began_with(self, head: Head) -> bool:
         """Return whether a head has this lineage's beginning. After format 1, that is the time of a snapshot."""
-        return head.begun_us == self.begun_us or (not self.begun_us and head.begun_us <= self.tip.time_us)
+        return any(head.begun_us == h.begun_us if h.begun_us else head.begun_us <= h.time_us for h in self.heads)
 
     def has_cluster_of(self, other: Lineage) -> bool:
         """Return whether two lineages share a history ID or a change, or come from agents that started together."""

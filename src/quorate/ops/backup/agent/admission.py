@@ -162,6 +162,8 @@ class Admission:
         self, histories: Sequence[ArchiveHistory], position: Position, fits: Mapping[str, Fit]
     ) -> tuple[str, Head]:
         """Return the history to write to, and its tip. A new one has revision 0."""
+        # A start that was withdrawn leaves an empty history, which any cluster with that ID would fit.
+        histories = [each for each in histories if each.heads or each.revision]
         if not histories:
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
         self._refuse_plaintext(latest(at_address(histories, position.address)))

@@ -19,7 +19,7 @@ from quorate.ops.backup.agent.settings import ABSENCE_S, CALLER, AgentSettings
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import history_names, load_history
+from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_history
 from quorate.ops.backup.errors import ArchiveError, FullError, ReplacedError, StoreError
 from quorate.ops.backup.journal import newest_head, read_heads
 from quorate.ops.backup.policy import is_shorter, parse_policy
@@ -60,7 +60,7 @@ class Starter:
 
     async def start(self, seen: Tip, previous: Writer | None) -> Writer:
         """Return a new writer. `seen` is what the agent last saw, and `previous` a writer whose store is absent."""
-        (history, tip), newest = await self._admit(seen)
+        (history, tip), histories = await self._admit(seen)
         writer = Writer(self._store, self._snapshot_limit, self._settings, history, tip)
         if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
             text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
@@ -70,7 +70,7 @@ class Starter:
         except FullError:
             await prune_full_store(writer)
             await writer.start()
-        await in_thread(_confirm, writer, newest, previous)
+        await in_thread(_confirm, writer, histories, previous)
         if history == seen.history and seen.head.snapshot and not tip.revision:
             await writer.record_loss([*(previous.kept if previous else []), seen.head.snapshot])
         if previous is not None:
@@ -86,8 +86,8 @@ class Starter:
             self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
         return writer
 
-    async def _admit(self, seen: Tip) -> tuple[Tip, Head]:
-        """Return what to continue from, and the newest head that the store has of that history."""
+    async def _admit(self, seen: Tip) -> tuple[Tip, list[ArchiveHistory]]:
+        """Return what to continue from, and the histories that the store has."""
         while True:
             async with self._access.client() as client:
                 await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
@@ -106,7 +106,7 @@ class Starter:
                 tip = Tip(*await in_thread(self._admission.admit, histories, position, fits))
             # That can take seconds, in which another agent may have started a history, even one of the same name.
             if await in_thread(history_names, self._store) == names:
-                return tip, next((each.head for each in histories if each.name == tip.history), Head())
+                return tip, histories
 
 
 def _emptied(last: Head) -> Head:
@@ -115,12 +115,14 @@ def _emptied(last: Head) -> Head:
     return replace(head, steady_us=last.steady_us, clock_us=last.clock_us)
 
 
-def _confirm(writer: Writer, newest: Head, previous: Writer | None) -> None:
-    """Withdraw a writer's first head if the store has changed since the admission, when it had `newest`."""
+def _confirm(writer: Writer, histories: list[ArchiveHistory], previous: Writer | None) -> None:
+    """Withdraw a writer's first head if the store has changed since the admission, when it had `histories`."""
+    newest = next((each.head for each in histories if each.name == writer.history), Head())
+    names = {each.name for each in histories}.symmetric_difference(history_names(writer.store)) - {writer.history}
     others = [each for each in read_heads(writer.store, writer.history, []) if each.writer != writer.head.writer]
     revision = newest_head(others).revision
     is_other = revision < newest.revision or (revision and all(each.writer != newest.writer for each in others))
-    if is_other or (previous is not None and writer.store.exists(previous.store.anchor)):
+    if names or is_other or (previous is not None and writer.store.exists(previous.store.anchor)):
         with suppress(StoreError):
             writer.store.delete([writer.store.anchor])
         raise ReplacedError(writer.store.url, "it has changed while the agent was starting")
