@@ -15,6 +15,7 @@ from typing import Final
 from quorate.api.check import Guard, add_server_stream, add_unary
 from quorate.api.kv import KVService
 from quorate.api.lock_queue import LockQueue
+from quorate.api.lockout import Lockout
 from quorate.api.procedures import (
     Ask,
     Current,
@@ -47,7 +48,8 @@ _MISSING_LEADER: Final = RpcError(UNKNOWN, '"leader" field must be provided')
 class ElectionService:
     """The Election service over a server."""
 
-    def __init__(self, server: Server, kv: KVService) -> None:
+    def __init__(self, server: Server, kv: KVService, lockout: Lockout) -> None:
+        self._lockout = lockout
         self._server = server
         self._kv = kv
         self._queue = LockQueue(server, kv)
@@ -129,6 +131,9 @@ class ElectionService:
         )
 
     def _observe(self, call: ServerCall, prefix: bytes) -> Procedure:
+        if self._server.auth.enabled:
+            self._server.access.authenticated_user(call)  # sets `call.user`; the first read checks its permission
+        self._lockout.add(call, 0, prefix, prefix_end(prefix))
         # As in etcd, a failure here ends the stream without an error.
         try:
             while True:
@@ -138,6 +143,8 @@ class ElectionService:
                 yield from self._follow(call, key, rev + 1)
         except RpcError:
             call.finish()
+        finally:
+            self._lockout.revocations.close(call)
 
     def _show_leader(self, call: ServerCall, prefix: bytes) -> Generator[Step, None, tuple[bytes, int]]:
         """Send the current leader, if there is one. Return its key (or b"") and the revision of the read."""

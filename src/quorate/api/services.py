@@ -14,6 +14,7 @@ from quorate.api.insight import InsightService
 from quorate.api.kv import KVService
 from quorate.api.lease import LeaseService
 from quorate.api.lock import LockService
+from quorate.api.lockout import Lockout
 from quorate.api.maintenance import MaintenanceService
 from quorate.api.watch import DEFAULT_PROGRESS_NS, WatchService
 from quorate.server.core import Server
@@ -26,8 +27,9 @@ class Services:
     def __init__(self, server: Server, watch_progress_ns: int = DEFAULT_PROGRESS_NS) -> None:
         self._server = server
         self.guard = Guard(server)
+        self.lockout = Lockout(server)
         self.kv = KVService(server)
-        self.watch = WatchService(server, watch_progress_ns)
+        self.watch = WatchService(server, self.lockout, watch_progress_ns)
         self.lease = LeaseService(server)
         self.cluster = ClusterService(server)
         self.maintenance = MaintenanceService(server)
@@ -35,7 +37,7 @@ class Services:
         self.auth = AuthService(server)
         self.autopilot = AutopilotService(server)
         self.lock = LockService(server, self.kv)
-        self.election = ElectionService(server, self.kv)
+        self.election = ElectionService(server, self.kv, self.lockout)
         self.health = HealthService(server.state)
         self.insight = InsightService(server)
         self.clients = ClientsService(server)
@@ -49,6 +51,7 @@ class Services:
     def register(self, router: Router) -> None:
         """Add the methods to the router, and subscribe to the server's events that end streams."""
         guard, server = self.guard, self._server
+        server.auth.on_revoked = self.lockout.revoked
         server.contact.on_lost = guard.close_leaderless
         server.contact.is_required = guard.requires_leader
         server.state.on_change += [self.watch.follow_state, self.health.follow_state]

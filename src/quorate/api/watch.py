@@ -15,7 +15,7 @@ A slow client costs a bounded amount of memory. While BACKLOG_BYTES are unread t
 watchers later read what they missed from the store. Requests are still served then, unless CONTROL_BACKLOG_BYTES of
 replies to them are unread. Long keys are charged to the budget `long_keys`, of which one client may use a quarter.
 
-As in etcd, permissions are checked only when a watcher is created.
+Permissions are checked when a watcher is created. Unlike in etcd, `lockout` ends the stream if they are revoked later.
 
 Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 """
@@ -30,6 +30,7 @@ from google.protobuf.message import DecodeError
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
+from quorate.api.lockout import Lockout
 from quorate.api.served_calls import is_served
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
@@ -41,7 +42,7 @@ from quorate.proto.rpc_pb2 import WatchCreateRequest, WatchRequest
 from quorate.sched.limits import BACKLOG_BYTES, CONTROL_BACKLOG_BYTES, LONG_KEYS_SHARES, SHORT_KEY_BYTES
 from quorate.server.core import Server
 from quorate.wire.pieces import Piece
-from quorate.wire.rpc import Router, ServerCall
+from quorate.wire.rpc import SHARED_WATCH, Router, ServerCall
 from quorate.wire.traffic import StreamMeter
 
 MIN_PROGRESS_NS: Final = 100 * MILLISECOND
@@ -63,8 +64,9 @@ _TOO_MANY_WAITING: Final = RpcError(
 class WatchService:
     """The Watch service over a server. `progress_ns` is the interval of progress notifications."""
 
-    def __init__(self, server: Server, progress_ns: int = DEFAULT_PROGRESS_NS) -> None:
+    def __init__(self, server: Server, lockout: Lockout, progress_ns: int = DEFAULT_PROGRESS_NS) -> None:
         self.server = server
+        self.lockout = lockout
         self.progress_ns = max(progress_ns, MIN_PROGRESS_NS)
         self.calls: dict[ServerCall, None] = {}  # the open ones
 
@@ -139,6 +141,8 @@ class _WatchCall(WatchSink):
     def __init__(self, service: WatchService, call: ServerCall) -> None:
         server = service.server
         self._server = server
+        self._lockout = service.lockout
+        self._shared_id = call.metadata(SHARED_WATCH) if server.auth.enabled else None
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
         self._watches: dict[int, _Watch] = {}
@@ -181,6 +185,7 @@ class _WatchCall(WatchSink):
 
     def _on_end(self) -> None:
         self._stream.close()
+        self._lockout.revocations.close(self._call)
         self._open_calls.pop(self._call, None)
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
@@ -219,20 +224,20 @@ class _WatchCall(WatchSink):
         if request.start_revision < 0:
             self._refuse_create(_COMPACTED_REASON)
             return
-        key = request.key or FROM_KEY
-        denied = self._server.authorizer.read_error(self._call, key, request.range_end)
+        key, end = request.key or FROM_KEY, request.range_end
+        denied = self._server.authorizer.read_error(self._call, key, end)
         if denied is not None:
             # The response has no status code, so the reason is formatted as a gRPC status.
             self._refuse_create(bytes_field(6, errors.rpc_text(denied).encode()))
             return
-        held = max(0, len(key) + len(request.range_end) - SHORT_KEY_BYTES)
+        held = max(0, len(key) + len(end) - SHORT_KEY_BYTES)
         if not self._try_charge(held):
             self._refuse_create(bytes_field(6, self._server.budgets.long_keys.reject().text.encode()))
             return
         try:
             watch_id = self._stream.watch(
                 key,
-                request.range_end,
+                end,
                 request.start_revision,
                 request.watch_id,
                 request.filters[:_FILTERS_MAX],
@@ -244,6 +249,7 @@ class _WatchCall(WatchSink):
             return
         watch = _Watch(watch_id, request.progress_notify, request.fragment, held)
         self._watches[watch_id] = watch
+        self._lockout.add(self._call, watch_id, key, end, self._shared_id)
         started_ns = self._server.loop.monotonic_ns()
         self._call.send(self._server.current_header() + watch.id_field + _CREATED)
         seconds = (self._server.loop.monotonic_ns() - started_ns) / 1e9
@@ -257,6 +263,7 @@ class _WatchCall(WatchSink):
     def _cancel(self, watch_id: int) -> None:
         if self._stream.cancel(watch_id):
             watch = self._watches.pop(watch_id)
+            self._lockout.revocations.cancel(self._call, watch_id)
             self._try_charge(-watch.held)
             self._call.send(self._server.current_header() + watch.id_field + _CANCELED)
 
@@ -290,6 +297,7 @@ class _WatchCall(WatchSink):
     def compacted(self, watch_id: int, compact_rev: int) -> None:
         """Report that a watcher's revision is compacted. The watcher stays registered until the client cancels it."""
         watch = self._watches[watch_id]
+        self._lockout.revocations.cancel(self._call, watch_id)
         self._call.send(self._server.header(0) + watch.id_field + _CANCELED + varint_field(5, compact_rev))
 
     # Progress notifications

@@ -2,7 +2,7 @@
 
 Reading order: `ranges` (the union of granted key ranges) with `interval_tree`, `store` (users, roles and permission
 checks), `password` (bcrypt, off the event loop), `tokens` (simple tokens), `jwt` (signed tokens), `options`
-(`--auth-token`), `access` (identifying the user of a call).
+(`--auth-token`), `access` (identifying the user of a call), `revocations` (which streams end after a revocation).
 
 The permissions that each request needs are defined in `server.kv.permissions` and in `api`.
 """

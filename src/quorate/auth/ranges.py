@@ -23,11 +23,13 @@ from quorate.auth.interval_tree import IntervalTree
 FROM_KEY: Final = b"\0"
 _NO_END: Final = b""
 
+KeyRange = tuple[bytes, bytes]
+
 
 class RangeSet:
     """The union of some ranges, as sorted intervals that do not touch."""
 
-    def __init__(self, grants: Iterable[tuple[bytes, bytes]]) -> None:
+    def __init__(self, grants: Iterable[KeyRange]) -> None:
         self._starts: list[bytes] = []
         self._ends: list[bytes] = []
         self._grants = list(grants)

@@ -17,13 +17,14 @@ Source of the format and the rules: etcd's server/auth/store.go, server/storage/
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from google.protobuf.message import DecodeError
 
 from quorate import errors
 from quorate.auth.password import MAX_BYTES, hash_password, new_salt
-from quorate.auth.ranges import FROM_KEY, RangeSet, valid_grant
+from quorate.auth.ranges import FROM_KEY, KeyRange, RangeSet, valid_grant
 from quorate.auth.tokens import Tokens
 from quorate.base.gobase64 import decode_standard
 from quorate.base.gosort import go_sorted
@@ -98,6 +99,9 @@ class AuthStore:
         self._bcrypt_cost = bcrypt_cost
         self.enabled = False
         self.revision = 0
+        self.on_revoked: Callable[[str, list[KeyRange]], None] = lambda _user, _grants: None
+        """Gets a user and read grants that it may be about to lose. It must not change the store or the list."""
+
         self._accounts: dict[str, _Account] = {}
         self._roles: dict[str, Role] = {}
         self._infos: dict[str, AuthInfo] = {}
@@ -110,6 +114,10 @@ class AuthStore:
         A token stays valid if authentication is enabled and its user still exists with the same password.
         """
         before = self._accounts
+        grants = {role: self._read_grants_of_role(role) for role in [ROOT, *self._roles]}
+        for username, account in before.items():
+            for held in account.user.roles:
+                self.on_revoked(username, grants.get(held, []))
         self._infos = {}
         try:
             self.revision = decode_u64(self._backend.get(AUTH, _REVISION_KEY))
@@ -236,6 +244,7 @@ class AuthStore:
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT
         stored = self._user(name).name
+        self.on_revoked(name, self.read_grants(name))
         del self._accounts[name]
         self._backend.delete(AUTH_USERS, stored)
         self._tokens.drop_user(name)
@@ -274,6 +283,7 @@ class AuthStore:
         user = self._user(name)
         if role not in user.roles:
             raise errors.ROLE_NOT_GRANTED
+        self.on_revoked(name, self._read_grants_of_role(role))
         self._put_user(_without_role(user, role))
         self._done("revoked a role from a user", user_name=name, revoked_role_name=role)
 
@@ -308,6 +318,7 @@ class AuthStore:
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT
         stored = self._role(name).name
+        self._report_revoked(name, self._read_grants_of_role(name))
         del self._roles[name]
         self._backend.delete(AUTH_ROLES, stored)
         holders = [account.user for account in self._accounts.values() if name in account.user.roles]
@@ -330,6 +341,8 @@ class AuthStore:
         # As in etcd, only the first permission with this key is compared, so a later one can be added twice.
         first = next((one for one in role.keyPermission if one.key >= perm.key), None)
         if first is not None and first.key == perm.key and first.range_end == perm.range_end:
+            if not _ranges_of([perm], False):
+                self._report_revoked(request.name, _ranges_of([first], False))
             first.permType = perm.permType
         else:
             # Go's order among equal keys decides which permission a later grant finds first.
@@ -345,6 +358,8 @@ class AuthStore:
         kept = [perm for perm in role.keyPermission if perm.key != request.key or perm.range_end != request.range_end]
         if len(kept) == len(role.keyPermission):
             raise errors.PERMISSION_NOT_GRANTED
+        gone = [perm for perm in role.keyPermission if perm.key == request.key and perm.range_end == request.range_end]
+        self._report_revoked(request.role, _ranges_of(gone, False))
         self._put_role(Role(name=role.name, keyPermission=kept))
         self._done("revoked a permission on range", role_name=request.role)
 
@@ -364,6 +379,25 @@ class AuthStore:
         if role is None:
             raise errors.ROLE_NOT_FOUND
         return role
+
+    # -- Read grants, for `revocations`
+
+    def read_grants(self, username: str) -> list[KeyRange]:
+        """Return the ranges that a user's roles let it read; none if there is no such user."""
+        account = self._accounts.get(username)
+        if account is None:
+            return []
+        return [grant for role in account.user.roles for grant in self._read_grants_of_role(role)]
+
+    def _read_grants_of_role(self, name: str) -> list[KeyRange]:
+        if name == ROOT:
+            return [(FROM_KEY, FROM_KEY)]
+        return _ranges_of(self._roles[name].keyPermission, False) if name in self._roles else []
+
+    def _report_revoked(self, role: str, grants: list[KeyRange]) -> None:
+        for username, account in self._accounts.items():
+            if role in account.user.roles:
+                self.on_revoked(username, grants)
 
     # -- Permission checks. Only meaningful while authentication is enabled.
 
@@ -420,18 +454,22 @@ class AuthStore:
         return (account.writable if write else account.readable) or self._granted(account, write)
 
     def _granted(self, account: _Account, write: bool) -> RangeSet:
-        wanted = (Permission.READWRITE, Permission.WRITE if write else Permission.READ)
-        ranges: list[tuple[bytes, bytes]] = []
+        ranges: list[KeyRange] = []
         for name in account.user.roles:
             role = self._roles.get(name)
             if role is not None:
-                ranges += [(perm.key, perm.range_end) for perm in role.keyPermission if perm.permType in wanted]
+                ranges += _ranges_of(role.keyPermission, write)
         granted = RangeSet(ranges)
         if write:
             account.writable = granted
         else:
             account.readable = granted
         return granted
+
+
+def _ranges_of(perms: Iterable[Permission], write: bool) -> list[KeyRange]:
+    wanted = (Permission.READWRITE, Permission.WRITE if write else Permission.READ)
+    return [(perm.key, perm.range_end) for perm in perms if perm.permType in wanted]
 
 
 def _without_role(user: User, role: str) -> User:

@@ -275,7 +275,10 @@ class GatewayCall(ServerCall):
             if not self._reply_started:
                 self._reply.start(HTTP_STATUS[error.code], [*self._extra, JSON])
             self._reply.write(f'{{"error":{without_html(_status(error))}}}\n'.encode())
-            self._reply.end()
+            if error is errors.STOPPED:
+                self._reply.go_away()
+            else:
+                self._reply.end()
         elif self._reply_started:
             self._reply.abort()  # the response is partly sent
         else:

@@ -168,6 +168,9 @@ class Tunnel(HttpReply):
             self.write(b"\n")
         self._close(CloseReason.NORMAL_CLOSURE)
 
+    def go_away(self) -> None:
+        self._close(CloseReason.GOING_AWAY)
+
     def abort(self) -> None:
         self._close(CloseReason.INTERNAL_ERROR)
 

@@ -2,7 +2,8 @@
 
 Each client watch starts as an upstream watch of its own, with the client's credentials, so a member decides whether to
 accept it. It is then merged into another that is not ahead of it. Watches that require a leader are merged only with
-each other, because a member ends them when it has none.
+each other, because a member ends them when it has none. Watches that may be merged carry one ID, so that a member does
+not end the shared watch if only the user who opened it loses its permission (`auth.revocations`).
 
     event                          what happens to the client watches
     -----------------------------  ----------------------------------------------------------------------------------
@@ -19,6 +20,8 @@ loop. Source: etcd's server/proxy/grpcproxy/watch_broadcast*.go.
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import os
 from collections.abc import Iterable
 from typing import Final
 
@@ -34,6 +37,7 @@ from quorate.proxy.namespace import Namespace
 from quorate.proxy.partitions import Partitions
 from quorate.proxy.receiver import NO_ID, Receiver, Update, updates_of
 from quorate.proxy.upstream import Reader, Upstream, requires_leader
+from quorate.wire.rpc import SHARED_WATCH
 
 WATCH: Final = methods.WATCH.path
 PROGRESS_REQUEST: Final = WatchRequest(progress_request=WatchProgressRequest()).SerializeToString()
@@ -150,7 +154,10 @@ class Broadcast:
     async def _run(self) -> None:
         await self._apply_backpressure()
         upstream = self._hub.upstream
-        self._fail(await upstream.keep_stream(WATCH, self._fields, can_resume_watch, self._begin, self._received))
+        fields = self._fields
+        if any(name in (b"token", b"authorization") for name, _ in fields):
+            fields = [*fields, (SHARED_WATCH, self._hub.shared_id(self.kind))]
+        self._fail(await upstream.keep_stream(WATCH, fields, can_resume_watch, self._begin, self._received))
 
     def _fail(self, error: RpcError) -> None:
         for receiver in self.release(self.receivers):
@@ -296,6 +303,11 @@ class WatchHub:
         self.serving: dict[Receiver, Broadcast] = {}
         self.coalesced_events = 0
         self._broadcasts: dict[Kind, dict[Broadcast, None]] = {}
+        self._secret = os.urandom(16)
+
+    def shared_id(self, kind: Kind) -> bytes:
+        """Return an ID for the upstream watches of one kind, which no client of the member can guess."""
+        return hashlib.blake2b(repr(kind).encode(), key=self._secret, digest_size=16).hexdigest().encode()
 
     def coalesced_watches(self) -> int:
         """Return how many client watches share another's upstream watch."""

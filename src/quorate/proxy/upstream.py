@@ -309,7 +309,8 @@ class Upstream:
                 return error
             if requires_leader(fields) and outage.is_final(error, clock(), len(self.channel.targets)):
                 return error
-            if stream is not None:
+            # A lock-out ends one stream with STOPPED, and must not move all clients. A real stop also sends GOAWAY.
+            if stream is not None and (error.text != errors.STOPPED.text or outage.failures > 1):
                 self._fail_over(stream.link, error)
             await asyncio.sleep(backoff_s(outage.failures))
 

@@ -20,6 +20,7 @@ from quorate.wire.pieces import Piece
 from quorate.wire.traffic import LARGE_BYTES, Traffic
 
 NEVER_NS: Final = 1 << 62
+SHARED_WATCH: Final = b"quorate-shared-watch"  # metadata: the ID of the streams that a gRPC proxy may merge
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

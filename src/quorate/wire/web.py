@@ -129,6 +129,10 @@ class HttpReply:
         self.write(body)
         self.end()
 
+    def go_away(self) -> None:
+        """End the reply, and tell the client to reconnect if the protocol can."""
+        self.end()
+
     def error(self, status: int, text: str, headers: Sequence[Field] = ()) -> None:
         """Send a whole reply as Go's http.Error does."""
         self.respond(status, [*_ERROR, *headers], (text + "\n").encode())

@@ -9,6 +9,7 @@ from itertools import pairwise
 import pytest
 
 from quorate.api.lease import LeaseService
+from quorate.api.lockout import Lockout
 from quorate.api.watch import WatchService
 from quorate.base.protowire import message_field
 from quorate.gateway import lines as lines_module
@@ -227,7 +228,7 @@ def test_thousands_of_queued_calls_complete_without_stack_overflow() -> None:
 
 def watch_through(node: Node, count: int, **fields: object) -> list[tuple[GatewayCall, Reply]]:
     """Start `count` watches on separate gateway calls, and discard their `created` responses."""
-    method = Method(b"", "", None, WatchService(node.server).watch)
+    method = Method(b"", "", None, WatchService(node.server, Lockout(node.server)).watch)
     shared = Shared(node.loop, node.server.budgets, CallSlots(0))
     calls = []
     for number in range(count):

@@ -356,7 +356,8 @@ def test_watch_needs_read_permission_for_its_whole_range() -> None:
         assert answer.watch_id == (-1 if reason else 0)
 
 
-def test_existing_watch_continues_after_its_permission_is_revoked() -> None:
+def test_existing_watch_ends_soon_after_its_permission_is_revoked() -> None:
+    """etcd differs: the watch continues."""
     member, root, user = member_with_auth()
     watch = member.stream("/etcdserverpb.Watch/Watch", create(b"a", b"c"), token=user)
     member.call(AUTH + "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="u", role="r"), root)
@@ -364,6 +365,8 @@ def test_existing_watch_continues_after_its_permission_is_revoked() -> None:
     assert len(watch.take(pb.WatchResponse)[-1].events) == 1
     watch.receive(create(b"a"))
     assert watch.take(pb.WatchResponse)[-1].canceled
+    member.loop.advance(15_000_000_000)
+    assert watch.error is errors.STOPPED
 
 
 def test_lock_and_election_use_the_permissions_of_the_caller() -> None:
