@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from quorate.auth.access import NEEDS_ROOT, TokenCaller
+from quorate.base.redaction import without_secrets
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.raft.core import ROLE_NAMES
 from quorate.raft.node import Status
@@ -45,7 +46,7 @@ def add_vars(
 
     def show(_: Request, reply: Reply) -> None:
         shown = {
-            "cmdline": list(command),
+            "cmdline": without_secrets(command),
             "file_descriptor_limit": descriptors(),
             "memstats": dict(memory()),
             "raft.status": raft_status(server.node.status()),

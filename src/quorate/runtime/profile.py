@@ -28,6 +28,7 @@ from functools import partial
 from types import FrameType
 from typing import Final
 
+from quorate.base.redaction import without_secrets
 from quorate.http.mux import Mux, Reply, Request, Response, text_error
 from quorate.runtime.usage import running_tasks
 
@@ -62,7 +63,7 @@ class Profiles:
     def register(self, mux: Mux) -> None:
         mux.add("/debug/pprof", _to_index)
         mux.add("/debug/pprof/", lambda _, reply: reply(_html(_INDEX)))
-        mux.add("/debug/pprof/cmdline", lambda _, reply: reply(_text("\0".join(self.command))))
+        mux.add("/debug/pprof/cmdline", lambda _, reply: reply(_text("\0".join(without_secrets(self.command)))))
         mux.add("/debug/pprof/goroutine", lambda request, reply: reply(_text(_stacks(request))))
         mux.add("/debug/pprof/threadcreate", lambda _, reply: reply(_text(_threads())))
         mux.add("/debug/pprof/heap", lambda _, reply: reply(_text(_heap())))

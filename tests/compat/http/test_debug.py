@@ -33,8 +33,15 @@ def get(url: str, method: str = "GET", body: bytes | None = None) -> tuple[int, 
 
 @pytest.fixture(scope="module")
 def profiled() -> Iterator[Member]:
-    with running_single("quorate", flags=["--enable-pprof"]) as member:
+    with running_single("quorate", flags=["--enable-pprof", "--discovery-password=hunter2"]) as member:
         yield member
+
+
+@pytest.mark.parametrize("path", ["/debug/vars", "/debug/pprof/cmdline"])
+def test_command_line_is_served_without_secrets(profiled: Member, path: str) -> None:
+    body = get(profiled.url + path)[2]
+    assert b"--discovery-password=[redacted]" in body
+    assert b"hunter2" not in body
 
 
 def shape(value: Any) -> Any:

@@ -20,8 +20,9 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NoReturn
 
+from quorate.base.redaction import without_secrets
 from quorate.cli.etcd.process_title import drop_interpreter
-from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, redact, take_environment
+from quorate.cli.framework.flags import SHADOWED, GoFlagSet, HelpRequestedError, UsageError, take_environment
 from quorate.cli.framework.process import prepare
 from quorate.runtime.signals import exit_on_signals
 from quorate.version import ETCD_VERSION, VERSION
@@ -143,7 +144,7 @@ def _serve(argv: Sequence[str], flags: GoFlagSet) -> int:
         log.flush()
         sys.stderr.write(f"{stop.text}\n" if stop.text else "")
         return stop.status
-    log.info(_MAIN, "Running: ", args=_without_secrets(argv))
+    log.info(_MAIN, "Running: ", args=without_secrets(argv))
     if settings is None:
         log.warn(_MAIN, "failed to verify flags", error=problem)
         if problem == NO_ADVERTISED:
@@ -205,16 +206,3 @@ def _values(flags: GoFlagSet, log: ZapLog) -> Values:
     if problem:
         raise SettingError(problem)
     return Values(flags.values, set(flags.values), from_file=False)
-
-
-def _without_secrets(argv: Sequence[str]) -> list[str]:
-    """Return the command line for the log, with secrets redacted in both `--flag=value` and `--flag value`."""
-    shown = []
-    for previous, word in zip(["", *argv], argv, strict=False):
-        flag, equals, value = word.partition("=")
-        if previous.startswith("-") and "=" not in previous and not word.startswith("--"):
-            word = redact(previous.lstrip("-"), word)
-        elif flag.startswith("-") and equals:
-            word = f"{flag}={redact(flag.lstrip('-'), value)}"
-        shown.append(word)
-    return shown

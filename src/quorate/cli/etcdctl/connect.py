@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import sys
 
+from quorate.base.redaction import redact
 from quorate.cli.etcdctl.session import SEND_BYTES, CallError, Session, client_log
-from quorate.cli.framework.flags import SHADOWED, FlagSet, incomplete_key_pair, redact, take_environment, variable_of
+from quorate.cli.framework.flags import SHADOWED, FlagSet, incomplete_key_pair, take_environment, variable_of
 from quorate.cli.framework.program import BAD_ARGS, BAD_CONNECTION, ERROR, Context, ExitError
 from quorate.client.policy import KEEPALIVE_NS, client_limits
 from quorate.client.target import TlsOptions

@@ -10,6 +10,7 @@ import os
 
 from quorate._typing import Any, Callable, Iterable, Iterator, Sequence
 from quorate.base.gotext import FlagValueError, format_duration, parse_duration, quote
+from quorate.base.redaction import REDACTED, redact
 from quorate.base.units import SECOND
 
 TRUE = frozenset(("1", "t", "T", "true", "TRUE", "True"))
@@ -20,8 +21,6 @@ SHADOWED = (
     "variable or disable flag))"
 )
 """etcd's message for a setting that is given both as a flag and as an environment variable."""
-
-REDACTED = "[redacted]"
 
 
 class UsageError(Exception):
@@ -324,23 +323,6 @@ class FlagSet:
         if isinstance(before, list) and isinstance(value, list):
             self.values[flag.name] = before + value
         self.changed.add(flag.name)
-
-
-def redact(name: str, text: str) -> str:
-    """Return the value of a flag without the credentials in it, for logging."""
-    if text and name.endswith(("password", "jwt-token")):
-        return REDACTED
-    if ":" in text and name.endswith("user"):
-        return f"{text.partition(':')[0]}:{REDACTED}"
-    if "@" in text and name in ("discovery", "discovery-proxy"):
-        return f"{REDACTED}@{text.rpartition('@')[2]}"
-    if name.startswith("backup-") and "AGE-SECRET-KEY-" in text.upper():
-        return REDACTED
-    if name == "backup-url" and "://" in text:  # such a URL is refused, but only after it has been logged
-        options = {option.partition("=")[0] for option in text.partition("?")[2].split("&")}
-        if "@" in text or options - {"", "endpoint", "region", "account"}:
-            return REDACTED
-    return text
 
 
 def take_environment(
