@@ -61,7 +61,7 @@ def _config(settings: MemberSettings, address_file: str) -> dict[str, object]:
         "cert": info.cert_file,
         "key": info.key_file,
         # Go's default suites include some with SHA-1, which browsers do not need.
-        "tls_policy": asdict(policy_of(info)) | ({} if info.cipher_suites else {"ciphers": ""}),
+        "tls_policy": asdict(policy_of(info, default_ciphers="")),
         "client_cert": info.client_cert_file or info.cert_file,
         "client_key": info.client_key_file or info.key_file,
         # Without a CA file, trust the member's own certificate.

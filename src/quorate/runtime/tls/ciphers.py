@@ -79,10 +79,10 @@ def openssl_list(suites: Sequence[str]) -> str:
     return (":".join(NAMES.get(suite, "") for suite in suites) if suites else GO_DEFAULT) + _LEVEL
 
 
-def policy_of(info: TlsInfo) -> TlsPolicy:
-    """Translate the version and cipher flags for the `ssl` module."""
+def policy_of(info: TlsInfo, default_ciphers: str = GO_DEFAULT + _LEVEL) -> TlsPolicy:
+    """Translate the version and cipher flags for the `ssl` module. `default_ciphers` applies if no suite is named."""
     return TlsPolicy(
         VERSIONS.get(info.min_version, ssl.TLSVersion.TLSv1_2),
         VERSIONS.get(info.max_version, ssl.TLSVersion.MAXIMUM_SUPPORTED),
-        openssl_list(info.cipher_suites),
+        openssl_list(info.cipher_suites) if info.cipher_suites else default_ciphers,
     )
