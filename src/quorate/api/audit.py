@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
-from quorate.auth.access import NEEDS_ROOT
+from quorate.auth.needs import CHECKS_REQUEST, NEEDS_ROOT
 from quorate.errors import INVALID_ARGUMENT, RpcError
 from quorate.interfaces import Callback
 from quorate.proto.audit_pb2 import AuditRecord, AuditSearchRequest, AuditSearchResponse
@@ -27,7 +27,9 @@ class AuditService:
         self._server = server
 
     def register(self, router: Router, guard: Guard) -> None:
-        add_unary(router, guard, "/quorate.Audit/Search", AuditSearchRequest, self.search, LEARNER_ALWAYS)
+        add_unary(
+            router, guard, "/quorate.Audit/Search", AuditSearchRequest, self.search, LEARNER_ALWAYS, need=CHECKS_REQUEST
+        )
 
     def search(self, call: ServerCall, request: AuditSearchRequest) -> None:
         audit = self._server.applier.audit

@@ -23,7 +23,7 @@ from google.protobuf.message import Message
 
 from quorate import errors
 from quorate.api.check import Guard, add_raw, add_unary, answer
-from quorate.auth.access import ANONYMOUS, NEEDS_ROOT
+from quorate.auth.needs import ANONYMOUS, CHECKS_REQUEST, CHECKS_ROOT, CHECKS_TOKEN, NEEDS_ROOT
 from quorate.auth.password import MAX_BYTES
 from quorate.errors import RpcError
 from quorate.proto import rpc_pb2 as pb
@@ -53,7 +53,14 @@ class AuthService:
         def change(name: str, message: type[M], kind: int) -> None:
             """Add a method whose request goes into the Raft log unchanged."""
             submit = self._server.proposer.submit_auth
-            add_raw(router, guard, prefix + name, message, lambda call, request, raw: submit(kind, request, raw, call))
+            add_raw(
+                router,
+                guard,
+                prefix + name,
+                message,
+                lambda call, request, raw: submit(kind, request, raw, call),
+                need=CHECKS_ROOT,
+            )
 
         change("AuthEnable", pb.AuthEnableRequest, kinds.AUTH_ENABLE)
         change("AuthDisable", pb.AuthDisableRequest, kinds.AUTH_DISABLE)
@@ -64,16 +71,21 @@ class AuthService:
         change("RoleDelete", pb.AuthRoleDeleteRequest, kinds.AUTH_ROLE_DELETE)
         change("RoleGrantPermission", pb.AuthRoleGrantPermissionRequest, kinds.AUTH_ROLE_GRANT_PERMISSION)
         change("RoleRevokePermission", pb.AuthRoleRevokePermissionRequest, kinds.AUTH_ROLE_REVOKE_PERMISSION)
-        add_unary(router, guard, prefix + "AuthStatus", pb.AuthStatusRequest, self.status)
+        add_unary(router, guard, prefix + "AuthStatus", pb.AuthStatusRequest, self.status, need=CHECKS_TOKEN)
         add_unary(router, guard, prefix + "Authenticate", pb.AuthenticateRequest, self.authenticate, need=ANONYMOUS)
-        add_unary(router, guard, prefix + "UserAdd", pb.AuthUserAddRequest, self.user_add)
+        add_unary(router, guard, prefix + "UserAdd", pb.AuthUserAddRequest, self.user_add, need=CHECKS_ROOT)
         add_unary(
-            router, guard, prefix + "UserChangePassword", pb.AuthUserChangePasswordRequest, self.user_change_password
+            router,
+            guard,
+            prefix + "UserChangePassword",
+            pb.AuthUserChangePasswordRequest,
+            self.user_change_password,
+            need=CHECKS_ROOT,
         )
-        add_unary(router, guard, prefix + "UserGet", pb.AuthUserGetRequest, self.user_get)
-        add_unary(router, guard, prefix + "UserList", pb.AuthUserListRequest, self.user_list)
-        add_unary(router, guard, prefix + "RoleGet", pb.AuthRoleGetRequest, self.role_get)
-        add_unary(router, guard, prefix + "RoleList", pb.AuthRoleListRequest, self.role_list)
+        add_unary(router, guard, prefix + "UserGet", pb.AuthUserGetRequest, self.user_get, need=CHECKS_REQUEST)
+        add_unary(router, guard, prefix + "UserList", pb.AuthUserListRequest, self.user_list, need=CHECKS_ROOT)
+        add_unary(router, guard, prefix + "RoleGet", pb.AuthRoleGetRequest, self.role_get, need=CHECKS_REQUEST)
+        add_unary(router, guard, prefix + "RoleList", pb.AuthRoleListRequest, self.role_list, need=CHECKS_ROOT)
 
     # -- Tokens
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
-from quorate.auth.access import NEEDS_ROOT
+from quorate.auth.needs import NEEDS_ROOT
 from quorate.proto.autopilot_pb2 import AutopilotStatusRequest, AutopilotStatusResponse
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
@@ -17,7 +17,7 @@ class AutopilotService:
 
     def register(self, router: Router, guard: Guard) -> None:
         path = "/quorate.Autopilot/AutopilotStatus"
-        add_unary(router, guard, path, AutopilotStatusRequest, self.status, LEARNER_ALWAYS, NEEDS_ROOT)
+        add_unary(router, guard, path, AutopilotStatusRequest, self.status, LEARNER_ALWAYS, need=NEEDS_ROOT)
 
     def status(self, call: ServerCall, _: AutopilotStatusRequest) -> None:
         autopilot = self._server.autopilot

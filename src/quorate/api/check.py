@@ -32,7 +32,7 @@ from google.protobuf.message import DecodeError, Message
 from quorate import errors
 from quorate.api.decode_errors import strict_error, unary_error
 from quorate.api.served_calls import failover_error, state_error
-from quorate.auth.access import ANONYMOUS, NEEDS_NOTHING
+from quorate.auth.needs import ANONYMOUS
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.proto.rpc_pb2 import RangeRequest
@@ -171,6 +171,7 @@ class UnaryMethod(Generic[M]):
         check: Callable[[bytes], RpcError | None] | None,
         shortcut: Callable[[ServerCall, bytes], bool] | None,
     ) -> None:
+        assert shortcut is None or need <= 0, "a shortcut would skip the check"
         self.guard = guard
         self.message = message
         self.parse = message.FromString
@@ -209,7 +210,7 @@ class UnaryMethod(Generic[M]):
                     call.fail(error)
                     return
                 raw = canonical
-        if enabled and self.need:
+        if enabled and self.need > 0:
             error = guard.server.authorizer.call_error(self.need, call, request)
             if error is not None:
                 call.fail(error)
@@ -224,9 +225,10 @@ def add_unary(
     message: type[M],
     serve: Callable[[ServerCall, M], None],
     learner: int = LEARNER_NEVER,
-    need: int = NEEDS_NOTHING,
+    *,
+    need: int,
 ) -> None:
-    """Register a unary method. `need` is the required authentication (auth.access.NEEDS_...)."""
+    """Register a unary method. `need` says who may call it (`auth.needs`)."""
     add_raw(router, guard, path, message, lambda call, request, _raw: serve(call, request), learner, need=need)
 
 
@@ -238,11 +240,13 @@ def add_raw(
     serve: Callable[[ServerCall, M, bytes], None],
     learner: int = LEARNER_NEVER,
     logged: bool = True,
-    need: int = NEEDS_NOTHING,
+    *,
+    need: int,
     check: Callable[[bytes], RpcError | None] | None = None,
     shortcut: Callable[[ServerCall, bytes], bool] | None = None,
 ) -> None:
     """Register a unary method whose handler also gets the request's bytes."""
+    router.needs[path] = need
     router.unary(path, UnaryMethod(guard, message, serve, learner, logged, need, check, shortcut).handle)
 
 
@@ -262,7 +266,7 @@ class StreamMethod:
             _TokenWaitStream(guard, call, self.handle)
             return
         error = guard.refuse_stream(call, self.learner)
-        if error is None and enabled and self.need:
+        if error is None and enabled and self.need > 0:
             error = guard.server.authorizer.call_error(self.need, call)
         if error is not None:
             call.fail(error)
@@ -270,9 +274,10 @@ class StreamMethod:
             self.serve(call)
 
 
-def add_bidi_stream(router: Router, guard: Guard, path: str, serve: Callable[[ServerCall], None]) -> None:
+def add_bidi_stream(router: Router, guard: Guard, path: str, serve: Callable[[ServerCall], None], *, need: int) -> None:
     """Register a bidirectional streaming method. `serve` sets the call's message handler."""
-    router.stream(path, "bidi_stream", StreamMethod(guard, serve, LEARNER_NEVER, NEEDS_NOTHING).handle)
+    router.needs[path] = need
+    router.stream(path, "bidi_stream", StreamMethod(guard, serve, LEARNER_NEVER, need).handle)
 
 
 def add_server_stream(
@@ -282,7 +287,8 @@ def add_server_stream(
     message: type[M],
     serve: Callable[[ServerCall, M], None],
     learner: int = LEARNER_NEVER,
-    need: int = NEEDS_NOTHING,
+    *,
+    need: int,
 ) -> None:
     """Register a method that responds to one request with a stream of messages."""
 
@@ -301,6 +307,7 @@ def add_server_stream(
 
         call.on_message = take
 
+    router.needs[path] = need
     router.stream(path, "server_stream", StreamMethod(guard, begin, learner, need).handle)
 
 

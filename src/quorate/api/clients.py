@@ -13,7 +13,7 @@ from quorate import errors
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
 from quorate.api.slow_calls import SlowCalls, shown_name
 from quorate.api.watch import WatchMeter
-from quorate.auth.access import NEEDS_ROOT
+from quorate.auth.needs import NEEDS_ROOT
 from quorate.base.protowire import message_fields
 from quorate.errors import RpcError
 from quorate.proto.clients_pb2 import ClientActivity, ClientsRequest, ClientsResponse, SlowRequest, SlowResponse
@@ -47,8 +47,8 @@ class ClientsService:
         prefix = "/quorate.Clients/"
         self._table = router.clients
         self._slow.attach(router)
-        add_unary(router, guard, prefix + "List", ClientsRequest, self.clients, LEARNER_ALWAYS, NEEDS_ROOT)
-        add_unary(router, guard, prefix + "Slow", SlowRequest, self.slow, LEARNER_ALWAYS, NEEDS_ROOT)
+        add_unary(router, guard, prefix + "List", ClientsRequest, self.clients, LEARNER_ALWAYS, need=NEEDS_ROOT)
+        add_unary(router, guard, prefix + "Slow", SlowRequest, self.slow, LEARNER_ALWAYS, need=NEEDS_ROOT)
 
     def clients(self, call: ServerCall, request: ClientsRequest) -> None:
         if 0 <= request.limit <= LIMIT_MAX and request.order in ClientsRequest.Order.values():

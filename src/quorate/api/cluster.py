@@ -17,7 +17,8 @@ from __future__ import annotations
 from quorate import errors
 from quorate.api.audit import audited, record_member_call
 from quorate.api.check import Guard, add_unary, answer
-from quorate.auth.access import NEEDS_ROOT, NEEDS_USER, token_of
+from quorate.auth.access import token_of
+from quorate.auth.needs import CHECKS_ROOT, CHECKS_USER, NEEDS_ROOT, NEEDS_USER
 from quorate.base.urls import check_replicated
 from quorate.errors import RpcError
 from quorate.interfaces import Callback
@@ -55,10 +56,10 @@ class ClusterService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.Cluster/"
-        add_unary(router, guard, prefix + "MemberAdd", pb.MemberAddRequest, self.add)
+        add_unary(router, guard, prefix + "MemberAdd", pb.MemberAddRequest, self.add, need=CHECKS_ROOT)
         add_unary(router, guard, prefix + "MemberRemove", pb.MemberRemoveRequest, self.remove, need=NEEDS_ROOT)
         add_unary(router, guard, prefix + "MemberUpdate", pb.MemberUpdateRequest, self.update, need=NEEDS_ROOT)
-        add_unary(router, guard, prefix + "MemberList", pb.MemberListRequest, self.member_list)
+        add_unary(router, guard, prefix + "MemberList", pb.MemberListRequest, self.member_list, need=CHECKS_USER)
         add_unary(router, guard, prefix + "MemberPromote", pb.MemberPromoteRequest, self.promote, need=NEEDS_ROOT)
 
     def add(self, call: ServerCall, request: pb.MemberAddRequest) -> None:

@@ -2,7 +2,8 @@
 
 Campaign returns when all earlier candidates are gone. A caller that cancels before then leaves the queue. Proclaim and
 Resign change the caller's own key, guarded by the create revision that Campaign returned. Observe streams the leader,
-each value that it proclaims, and the later leaders.
+each value that it proclaims, and the later leaders. As for a watch, its permission is checked once, and then by
+`lockout`. etcd checks the token again at each change of the leader.
 
 Source: etcd's server/etcdserver/api/v3election/election.go and client/v3/concurrency/election.go.
 """
@@ -30,6 +31,7 @@ from quorate.api.procedures import (
     read_range,
     run_txn,
 )
+from quorate.auth.needs import CHECKS_REQUEST
 from quorate.errors import UNKNOWN, RpcError
 from quorate.mvcc.record import is_deletion
 from quorate.mvcc.watch.group import prefix_end
@@ -56,11 +58,17 @@ class ElectionService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/v3electionpb.Election/"
-        add_unary(router, guard, prefix + "Campaign", v3election_pb2.CampaignRequest, self.campaign)
-        add_unary(router, guard, prefix + "Proclaim", v3election_pb2.ProclaimRequest, self.proclaim)
-        add_unary(router, guard, prefix + "Leader", v3election_pb2.LeaderRequest, self.leader)
-        add_unary(router, guard, prefix + "Resign", v3election_pb2.ResignRequest, self.resign)
-        add_server_stream(router, guard, prefix + "Observe", v3election_pb2.LeaderRequest, self.observe)
+        add_unary(
+            router, guard, prefix + "Campaign", v3election_pb2.CampaignRequest, self.campaign, need=CHECKS_REQUEST
+        )
+        add_unary(
+            router, guard, prefix + "Proclaim", v3election_pb2.ProclaimRequest, self.proclaim, need=CHECKS_REQUEST
+        )
+        add_unary(router, guard, prefix + "Leader", v3election_pb2.LeaderRequest, self.leader, need=CHECKS_REQUEST)
+        add_unary(router, guard, prefix + "Resign", v3election_pb2.ResignRequest, self.resign, need=CHECKS_REQUEST)
+        add_server_stream(
+            router, guard, prefix + "Observe", v3election_pb2.LeaderRequest, self.observe, need=CHECKS_REQUEST
+        )
 
     def campaign(self, call: ServerCall, request: v3election_pb2.CampaignRequest) -> None:
         Task(call, counted(self._server, call, request, self._campaign(call, request)))
@@ -131,16 +139,19 @@ class ElectionService:
         )
 
     def _observe(self, call: ServerCall, prefix: bytes) -> Procedure:
-        if self._server.auth.enabled:
-            self._server.access.authenticated_user(call)  # sets `call.user`; the first read checks its permission
-        self._lockout.add(call, 0, prefix, prefix_end(prefix))
         # As in etcd, a failure here ends the stream without an error.
         try:
+            yield Current(self._server)
+            if self._server.authorizer.read_error(call, prefix, prefix_end(prefix)) is not None:
+                call.finish()
+                return
+            self._lockout.add(call, 0, prefix, prefix_end(prefix))
             while True:
                 key, rev = yield from self._show_leader(call, prefix)
                 if not key:
                     key, rev = yield from self._show_candidate(call, prefix, rev + 1)
                 yield from self._follow(call, key, rev + 1)
+                yield Current(self._server)
         except RpcError:
             call.finish()
         finally:
@@ -150,10 +161,9 @@ class ElectionService:
         """Send the current leader, if there is one. Return its key (or b"") and the revision of the read."""
         request = first_created(prefix)
         request.serializable = True
-        yield Current(self._server)
         while True:
             yield Scheduled(self._server, call)
-            first = read_range(self._server, request)
+            first = read_range(self._server, request, permitted=True)
             yield first
             rev = first.response.header.revision
             if not first.response.kvs:
@@ -165,7 +175,7 @@ class ElectionService:
 
     def _show_candidate(self, call: ServerCall, prefix: bytes, rev: int) -> Generator[Step, None, tuple[bytes, int]]:
         """Wait for the next candidate and send it. Return its key and revision."""
-        put = NextSentEvent(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,))
+        put = NextSentEvent(self._server, call, prefix, prefix_end(prefix), rev, (FILTER_NO_DELETE,), permitted=True)
         try:
             yield put
         finally:
@@ -176,7 +186,7 @@ class ElectionService:
 
     def _follow(self, call: ServerCall, key: bytes, rev: int) -> Procedure:
         """Send what a leader proclaims, until its key is deleted."""
-        change = NextSentEvent(self._server, call, key, b"", rev, ())
+        change = NextSentEvent(self._server, call, key, b"", rev, (), permitted=True)
         try:
             yield change
             while not is_deletion(change.event):

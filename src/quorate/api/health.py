@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.api.check import Guard, add_server_stream, add_unary
 from quorate.api.served_calls import state_error
-from quorate.auth.access import ANONYMOUS
+from quorate.auth.needs import ANONYMOUS
 from quorate.base.protowire import varint_field
 from quorate.errors import NOT_FOUND, RpcError
 from quorate.proto import health_pb2

@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate import errors
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_unary
-from quorate.auth.access import NEEDS_USER
+from quorate.auth.needs import CHECKS_REQUEST, NEEDS_USER
 from quorate.errors import RpcError
 from quorate.mvcc.prefix_usage import STEP, PrefixUsage
 from quorate.proto import TIMES_OF_MAX
@@ -47,10 +47,12 @@ class InsightService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/quorate.Insight/"
-        add_unary(router, guard, prefix + "Space", SpaceRequest, self.space, LEARNER_ALWAYS)
-        add_unary(router, guard, prefix + "RevisionAt", RevisionAtRequest, self.revision_at, LEARNER_ALWAYS, NEEDS_USER)
-        add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, NEEDS_USER)
-        add_unary(router, guard, prefix + "History", HistoryRequest, self.history, LEARNER_ALWAYS, NEEDS_USER)
+        add_unary(router, guard, prefix + "Space", SpaceRequest, self.space, LEARNER_ALWAYS, need=CHECKS_REQUEST)
+        add_unary(
+            router, guard, prefix + "RevisionAt", RevisionAtRequest, self.revision_at, LEARNER_ALWAYS, need=NEEDS_USER
+        )
+        add_unary(router, guard, prefix + "TimesOf", TimesOfRequest, self.times_of, LEARNER_ALWAYS, need=NEEDS_USER)
+        add_unary(router, guard, prefix + "History", HistoryRequest, self.history, LEARNER_ALWAYS, need=NEEDS_USER)
 
     def space(self, call: ServerCall, request: SpaceRequest) -> None:
         prefix = request.prefix

@@ -17,7 +17,7 @@ from quorate import errors
 from quorate.api.check import LEARNER_SERIALIZABLE, Guard, add_raw, add_server_stream
 from quorate.api.decode_errors import strict_error
 from quorate.api.validation import Validator
-from quorate.auth.access import NEEDS_ROOT
+from quorate.auth.needs import CHECKS_REQUEST, NEEDS_ROOT
 from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.core import Server
@@ -40,12 +40,33 @@ class KVService:
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.KV/"
         path, get = prefix + "Range", self._scanned_get
-        add_raw(router, guard, path, pb.RangeRequest, self.range, LEARNER_SERIALIZABLE, logged=False, shortcut=get)
-        add_server_stream(router, guard, prefix + "RangeStream", pb.RangeRequest, self.range_stream)
-        add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put, shortcut=self._scanned_put)
-        add_raw(router, guard, prefix + "DeleteRange", pb.DeleteRangeRequest, self.delete_range)
+        add_raw(
+            router,
+            guard,
+            path,
+            pb.RangeRequest,
+            self.range,
+            LEARNER_SERIALIZABLE,
+            logged=False,
+            shortcut=get,
+            need=CHECKS_REQUEST,
+        )
+        add_server_stream(
+            router, guard, prefix + "RangeStream", pb.RangeRequest, self.range_stream, need=CHECKS_REQUEST
+        )
+        add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put, shortcut=self._scanned_put, need=CHECKS_REQUEST)
+        add_raw(router, guard, prefix + "DeleteRange", pb.DeleteRangeRequest, self.delete_range, need=CHECKS_REQUEST)
         check = self._validator.check_txn_bytes
-        add_raw(router, guard, prefix + "Txn", pb.TxnRequest, self.txn, check=check, shortcut=self._scanned_txn)
+        add_raw(
+            router,
+            guard,
+            prefix + "Txn",
+            pb.TxnRequest,
+            self.txn,
+            check=check,
+            shortcut=self._scanned_txn,
+            need=CHECKS_REQUEST,
+        )
         add_raw(router, guard, prefix + "Compact", pb.CompactionRequest, self.compact, need=NEEDS_ROOT)
 
     def _scanned_get(self, call: ServerCall, raw: bytes) -> bool:

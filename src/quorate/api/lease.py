@@ -18,7 +18,7 @@ from librt.strings import BytesWriter
 from quorate import errors
 from quorate.api.check import Guard, add_bidi_stream, add_raw, add_unary
 from quorate.api.decode_errors import stream_error
-from quorate.auth.access import NEEDS_USER
+from quorate.auth.needs import CHECKS_REQUEST, CHECKS_USER, NEEDS_USER
 from quorate.base.protowire import scan_number
 from quorate.base.varint_writer import write_varint_field
 from quorate.errors import RpcError
@@ -45,11 +45,13 @@ class LeaseService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.Lease/"
-        add_raw(router, guard, prefix + "LeaseGrant", pb.LeaseGrantRequest, self.grant)
-        add_raw(router, guard, prefix + "LeaseRevoke", pb.LeaseRevokeRequest, self.revoke)
-        add_unary(router, guard, prefix + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest, self.time_to_live)
+        add_raw(router, guard, prefix + "LeaseGrant", pb.LeaseGrantRequest, self.grant, need=CHECKS_USER)
+        add_raw(router, guard, prefix + "LeaseRevoke", pb.LeaseRevokeRequest, self.revoke, need=CHECKS_REQUEST)
+        add_unary(
+            router, guard, prefix + "LeaseTimeToLive", pb.LeaseTimeToLiveRequest, self.time_to_live, need=CHECKS_REQUEST
+        )
         add_unary(router, guard, prefix + "LeaseLeases", pb.LeaseLeasesRequest, self.leases, need=NEEDS_USER)
-        add_bidi_stream(router, guard, prefix + "LeaseKeepAlive", self.keep_alive)
+        add_bidi_stream(router, guard, prefix + "LeaseKeepAlive", self.keep_alive, need=CHECKS_REQUEST)
 
     def grant(self, call: ServerCall, request: pb.LeaseGrantRequest, raw: bytes) -> None:
         if not self._server.proposer.has_capacity(LEASE_COST):

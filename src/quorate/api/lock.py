@@ -15,6 +15,7 @@ from quorate.api.check import Guard, add_unary
 from quorate.api.kv import KVService
 from quorate.api.lock_queue import LockQueue
 from quorate.api.procedures import Ask, Procedure, Task, counted
+from quorate.auth.needs import CHECKS_REQUEST
 from quorate.errors import UNKNOWN, RpcError
 from quorate.proto.rpc_pb2 import DeleteRangeRequest, DeleteRangeResponse
 from quorate.proto.v3lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
@@ -33,8 +34,8 @@ class LockService:
         self._queue = LockQueue(server, kv)
 
     def register(self, router: Router, guard: Guard) -> None:
-        add_unary(router, guard, "/v3lockpb.Lock/Lock", LockRequest, self.lock)
-        add_unary(router, guard, "/v3lockpb.Lock/Unlock", UnlockRequest, self.unlock)
+        add_unary(router, guard, "/v3lockpb.Lock/Lock", LockRequest, self.lock, need=CHECKS_REQUEST)
+        add_unary(router, guard, "/v3lockpb.Lock/Unlock", UnlockRequest, self.unlock, need=CHECKS_REQUEST)
 
     def lock(self, call: ServerCall, request: LockRequest) -> None:
         Task(call, counted(self._server, call, request, self._lock(call, request)))

@@ -14,7 +14,7 @@ from typing import Final
 from quorate import errors
 from quorate.api.check import LEARNER_ALWAYS, Guard, add_raw, add_server_stream, add_unary, answer
 from quorate.api.snapshot import Pieces, SnapshotCall
-from quorate.auth.access import NEEDS_ROOT, NEEDS_USER
+from quorate.auth.needs import CHECKS_REQUEST, NEEDS_ROOT, NEEDS_USER
 from quorate.errors import RpcError
 from quorate.membership.version import parse_downgrade_target
 from quorate.proto import rpc_pb2 as pb
@@ -40,15 +40,15 @@ class MaintenanceService:
 
     def register(self, router: Router, guard: Guard) -> None:
         prefix = "/etcdserverpb.Maintenance/"
-        add_raw(router, guard, prefix + "Alarm", pb.AlarmRequest, self.alarm)
-        add_unary(router, guard, prefix + "Status", pb.StatusRequest, self.status, LEARNER_ALWAYS, NEEDS_USER)
+        add_raw(router, guard, prefix + "Alarm", pb.AlarmRequest, self.alarm, need=CHECKS_REQUEST)
+        add_unary(router, guard, prefix + "Status", pb.StatusRequest, self.status, LEARNER_ALWAYS, need=NEEDS_USER)
         add_unary(router, guard, prefix + "Defragment", pb.DefragmentRequest, self.defragment, need=NEEDS_ROOT)
         add_unary(router, guard, prefix + "Hash", pb.HashRequest, self.hash, need=NEEDS_ROOT)
         add_unary(router, guard, prefix + "HashKV", pb.HashKVRequest, self.hash_kv, need=NEEDS_ROOT)
         add_unary(router, guard, prefix + "MoveLeader", pb.MoveLeaderRequest, self.move_leader, need=NEEDS_ROOT)
         add_unary(router, guard, prefix + "Downgrade", pb.DowngradeRequest, self.downgrade, need=NEEDS_ROOT)
         add_server_stream(
-            router, guard, prefix + "Snapshot", pb.SnapshotRequest, self.snapshot, LEARNER_ALWAYS, NEEDS_ROOT
+            router, guard, prefix + "Snapshot", pb.SnapshotRequest, self.snapshot, LEARNER_ALWAYS, need=NEEDS_ROOT
         )
 
     def alarm(self, call: ServerCall, request: pb.AlarmRequest, raw: bytes) -> None:

@@ -172,14 +172,15 @@ class Detached(OnBehalf):
 class Ask(Step, Generic[M]):
     """A step that makes a request by calling `begin`. On success, `done` is True and `response` is set."""
 
-    def __init__(self, message: type[M], begin: Callable[[Completion], None]) -> None:
+    def __init__(self, message: type[M], begin: Callable[[Completion], None], as_root: bool = False) -> None:
         self.response = message()
         self.done = False
         self._message = message
         self._begin = begin
+        self._as_root = as_root
 
     def start(self, task: Task) -> None:
-        self._begin(_Answer(task, self._take))
+        self._begin(_Answer(task, self._take, self._as_root))
 
     def _take(self, response: bytes) -> None:
         self.response = self._message.FromString(response)
@@ -189,10 +190,14 @@ class Ask(Step, Generic[M]):
 class _Answer(OnBehalf):
     """Completes a request that a task waits for."""
 
-    def __init__(self, task: Task, take: Callable[[bytes], None]) -> None:
+    def __init__(self, task: Task, take: Callable[[bytes], None], as_root: bool) -> None:
         super().__init__(task.call)
         self._take = take
         self._task = task
+        self._as_root = as_root
+
+    def as_root(self) -> bool:
+        return self._as_root
 
     def complete(self, response: bytes) -> None:
         self._take(response)
@@ -220,9 +225,9 @@ def run_txn(kv: KVService, request: pb.TxnRequest) -> Ask[pb.TxnResponse]:
     return Ask(pb.TxnResponse, lambda done: kv.txn(done, request, request.SerializeToString()))
 
 
-def read_range(server: Server, request: pb.RangeRequest) -> Ask[pb.RangeResponse]:
-    """Read a range."""
-    return Ask(pb.RangeResponse, lambda done: server.reads.range(request, done))
+def read_range(server: Server, request: pb.RangeRequest, permitted: bool = False) -> Ask[pb.RangeResponse]:
+    """Read a range. With `permitted`, the procedure has checked the caller's permission already."""
+    return Ask(pb.RangeResponse, lambda done: server.reads.range(request, done), permitted)
 
 
 class Current(Step):
@@ -239,18 +244,25 @@ class NextEvent(Step, WatchSink):
     """Watches a key or a range. Each time it is yielded, the procedure resumes with the next event.
 
     `event` is the encoded event and `rev` the revision of its response. The procedure must call `close` at the end. It
-    resumes in a separate callback, because the watch hub is not re-entrant.
+    resumes in a separate callback, because the watch hub is not re-entrant. `permitted` is as for `read_range`.
     """
 
     def __init__(
-        self, server: Server, call: ServerCall, key: bytes, end: bytes, start_rev: int, filters: Sequence[int]
+        self,
+        server: Server,
+        call: ServerCall,
+        key: bytes,
+        end: bytes,
+        start_rev: int,
+        filters: Sequence[int],
+        permitted: bool = False,
     ) -> None:
         self.event = b""
         self.rev = 0
         self._server = server
         self._call = call
         self._queue: deque[tuple[int, FieldScanner]] = deque()  # each scanner is at its next event
-        self._error: RpcError | None = server.authorizer.read_error(call, key, end)
+        self._error: RpcError | None = None if permitted else server.authorizer.read_error(call, key, end)
         self._task: Task | None = None
         self._woken = False
         self._stream = server.watch_hub.open_stream(self, call.peer())

@@ -32,6 +32,7 @@ from quorate.api.check import Guard, add_bidi_stream
 from quorate.api.decode_errors import stream_error
 from quorate.api.lockout import Lockout
 from quorate.api.served_calls import is_served
+from quorate.auth.needs import CHECKS_REQUEST
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
@@ -71,7 +72,7 @@ class WatchService:
         self.calls: dict[ServerCall, None] = {}  # the open ones
 
     def register(self, router: Router, guard: Guard) -> None:
-        add_bidi_stream(router, guard, "/etcdserverpb.Watch/Watch", self.watch)
+        add_bidi_stream(router, guard, "/etcdserverpb.Watch/Watch", self.watch, need=CHECKS_REQUEST)
 
     def follow_state(self) -> None:
         """Make clients fail over, if the member has stopped serving."""

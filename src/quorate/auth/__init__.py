@@ -4,5 +4,5 @@ Reading order: `ranges` (the union of granted key ranges) with `interval_tree`, 
 checks), `password` (bcrypt, off the event loop), `tokens` (simple tokens), `jwt` (signed tokens), `options`
 (`--auth-token`), `access` (identifying the user of a call), `revocations` (which streams end after a revocation).
 
-The permissions that each request needs are defined in `server.kv.permissions` and in `api`.
+Each method and route declares one of the `needs`. `server.kv.permissions` has the permissions for keys and leases.
 """

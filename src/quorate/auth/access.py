@@ -15,18 +15,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.auth.needs import NEEDS_ROOT
 from quorate.auth.store import NOBODY, AuthInfo, AuthStore
 from quorate.auth.tokens import Tokens
 from quorate.errors import INVALID_AUTH_TOKEN, USER_EMPTY, RpcError
 from quorate.interfaces import Completion
 from quorate.sched.budget import Budget
 from quorate.sched.limits import TOKEN_WAIT_CALL_BYTES
-
-ANONYMOUS: Final = -1
-"""The method treats all callers alike, and ignores any token."""
-NEEDS_NOTHING: Final = 0
-NEEDS_USER: Final = 1
-NEEDS_ROOT: Final = 2
 
 _BEARER: Final = b"Bearer "
 

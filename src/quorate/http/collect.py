@@ -12,6 +12,7 @@ import platform
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 
+from quorate.auth.needs import ANONYMOUS
 from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT
 from quorate.base.gotext import quote
 from quorate.base.histogram import Histogram
@@ -186,7 +187,7 @@ class Metrics:
         self._optional.append(values)
 
     def register(self, mux: Mux) -> None:
-        mux.add("/metrics", partial(self.metrics, mux))
+        mux.add("/metrics", partial(self.metrics, mux), need=ANONYMOUS)
 
     def metrics(self, mux: Mux, request: Request, reply: Reply) -> None:
         """Respond to any HTTP method with all metrics."""

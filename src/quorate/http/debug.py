@@ -18,7 +18,8 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from quorate.auth.access import NEEDS_ROOT, TokenCaller
+from quorate.auth.access import TokenCaller
+from quorate.auth.needs import ANONYMOUS, CHECKS_ROOT, NEEDS_ROOT
 from quorate.base.redaction import without_secrets
 from quorate.http.mux import Mux, Reply, Request, Response
 from quorate.raft.core import ROLE_NAMES
@@ -56,7 +57,7 @@ def add_vars(
         body = "{\n" + ",\n".join(lines) + "\n}\n"
         reply(Response(200, body.encode(), (("Content-Type", "application/json; charset=utf-8"),)))
 
-    mux.add("/debug/vars", show, "GET")
+    mux.add("/debug/vars", show, "GET", need=ANONYMOUS)
 
 
 def raft_status(status: Status) -> dict[str, object]:
@@ -100,7 +101,7 @@ def add_log_level(mux: Mux, server: Server, set_level: Callable[[str], None]) ->
         set_level(level)
         reply(Response(204, b"", ()))
 
-    mux.add("/config/local/log", change, "PUT")
+    mux.add("/config/local/log", change, "PUT", need=CHECKS_ROOT)
 
 
 def _message(status: int, text: str) -> Response:

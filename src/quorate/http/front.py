@@ -25,7 +25,7 @@ class ClientFront(HttpHandler):
         Over gRPC that name identifies a user, but the gateway would ignore it. Source: etcd's server/embed/serve.go.
         """
         self._access = access
-        self._mux = mux
+        self.mux = mux
         self._gateway = gateway
         self._names_refused = names_refused
 
@@ -44,7 +44,7 @@ class ClientFront(HttpHandler):
         elif gateway is not None:
             gateway.handle(request, reply, fields(headers))
         else:
-            self._mux.handle(request, reply, headers)
+            self.mux.handle(request, reply, headers)
 
     def _gateway_of(self, request: HttpRequest) -> Gateway | None:
         return self._gateway if self._gateway is not None and self._gateway.is_mine(request) else None

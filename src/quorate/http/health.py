@@ -14,6 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from quorate.auth.needs import ANONYMOUS
 from quorate.errors import RpcError
 from quorate.http.mux import Mux, Reply, Request, Response, not_allowed, text_error
 from quorate.interfaces import Completion, Log
@@ -101,11 +102,11 @@ class Health:
         }
 
     def register(self, mux: Mux) -> None:
-        mux.add("/health", self.health)
+        mux.add("/health", self.health, need=ANONYMOUS)
         for kind, checks in self.suites.items():
-            mux.add(f"/{kind}", partial(self._run_all, kind))
+            mux.add(f"/{kind}", partial(self._run_all, kind), need=ANONYMOUS)
             for name in checks:
-                mux.add(f"/{kind}/{name}", partial(self._run, kind, [name]))
+                mux.add(f"/{kind}/{name}", partial(self._run, kind, [name]), need=ANONYMOUS)
 
     # -- /health
 

@@ -117,15 +117,22 @@ class Mux(HttpHandler):
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self.handlers: dict[str, tuple[Handler, str]] = {}
+        self.needs: dict[str, int] = {}  # by path: who may call it (`auth.needs`)
         self._mounted: dict[bytes, HttpHandler] = {}
 
-    def mount(self, path: str, handler: HttpHandler) -> None:
+    def mount(self, path: str, handler: HttpHandler, *, need: int) -> None:
         """Pass the requests for a path, unparsed, to a handler of the transport."""
+        self._declare(path, need)
         self._mounted[path.encode()] = handler
 
-    def add(self, path: str, handler: Handler, method: str = "") -> None:
+    def add(self, path: str, handler: Handler, method: str = "", *, need: int) -> None:
         """Register a handler for a path. If `method` is given, other methods are rejected."""
+        self._declare(path, need)
         self.handlers[path] = handler, method
+
+    def _declare(self, path: str, need: int) -> None:
+        assert need <= 0, "an HTTP handler checks its caller itself"
+        self.needs[path] = need
 
     def handle(self, request: HttpRequest, reply: HttpReply, extra: Headers = ()) -> None:
         """Respond immediately or later, with the `extra` headers first."""

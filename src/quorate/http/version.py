@@ -8,6 +8,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Final
 
+from quorate.auth.needs import ANONYMOUS, ANY_PEER
 from quorate.base.gotext import to_json
 from quorate.base.units import SECOND
 from quorate.http.mux import Mux, Reply, Request, Response
@@ -29,13 +30,13 @@ class Versions:
 
     def register_client(self, mux: Mux) -> None:
         """Register the paths of a client port."""
-        mux.add("/version", self.version, "GET")
+        mux.add("/version", self.version, "GET", need=ANONYMOUS)
 
     def register_peer(self, mux: Mux) -> None:
         """Register the paths of a peer port, which joining members use too."""
         self.register_client(mux)
-        mux.add("/members", self.members, "GET")
-        mux.add("/raft/probing", self.probing)
+        mux.add("/members", self.members, "GET", need=ANY_PEER)
+        mux.add("/raft/probing", self.probing, need=ANY_PEER)
 
     def version(self, _: Request, reply: Reply) -> None:
         """Respond with the server, cluster and storage versions."""

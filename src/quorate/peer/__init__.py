@@ -11,7 +11,7 @@ Reading order:
     renewals               lease renewals in batches, on the Raft streams
     snapsend, network      outgoing snapshots, and the server's `Transport` to all members
     inbox, snapreceive     incoming messages and snapshots
-    handler, web           HTTP handlers of the peer port
+    routes, handler, web   HTTP handlers of the peer port
     metrics                Prometheus samples
 
 This package is sans-IO. It reaches sockets through `exchange.Dialer` as a client, and through `wire.web` as a server.

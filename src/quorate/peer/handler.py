@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.auth.needs import ANY_PEER
 from quorate.base.histogram import Histogram
 from quorate.base.throttle import Throttle
 from quorate.base.units import SECOND
@@ -23,6 +24,7 @@ from quorate.membership.member import hex_id, parse_hex_id
 from quorate.membership.version import MIN_CLUSTER_VERSION
 from quorate.peer.inbox import Inbox
 from quorate.peer.network import Network, TransferStats
+from quorate.peer.routes import PeerRoutes
 from quorate.peer.snapreceive import IncomingFile, SnapshotReceive
 from quorate.peer.stream import MESSAGE, MSGAPP, PATHS
 from quorate.peer.versions import (
@@ -53,11 +55,12 @@ SAVE_SECONDS: Final = tuple([0.1 * 2**step for step in range(10)])
 _CALLER: Final = "rafthttp/http.go"
 
 
-class PeerHandler(HttpHandler):
+class PeerHandler(PeerRoutes):
     """Serves Raft requests from other members."""
 
     def __init__(self, loop: Loop, disk: Disk, log: Log, network: Network, snap_dir: str, others: HttpHandler) -> None:
         """`others` handles the paths that are not Raft's."""
+        super().__init__(others)
         self.db_fsync_seconds = Histogram(FSYNC_SECONDS)
         self.db_save_seconds = Histogram(SAVE_SECONDS)
         self._loop = loop
@@ -65,11 +68,13 @@ class PeerHandler(HttpHandler):
         self._log = log
         self._network = network
         self._snap_dir = snap_dir
-        self._others = others
         self._cluster: Field = (CLUSTER_ID, network.identity.cluster_text)
         self._refusal_throttle = Throttle(SILENCE_NS)
         self._receiving = 0  # incoming snapshots in progress
         self._received = 0  # counter for the names of their temporary files
+        self.add("/raft", self._message, need=ANY_PEER)
+        self.add("/raft/snapshot", self._snapshot, need=ANY_PEER)
+        self.add("/raft/stream/", self._stream, need=ANY_PEER)
 
     def body_limit(self, request: HttpRequest) -> int:
         """Return the body size limit. Snapshots are streamed, and a message must fit the largest entries."""
@@ -79,17 +84,6 @@ class PeerHandler(HttpHandler):
         if path != b"/raft":
             return MAX_REQUEST_BYTES
         return MAX_MESSAGE_BYTES + 2 * self._network.server.config.max_request_bytes
-
-    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        path = request.path()
-        if path == b"/raft":
-            self._message(request, reply)
-        elif path == b"/raft/snapshot":
-            self._snapshot(request, reply)
-        elif path.startswith(b"/raft/stream/"):
-            self._stream(request, reply)
-        else:
-            self._others.handle(request, reply)
 
     # -- Common
 

@@ -19,12 +19,14 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from quorate import errors
-from quorate.auth.access import NEEDS_ROOT, TokenCaller
+from quorate.auth.access import TokenCaller
+from quorate.auth.needs import ANY_PEER, CHECKS_ROOT, NEEDS_ROOT
 from quorate.base.gotext import to_json
 from quorate.base.protowire import message_field
 from quorate.base.units import SECOND
 from quorate.errors import COMPACTED, RESOURCE_EXHAUSTED, RpcError
 from quorate.interfaces import Completion, Loop
+from quorate.peer.routes import PeerRoutes
 from quorate.peer.versions import CLUSTER_ID, MISMATCH, OTHER_HISTORY, Identity, value_of
 from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.proto.lease_pb2 import LeaseInternalRequest
@@ -44,7 +46,7 @@ LEASE_NOT_FOUND: Final = "lease not found"
 NOT_PRIMARY: Final = "not a primary lessor"
 LEASE_TIMEOUT: Final = "waiting for node to catch up its applied index has timed out"
 
-_PROMOTE: Final = b"/members/promote/"
+_PROMOTE: Final = "/members/promote/"
 _PROTOBUF: Final[list[Field]] = [(b"content-type", b"application/protobuf")]
 _JSON: Final = (b"content-type", b"application/json")
 
@@ -66,30 +68,21 @@ class _Handler(Completion):
         self._reply.error(500, "Internal Server Error")
 
 
-class PeerWeb(HttpHandler):
+class PeerWeb(PeerRoutes):
     """Serves requests from other members that are not Raft messages."""
 
     def __init__(self, loop: Loop, identity: Identity, server: Server, others: HttpHandler) -> None:
+        super().__init__(others)
         self._loop = loop
         self._cluster: Field = (CLUSTER_ID, identity.cluster_text)
         self._identity = identity
         self._server = server
-        self._others = others
-
-    def handle(self, request: HttpRequest, reply: HttpReply) -> None:
-        path = request.path()
-        if path == b"/leases" or path == b"/leases/internal":
-            self._lease(request, reply, path == b"/leases")
-        elif path.startswith(_PROMOTE):
-            self._promote(request, reply, path[len(_PROMOTE) :])
-        elif path == b"/members/hashkv":
-            self._hash_kv(request, reply)
-        elif path == b"/downgrade/enabled":
-            self._downgrade_enabled(request, reply)
-        elif path == b"/autopilot":
-            self._autopilot(request, reply)
-        else:
-            self._others.handle(request, reply)
+        self.add("/leases", self._lease, need=ANY_PEER)
+        self.add("/leases/internal", self._lease, need=ANY_PEER)
+        self.add("/members/hashkv", self._hash_kv, need=ANY_PEER)
+        self.add("/downgrade/enabled", self._downgrade_enabled, need=ANY_PEER)
+        self.add("/autopilot", self._autopilot, need=ANY_PEER)
+        self.add(_PROMOTE, self._promote, need=CHECKS_ROOT)
 
     def _allow(self, request: HttpRequest, reply: HttpReply, method: bytes) -> bool:
         if request.method == method:
@@ -99,7 +92,8 @@ class PeerWeb(HttpHandler):
 
     # -- Leases
 
-    def _lease(self, request: HttpRequest, reply: HttpReply, renew: bool) -> None:
+    def _lease(self, request: HttpRequest, reply: HttpReply) -> None:
+        renew = request.path() == b"/leases"
         if request.method != b"POST":
             reply.error(405, "Method Not Allowed")
             return
@@ -152,7 +146,8 @@ class PeerWeb(HttpHandler):
 
     # -- Members
 
-    def _promote(self, request: HttpRequest, reply: HttpReply, text: bytes) -> None:
+    def _promote(self, request: HttpRequest, reply: HttpReply) -> None:
+        text = request.path()[len(_PROMOTE) :]
         if not self._allow(request, reply, b"POST"):
             return
         if not text.isdigit() or int(text) >= 1 << 64:

@@ -17,6 +17,7 @@ import urllib.request
 from collections.abc import Callable, Coroutine
 from typing import Final
 
+from quorate.auth.needs import ANONYMOUS
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import CODE_NAMES
@@ -48,10 +49,18 @@ class ProxyWeb:
         self, mux: Mux, metrics: Callable[[], bytes], endpoints: list[str], tls: ssl.SSLContext | None
     ) -> None:
         shuffled = random.sample(endpoints, len(endpoints))
-        mux.add("/health", lambda request, reply: self._health(request, reply, _read(self._cluster)))
-        mux.add("/proxy/health", lambda request, reply: self._health(request, reply, _read_and_watch(self._own)))
-        mux.add("/metrics", lambda _, reply: self._relay(shuffled[0], tls, reply))
-        mux.add("/proxy/metrics", lambda _, reply: reply(Response(200, metrics(), (("Content-Type", CONTENT_TYPE),))))
+        mux.add("/health", lambda request, reply: self._health(request, reply, _read(self._cluster)), need=ANONYMOUS)
+        mux.add(
+            "/proxy/health",
+            lambda request, reply: self._health(request, reply, _read_and_watch(self._own)),
+            need=ANONYMOUS,
+        )
+        mux.add("/metrics", lambda _, reply: self._relay(shuffled[0], tls, reply), need=ANONYMOUS)
+        mux.add(
+            "/proxy/metrics",
+            lambda _, reply: reply(Response(200, metrics(), (("Content-Type", CONTENT_TYPE),))),
+            need=ANONYMOUS,
+        )
 
     def _health(self, request: Request, reply: Reply, check: Coroutine[object, object, str]) -> None:
         if request.method != "GET":

@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 
+from quorate.auth.needs import ANY_PEER
 from quorate.auto_membership.calls import PATH as REPORT_PATH
 from quorate.base.urls import Url
 from quorate.gateway.handler import Gateway
@@ -71,7 +72,7 @@ class Handlers:
         """Return the handler for the requests to peer URLs that are not Raft's."""
         mux = Mux(self._loop.supervisor)
         self._versions.register_peer(mux)
-        mux.mount(REPORT_PATH, presence)
+        mux.mount(REPORT_PATH, presence, need=ANY_PEER)
         return mux
 
     def for_metrics(self) -> HttpHandler:

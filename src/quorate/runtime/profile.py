@@ -28,6 +28,7 @@ from functools import partial
 from types import FrameType
 from typing import Final
 
+from quorate.auth.needs import ANONYMOUS
 from quorate.base.redaction import without_secrets
 from quorate.http.mux import Mux, Reply, Request, Response, text_error
 from quorate.runtime.usage import running_tasks
@@ -61,14 +62,18 @@ class Profiles:
         self._busy = False
 
     def register(self, mux: Mux) -> None:
-        mux.add("/debug/pprof", _to_index)
-        mux.add("/debug/pprof/", lambda _, reply: reply(_html(_INDEX)))
-        mux.add("/debug/pprof/cmdline", lambda _, reply: reply(_text("\0".join(without_secrets(self.command)))))
-        mux.add("/debug/pprof/goroutine", lambda request, reply: reply(_text(_stacks(request))))
-        mux.add("/debug/pprof/threadcreate", lambda _, reply: reply(_text(_threads())))
-        mux.add("/debug/pprof/heap", lambda _, reply: reply(_text(_heap())))
-        mux.add("/debug/pprof/profile", partial(self._run, mux, 30, sample))
-        mux.add("/debug/pprof/allocs", partial(self._run, mux, 10, allocations))
+        mux.add("/debug/pprof", _to_index, need=ANONYMOUS)
+        mux.add("/debug/pprof/", lambda _, reply: reply(_html(_INDEX)), need=ANONYMOUS)
+        mux.add(
+            "/debug/pprof/cmdline",
+            lambda _, reply: reply(_text("\0".join(without_secrets(self.command)))),
+            need=ANONYMOUS,
+        )
+        mux.add("/debug/pprof/goroutine", lambda request, reply: reply(_text(_stacks(request))), need=ANONYMOUS)
+        mux.add("/debug/pprof/threadcreate", lambda _, reply: reply(_text(_threads())), need=ANONYMOUS)
+        mux.add("/debug/pprof/heap", lambda _, reply: reply(_text(_heap())), need=ANONYMOUS)
+        mux.add("/debug/pprof/profile", partial(self._run, mux, 30, sample), need=ANONYMOUS)
+        mux.add("/debug/pprof/allocs", partial(self._run, mux, 10, allocations), need=ANONYMOUS)
 
     def _run(self, mux: Mux, default: int, measure: Callable[[float], str], request: Request, reply: Reply) -> None:
         """Run a measurement in a new thread for the request's `seconds`. Only one can run at a time."""

@@ -78,7 +78,9 @@ def test_short_revocations_a_new_password_and_an_invalid_token_end_nothing() -> 
     assert member.error(KV + "Range", pb.RangeRequest(key=b"a"), user) is errors.INVALID_AUTH_TOKEN
     for _ in range(4):
         lose(member, root)
+        member.call(KV + "DeleteRange", pb.DeleteRangeRequest(key=b"a/leader"), root)  # the leader changes
         member.loop.advance(5 * SECOND)
+        member.call(KV + "Put", pb.PutRequest(key=b"a/leader"), root)
         member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="r"), root)
     assert served_later(member, calls) == [True, True]
     lose(member, root)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.auth.needs import ANONYMOUS
 from quorate.http.front import ClientFront
 from quorate.http.mux import AccessController, Mux, Reply, Request, Response
 from quorate.interfaces import NullLog
@@ -44,8 +45,8 @@ def make_mux() -> Mux:
     loop = FakeLoop()
     loop.bugs = []
     mux = Mux(loop.supervisor)
-    mux.add("/hello", hello)
-    mux.add("/broken", broken)
+    mux.add("/hello", hello, need=ANONYMOUS)
+    mux.add("/broken", broken, need=ANONYMOUS)
     return mux
 
 

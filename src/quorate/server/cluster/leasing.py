@@ -21,7 +21,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
-from quorate.auth.access import NEEDS_USER
+from quorate.auth.needs import NEEDS_USER
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import NOT_LEADER, RESOURCE_EXHAUSTED, TIMEOUT, RpcError
 from quorate.interfaces import Completion

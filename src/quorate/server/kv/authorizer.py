@@ -31,7 +31,7 @@ class Authorizer:
         return self._access.authenticated_user(call) if self._auth.enabled else None
 
     def call_error(self, need: int, call: Completion, request: object = None) -> RpcError | None:
-        """Check a call that needs a user or the root role (auth.access.NEEDS_...). `request` is for the audit log."""
+        """Check a call that needs a user or the root role (auth.needs.NEEDS_...). `request` is for the audit log."""
         error = self._access.refusal(need, call) if self._auth.enabled else None
         if error is not None and self.on_refused is not None:
             self.on_refused(call, request, error)
