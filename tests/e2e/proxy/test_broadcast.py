@@ -21,7 +21,7 @@ from quorate.proxy.receiver import FRAGMENT_BYTES, Update
 from quorate.proxy.upstream import Upstream
 from quorate.proxy.watch import WatchStream
 from quorate.wire.headers import Field
-from quorate.wire.rpc import ServerCall
+from quorate.wire.rpc import SHARED_WATCH, ServerCall
 from tests.e2e.proxy.fakes import Call
 
 EXPIRED = errors.rpc_text(errors.INVALID_AUTH_TOKEN)
@@ -41,6 +41,7 @@ class MemberStream:
 
     def __init__(self, fields: list[Field]) -> None:
         self.token = dict(fields).get(b"token")
+        self.shared_id = dict(fields).get(SHARED_WATCH)
         self.requests: list[WatchRequest] = []
         self.responses: asyncio.Queue[bytes | RpcError | None] = asyncio.Queue()  # None: the stream breaks
 
@@ -203,6 +204,15 @@ def test_member_decides_whether_a_client_may_join_a_shared_watch(cluster: Cluste
     cluster.deliver(own, refusal)
     assert (denied.responses, denied.ended) == ([WatchResponse.FromString(refusal)], False)
     assert cluster.watch(10, client=denied, key=b"other").responses[-1].watch_id == 0
+
+
+def test_watches_that_may_be_merged_carry_one_id_to_the_member(cluster: Cluster) -> None:
+    for metadata, key in (({"token": b"a"}, b"k"), ({"token": b"b"}, b"k"), ({"token": b"a"}, b"l"), ({}, b"k")):
+        cluster.request(cluster.connect(**metadata), create_request=WatchCreateRequest(key=key))
+    first, same_key, other_key, anonymous = (each.shared_id for each in cluster.streams)
+    assert first == same_key != other_key
+    assert anonymous is None
+    assert first != Cluster(cluster.loop).hub.shared_id((b"k", b"", False))
 
 
 def test_clients_resume_with_their_own_tokens(cluster: Cluster) -> None:

@@ -9,13 +9,13 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import grpc
 import pytest
 
 from quorate.client.target import parse_targets
-from quorate.errors import NO_LEADER, TOO_MANY_REQUESTS, RpcError
+from quorate.errors import NO_LEADER, STOPPED, TOO_MANY_REQUESTS, RpcError
 from quorate.interfaces import NullLog
 from quorate.proto.kv_pb2 import Event, KeyValue
 from quorate.proto.rpc_pb2 import (
@@ -385,4 +385,24 @@ def test_pending_requests_above_memory_limit_are_rejected(monkeypatch: pytest.Mo
         assert await upstream.unary(RANGE, [], b"123", True) == b"found"
 
     with member({PUT: hanging, RANGE: respond_with(b"found")}) as endpoint:
+        with_upstream(work, endpoint)
+
+
+@pytest.mark.parametrize(("stops", "links"), [(1, 1), (2, 2)])
+def test_one_locked_out_stream_does_not_move_the_proxy_to_another_member(stops: int, links: int) -> None:
+    """The simple tokens of its other clients may have expired there."""
+    left = iter(range(stops))
+
+    def watch(requests: Iterator[bytes], context: grpc.ServicerContext) -> Iterator[bytes]:
+        if next(left, None) is not None:
+            context.abort(grpc.StatusCode.UNAVAILABLE, STOPPED.text)
+        context.abort(grpc.StatusCode.PERMISSION_DENIED, "denied")
+        yield b""
+
+    async def work(upstream: Upstream) -> None:
+        streams = []
+        await upstream.keep_stream(WATCH, [], lambda error: error.text == STOPPED.text, streams.append, Mock())
+        assert len({stream.link for stream in streams}) == links
+
+    with member({WATCH: watch}) as endpoint:
         with_upstream(work, endpoint)

@@ -1,0 +1,168 @@
+"""Real clients keep watching while users and roles change, until their own user has lost its permission for good."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+import websocket
+from etcd3gw.client import Etcd3Client
+from etcd3gw.watch import Watcher
+
+from bench.kubernetes.processes import go_build
+from quorate import errors
+from quorate.client import BlockingClient, PermissionDeniedError
+from tests.compat.gateway.recorded import b64
+from tests.e2e.proxy.commands import Proxy
+from tests.e2e.proxy.go_client import GoClients
+from tests.e2e.proxy.test_sharing import metric, values
+from tests.support.cluster import Cluster, cluster
+from tests.support.oracle import ROOT
+from tests.support.waiting import until
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.oracle,
+    pytest.mark.process,
+    pytest.mark.skipif(not shutil.which("go"), reason="needs Go"),
+]
+
+KEY = "app/key"
+DENIED = errors.PERMISSION_DENIED_ERROR.text
+
+
+class Scenario:
+    """A member and a gRPC proxy. The users alice and bob may read KEY, and their passwords equal their names."""
+
+    def __init__(self, stack: ExitStack, members: Cluster, program: Path) -> None:
+        self.stack, self.cluster, self.program = stack, members, program
+        self.member = members.members[0]
+        self.written: list[str] = []
+        for role in ("app", "other"):
+            self.etcdctl(f"role add {role}", f"role grant-permission {role} read {role}/ --prefix")
+        for user, role in (("root", "root"), ("alice", "app"), ("bob", "app")):
+            self.etcdctl(f"user add {user}:{user}", f"user grant-role {user} {role}")
+        self.etcdctl(f"put {KEY} first", "put unwatched x", "auth enable")
+        self.proxy = stack.enter_context(Proxy("quorate", "grpc-proxy", f"--endpoints={self.member.endpoint}"))
+
+    def etcdctl(self, *commands: str) -> None:
+        for command in commands:
+            self.cluster.ctl(self.member, "--user=root:root", *command.split())
+
+    def write(self) -> None:
+        self.written.append(f"v{len(self.written)}")
+        self.etcdctl(f"put {KEY} {self.written[-1]}")
+
+    def go(self, **endpoints: str) -> GoClients:
+        return self.stack.enter_context(closing(GoClients(self.program, endpoints)))
+
+    def watch(self, user: str, endpoint: str):
+        client = self.stack.enter_context(BlockingClient(endpoint, user=user, password=user))
+        return self.stack.enter_context(client.watch(KEY))
+
+    def gateway(self, user: str) -> Etcd3Client:
+        client = Etcd3Client("127.0.0.1", self.member.client_port, timeout=60, api_path="/v3/")
+        self.stack.enter_context(client.session).trust_env = False
+        login = client.post(client.get_url("/auth/authenticate"), json={"name": user, "password": user})
+        client.session.headers["Authorization"] = login["token"]
+        return client
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    source = ROOT / "tests/e2e/proxy/go_client.go"
+    return go_build(tmp_path_factory.mktemp("go") / "client", source, module=ROOT / "tests/upstream/3.7.4")
+
+
+@pytest.fixture(params=["simple", "jwt"])
+def scenario(request: pytest.FixtureRequest, program: Path, tmp_path: Path) -> Iterator[Scenario]:
+    (tmp_path / "key").write_text(secrets.token_hex())
+    tokens = f"jwt,priv-key={tmp_path}/key,sign-method=HS256" if request.param == "jwt" else "simple"
+    with cluster(["quorate"], ["--bcrypt-cost=4", f"--auth-token={tokens}"]) as members, ExitStack() as stack:
+        yield Scenario(stack, members, program)
+
+
+def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) -> None:
+    endpoints = {"direct": scenario.member.endpoint, "proxy": scenario.proxy.endpoint}
+    proxied_bob = scenario.watch("bob", endpoints["proxy"])  # first, so the shared watch has his credentials
+    go = scenario.go(**endpoints)
+    go.start("password", "watch", "created", user="alice", key=KEY, require_leader=True)
+    go.start("token", "watch", "created", user="alice", key=KEY, require_leader=True, fixed_token=True)
+    go.start("bob", "watch", "created", user="bob", key="app/quiet")
+    go.check("at the start")
+    ours = [scenario.watch("alice", endpoint) for endpoint in endpoints.values()]
+    events = []
+    scenario.stack.callback(Watcher(scenario.gateway("alice"), KEY, events.append).stop)
+    until(lambda: metric(scenario.proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 3)
+    for change in (
+        "user add carol:carol",
+        "user grant-role carol app",
+        "user delete carol",
+        "role delete other",
+        "user revoke-role alice app",
+        "user grant-role alice app",
+        "role revoke-permission app app/ --prefix",
+        "role grant-permission app read app/ --prefix",
+    ):
+        scenario.etcdctl(change)
+        scenario.write()
+    # From now on, alice's clients could not resume a watch.
+    root = scenario.gateway("root")
+    root.post(root.get_url("/auth/user/changepw"), json={"name": "alice", "password": "changed"})
+    scenario.etcdctl("user revoke-role bob app")
+    scenario.write()
+    for name in ("password", "token"):
+        go.expect(name, *[f"PUT {value}" for value in scenario.written])
+    go.expect("bob", DENIED)  # this also shows that all earlier revocations have been checked
+    go.check("after the changes")
+    scenario.write()
+    for name in ("password", "token"):
+        go.expect(name, f"PUT {scenario.written[-1]}")
+    go.check("after the lock-out")
+    for watch in (*ours, proxied_bob):  # bob shares alice's watch until the proxy restarts
+        assert values(watch, len(scenario.written)) == scenario.written
+    until(lambda: len(events) >= len(scenario.written))
+    assert [event["kv"]["value"].decode() for event in events] == scenario.written
+    scenario.proxy.close()
+    with (
+        Proxy("quorate", "grpc-proxy", f"--endpoints={endpoints['direct']}", port=scenario.proxy.port),
+        pytest.raises(PermissionDeniedError),
+    ):
+        proxied_bob.next(60)
+
+
+def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: Scenario) -> None:
+    scenario.etcdctl("user grant-role bob other")
+    go = scenario.go(direct=scenario.member.endpoint, proxy=scenario.proxy.endpoint)
+    go.start("lost", "watch", "created", user="bob", key=KEY)
+    go.check("at the start")
+    go.start("kept", "watch", "created", key="other/key", client_of="lost")
+    go.check("with two watches on one stream")
+    ours = scenario.watch("bob", scenario.member.endpoint)
+    gateway = scenario.gateway("bob")
+    lines, sockets = [], []
+    for path, body in (("watch", {"create_request": {"key": b64(KEY)}}), ("election/observe", {"name": b64("app")})):
+        response = gateway.session.post(gateway.get_url(path), json=body, stream=True, timeout=60)
+        lines.append(scenario.stack.enter_context(response).iter_lines())
+        header = {"Authorization": gateway.session.headers["Authorization"]}
+        socket = websocket.create_connection(f"ws://{scenario.member.endpoint}/v3/{path}", timeout=60, header=header)
+        scenario.stack.callback(socket.shutdown)
+        socket.send(json.dumps(body))
+        sockets.append(socket)
+        assert json.loads(socket.recv())["result"] == json.loads(next(lines[-1]))["result"]
+    scenario.etcdctl("user revoke-role bob app")
+    stopped = {"error": {"code": errors.UNAVAILABLE, "message": errors.STOPPED.text}}
+    for rest, socket in zip(lines, sockets, strict=True):
+        assert [json.loads(line) for line in rest] == [json.loads(socket.recv())] == [stopped]
+        assert int.from_bytes(socket.recv_frame().data) == websocket.STATUS_GOING_AWAY
+    scenario.etcdctl("put other/key new")
+    with pytest.raises(PermissionDeniedError):
+        ours.next(60)
+    go.expect("lost", DENIED)
+    go.expect("kept", "PUT new")
+    go.check("after the lock-out")
