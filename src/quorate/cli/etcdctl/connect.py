@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 
-from quorate.base.redaction import redact
 from quorate.cli.etcdctl.session import SEND_BYTES, CallError, Session, client_log
 from quorate.cli.framework.flags import SHADOWED, FlagSet, incomplete_key_pair, take_environment, variable_of
 from quorate.cli.framework.program import BAD_ARGS, BAD_CONNECTION, ERROR, Context, ExitError
@@ -34,6 +33,8 @@ def apply_environment(context: Context) -> None:
             text = f"{name}={text}"
             client_log().warn("flags/flag.go:94", "unrecognized environment variable", environment_variable=text)
     if context.on("debug"):
+        from quorate.base.redaction import redact
+
         for name, flag in sorted(flags.items()):
             sys.stderr.write(f"{variable_of(name, PREFIX)}={redact(name, flag.show(context.value(name)))}\n")
 

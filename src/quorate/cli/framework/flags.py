@@ -10,7 +10,6 @@ import os
 
 from quorate._typing import Any, Callable, Iterable, Iterator, Sequence
 from quorate.base.gotext import FlagValueError, format_duration, parse_duration, quote
-from quorate.base.redaction import REDACTED, redact
 from quorate.base.units import SECOND
 
 TRUE = frozenset(("1", "t", "T", "true", "TRUE", "True"))
@@ -349,9 +348,13 @@ def take_environment(
             continue
         if flags.values.setdefault(name, value) == value:
             used.add(variable)
+            from quorate.base.redaction import redact
+
             yield "used", variable, redact(name, text)
     for variable, text in os.environ.items():
         if variable.startswith(prefix) and variable not in used:
+            from quorate.base.redaction import REDACTED
+
             # Any value may be a secret, whatever the name: ETCD_ROOT_PW, or a misspelled ETCDCTL_USER.
             shown = text if text in ("", "true", "false") else REDACTED
             yield "twice" if variables.get(variable) in given else "unknown", variable, shown
