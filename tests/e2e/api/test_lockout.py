@@ -20,7 +20,7 @@ from quorate.client import BlockingClient, PermissionDeniedError
 from tests.compat.gateway.recorded import b64
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
-from tests.e2e.proxy.test_sharing import metric, values
+from tests.e2e.proxy.readers import metric, values
 from tests.support.cluster import Cluster, cluster
 from tests.support.oracle import ROOT
 from tests.support.waiting import until

@@ -16,11 +16,11 @@ import grpc
 import pytest
 
 from quorate.client import BlockingClient, Client, EtcdError, TlsOptions
-from quorate.client.blocking import BlockingWatcher
 from quorate.proto import rpc_pb2 as pb
 from quorate.proxy.broadcast import WATCH
 from quorate.proxy.lease import KEEP_ALIVE
 from tests.e2e.proxy.commands import Proxy, etcdctl
+from tests.e2e.proxy.readers import metric, values
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import tls_member
 from tests.support.oracle import Member, running
@@ -28,14 +28,6 @@ from tests.support.ports import free_port
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.oracle, pytest.mark.process]
-
-
-def metric(port: int, name: str, path: str = "/proxy/metrics") -> float:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=10) as answer:
-        for line in answer.read().decode().splitlines():
-            if line.startswith(name + " "):
-                return float(line.split()[1])
-    raise AssertionError(name)
 
 
 @pytest.fixture(scope="module")
@@ -48,16 +40,6 @@ def proxy(member: Member) -> Iterator[Proxy]:
 def client(proxy: Proxy) -> Iterator[BlockingClient]:
     with BlockingClient(proxy.endpoint) as one:
         yield one
-
-
-def values(watch: BlockingWatcher, count: int) -> list[str]:
-    """Return the values of the next events."""
-    found: list[str] = []
-    while len(found) < count:
-        batch = watch.next(20)
-        assert batch is not None
-        found += [event.kv.value.decode() for event in batch.events]
-    return found
 
 
 def test_watches_of_same_range_are_coalesced(member: Member, proxy: Proxy, client: BlockingClient) -> None:

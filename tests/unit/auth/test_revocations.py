@@ -156,3 +156,15 @@ def test_stream_ends_if_and_only_if_its_keys_stay_unreadable(seeds: range) -> No
             model.machine.revoke(model.now, user, RANGES)
         assert not model.machine.is_pending()
     assert ended > 5 * len(seeds)
+
+
+def test_grant_during_a_sweep_counts() -> None:
+    model = Model(0)
+    model.auth.user_add(pb.AuthUserAddRequest(name="late"))
+    for stream in ("first", "second"):
+        model.machine.add(stream, "late", None, 0, RANGES[0])
+    model.machine.revoke(0, "late", RANGES)
+    ended = filter(None, model.machine.sweep(10 * SECOND))
+    assert next(ended) == "first"
+    model.auth.user_grant_role("late", "root")
+    assert not list(ended)
