@@ -21,7 +21,7 @@ from quorate.lease.lessor import MAX_TTL_S  # noqa: E402
 from quorate.mvcc import prefix_usage  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.ops.backup import store  # noqa: E402
-from quorate.ops.backup.agent import settings, upkeep  # noqa: E402
+from quorate.ops.backup.agent import settings, snapshot_limit, upkeep  # noqa: E402
 from quorate.ops.keys.space import COUNT_TIMEOUT_S, SEARCH_BYTES, SEARCH_KEYS  # noqa: E402
 from quorate.ops.probe import auth, metrics  # noqa: E402
 from quorate.ops.repair import maintain  # noqa: E402
@@ -542,7 +542,10 @@ def backups() -> list[str]:
             {duration(settings.SNAPSHOT_INTERVAL_S * SECOND)}.""",
             f"The changes since the last snapshot exceed both the database's size and {size(upkeep.CHANGE_BYTES_MIN)}.",
             f"""Users or roles have changed. The first such snapshot is taken at once, and further ones at most every
-            {upkeep.AUTH_INTERVAL_S // 60} minutes.""",
+            {upkeep.AUTH_INTERVAL_S // 60} minutes. `auth enable` does not wait.""",
+            f"""The archive has no snapshot or a new gap, or fails its test restore. For each of these causes, the agent
+            uploads {snapshot_limit.BURST} snapshots without a pause, and then one every
+            {snapshot_limit.INTERVAL_S // 60} minutes. The same limit applies to uploads of snapshots that fail.""",
         ),
         text(f"""A member restarts an agent that does not respond for {duration(backup.HUNG_POLLS * POLL_INTERVAL_NS)}.
             When the member is stopped, it waits up to {duration(backup.STOP_POLLS * POLL_INTERVAL_NS)} for the last

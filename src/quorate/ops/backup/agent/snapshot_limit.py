@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 BURST: Final = 3
-INTERVAL_S: Final = 300.0
+INTERVAL_S: Final = 300
 REPAIRS: Final = ("first", "gap", "verify")  # the reasons that a failure can cause again and again
 
 
