@@ -543,9 +543,9 @@ def backups() -> list[str]:
             f"The changes since the last snapshot exceed both the database's size and {size(upkeep.CHANGE_BYTES_MIN)}.",
             f"""Users or roles have changed. The first such snapshot is taken at once, and further ones at most every
             {upkeep.AUTH_INTERVAL_S // 60} minutes. `auth enable` does not wait.""",
-            f"""The archive has no snapshot or a new gap, or fails its test restore. For each of these causes, the agent
-            uploads {snapshot_limit.BURST} snapshots without a pause, and then one every
-            {snapshot_limit.INTERVAL_S // 60} minutes. The same limit applies to uploads of snapshots that fail.""",
+            f"""The archive has no snapshot or a new gap, or fails its test restore. If the same cause returns, or an
+            upload fails, the pause before the next snapshot doubles, from 1 s up to {snapshot_limit.PAUSE_MAX_S // 60}
+            minutes.""",
         ),
         text(f"""A member restarts an agent that does not respond for {duration(backup.HUNG_POLLS * POLL_INTERVAL_NS)}.
             When the member is stopped, it waits up to {duration(backup.STOP_POLLS * POLL_INTERVAL_NS)} for the last

@@ -9,7 +9,7 @@ from tests.mutation.fault import ArchiveSeeds, Edit, Fault, Suite
 ADMISSION: Final = "ops/backup/agent/admission.py"
 ANCHOR: Final = "ops/backup/agent/anchor.py"
 UPKEEP: Final = "ops/backup/agent/upkeep.py"
-NO_ANCHOR: Final = Edit(ANCHOR, "bool(anchor) and not self._store.exists(anchor)", "False")
+NO_ANCHOR: Final = Edit(ANCHOR, "not anchor or self._store.exists(anchor)", "True")
 MAINTENANCE: Final = "ops/backup/agent/maintenance.py"
 SUCCESSION: Final = "ops/backup/succession.py"
 
@@ -96,6 +96,12 @@ ARCHIVE: Final = (
         (Edit(MAINTENANCE, "[job.snapshot, *job.recent]", "[job.snapshot]"),),
     ),
     Fault(
+        "late-heads-pass-for-a-rival",
+        "A restarted member takes its own heads, which are listed late, for another cluster's.",
+        ArchiveSeeds(1, "--only restart_with_late_listing"),
+        (Edit(ADMISSION, "first_us + lag_us", "first_us"),),
+    ),
+    Fault(
         "snapshot-loop",
         "Snapshots that do not help are uploaded again without a limit.",
         ArchiveSeeds(1, "--only vanishing_snapshots"),
@@ -139,7 +145,7 @@ ARCHIVE: Final = (
         "refusal-forgotten",
         "A refused cluster enters the archive after it has compacted and restarted.",
         ArchiveSeeds(1, "--only rollback"),
-        (Edit(ADMISSION, " or any(_against(each, applicant) for each in _since(history, last))", ""),),
+        (Edit(ADMISSION, " or was_refused", ""),),
     ),
     Fault(
         "replaced-history-continued",

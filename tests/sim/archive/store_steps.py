@@ -104,18 +104,20 @@ def long_absence(world):
     cluster, name = world.cluster, world.ledger.name
     _unlock(world)
     other = _substitute(world)
-    first, was_empty = cluster.revision, not _data(other)
+    first, has_loss = cluster.revision, not _data(other)
+    if world.process.writer.head.snapshot not in other.objects and world.rng.random() < 0.5:
+        cluster.compacted, has_loss = max(cluster.compacted, *world.ledger.archived), True
     _write_for(world, world.rng.choice([80, 3600]))
     if other.changes_left:
         assert _is_restorable(world), "the agent does not use the store that has taken the archive's place"
         world.tick(verify=True)
-        assert not was_empty or world.process.agent.status().problems, "no metric shows that the archive is lost"
+        assert not has_loss or world.process.agent.status().problems, "no metric shows that snapshots are lost"
     else:
         cluster.compacted = cluster.revision
     _expect_no_mixture(world, other, name, [cluster])
     _switch(world, world.store, "the archive")
     _expect_true_metrics(world)
-    _write_for(world, 80)
+    _write_for(world, 4)
     assert {*range(first, cluster.revision + 1)} <= world.ledger.archived, "the agent has not caught up"
     world.trouble()
     _settle(world)
@@ -129,11 +131,15 @@ def late_mount(world):
     world.stop(world.process)
     if is_new := world.rng.random() < 0.6:
         world.cluster = world.new_cluster(original.cluster_id)
-    before = _data(world.store)
+    before, can_pass = _data(world.store), original.revision < 200 and not world.wrong_clocks
     world.mount.switch(world.new_store())
     if world.rng.random() < 0.3:  # during the admission
         world.mount.switch(world.store, after=world.rng.randrange(12))
     world.start()
+    if is_new and can_pass and world.process.writer and world.rng.random() < 0.5:  # only the agent saw it behind
+        world.write(count=original.revision)
+        world.cluster.term, world.cluster.index = original.term, original.index + 1000
+        world.cluster.compacted = world.cluster.revision
     _switch(world, world.store, "the archive")
     _expect_true_metrics(world)
     _write_for(world, 80)
@@ -188,20 +194,44 @@ def late_listing(world):
     world.wait(MINUTE)
 
 
+def restart_with_late_listing(world):
+    """The last heads of the stopped agent are listed while the next one starts. They are not another cluster's."""
+    world.stop(world.process)
+    world.start()  # with the right time
+    world.wait(MINUTE)
+    world.store.lag_s = lambda: 10
+    for _ in range(12):
+        world.wait(SECOND)
+    world.stop(world.process)
+    world.store.lag_s = lambda: 0
+    world.cluster.term += 1
+    assert not world.start().refusal, "a restarted member refuses its own archive"
+    world.trouble()
+    world.wait(MINUTE)
+
+
 def vanishing_snapshots(world):
-    """Something deletes every new snapshot for six minutes."""
+    """Something deletes every new snapshot for a minute."""
     world.wait(HOUR)
     repairs = 0
-    for _ in range(8):
+    for _ in range(12):
         if (name := world.process.writer.head.snapshot) in world.store.objects:
             world.lose(world.ledger, name)
             repairs += "-verify-" in name
         world.tick(verify=True)
-        world.wait(45 * SECOND)
+        world.wait(5 * SECOND)
         _expect_true_metrics(world)
-    assert repairs <= 5, f"the agent has uploaded {repairs} snapshots in a loop"
+    assert repairs <= 7, f"the agent has uploaded {repairs} snapshots in a loop"
     _settle(world)
     _settle(world)
 
 
-STORE_FAULTS = [short_absence, long_absence, late_mount, mixed_copy, late_listing, vanishing_snapshots]
+STORE_FAULTS = [
+    short_absence,
+    long_absence,
+    late_mount,
+    mixed_copy,
+    late_listing,
+    restart_with_late_listing,
+    vanishing_snapshots,
+]

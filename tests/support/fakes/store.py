@@ -45,9 +45,10 @@ class MemoryStore(Store):
     def put(self, name, file):
         if self.is_full:
             raise FullError("the store is full")
-        self._check_change(name)
         file.seek(0)
-        self.add(name, file.read())
+        if self.objects.get(name) != (content := file.read()):  # a retry succeeds even in a locked bucket
+            self._check_change(name)
+            self.add(name, content)
 
     def read(self, name):
         if name not in self.objects:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import io
 import math
-import random
+from types import SimpleNamespace
 
 import pytest
 
-from quorate.ops.backup.agent import listing_lag
+from quorate.ops.backup.agent import anchor, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.errors import ReplacedError, StoreError
@@ -50,17 +50,36 @@ def test_object_that_is_never_listed_is_an_error_and_a_deleted_one_is_not(bucket
         listing_lag.wait_until_listed(bucket, ["h/changes/1", "h/changes/2"])
 
 
-@pytest.mark.parametrize("seed", range(5))
-def test_snapshot_limit_allows_three_uploads_and_then_one_every_five_minutes(seed):
-    rng, limit, now_s, counted = random.Random(seed), SnapshotLimit(), 0, []
-    for _ in range(300):
-        now_s += rng.choice([0, 1, 1, 30, 30, 700])
-        is_allowed = all(len(counted) - at < 3 + (now_s - each) // 300 for at, each in enumerate(counted))
-        assert (limit.wait_s("gap", now_s) == 0) == is_allowed
-        assert limit.wait_s("auth", now_s) == 0
-        if is_allowed:
-            limit.take("gap", now_s)
-            if rng.random() < 0.2:
-                limit.refund("gap")
-            else:
-                counted.append(now_s)
+def test_bucket_that_serves_new_heads_late_keeps_its_uploads_and_is_still_checked(bucket):
+    bucket.add("h/heads/1", b"")
+    store, served = AnchoredStore(bucket, "h/heads/1"), {"h/heads/1"}
+    bucket.exists = served.__contains__
+    for name in ("h/heads/2", "h/changes/1", "h/heads/3"):
+        store.put(name, io.BytesIO())
+    assert len(bucket.objects) == 4
+    served.clear()
+    with pytest.raises(ReplacedError):
+        store.put("h/heads/4", io.BytesIO())
+
+
+@pytest.mark.parametrize(("read_s", "checks"), [(0.2, 20), (0.3, 2)])
+def test_slow_bucket_is_checked_less_often(bucket, monkeypatch, read_s, checks):
+    reads = []
+    monkeypatch.setattr(anchor, "time", SimpleNamespace(monotonic=lambda: len(bucket.objects) + sum(reads)))
+    bucket.exists = lambda _: reads.append(read_s) or len(bucket.objects) <= 20
+    store = AnchoredStore(bucket, "h/heads/first")
+    for number in range(20):
+        store.put(f"h/heads/{number}", io.BytesIO())
+    assert len(reads) == checks
+    with pytest.raises(ReplacedError):
+        [store.put(f"h/heads/{number}", io.BytesIO()) for number in range(20, 36)]
+
+
+def test_pause_between_repeated_snapshots_doubles_until_a_quiet_time():
+    limit, now_s, pauses_s = SnapshotLimit(), 0, []
+    for quiet_s in [0] * 11 + [300]:
+        now_s += limit.wait_s("gap", now_s) + quiet_s
+        limit.count("gap", now_s, now_s)
+        pauses_s.append(limit.wait_s("gap", now_s))
+    assert pauses_s == [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 1]
+    assert limit.wait_s("auth", now_s) == 0

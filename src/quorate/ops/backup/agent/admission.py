@@ -32,12 +32,12 @@ from itertools import takewhile
 from typing import Final
 
 from quorate.ops.backup.agent.continuity import Fit, Position
-from quorate.ops.backup.agent.settings import AgentSettings
+from quorate.ops.backup.agent.settings import LAG_S, AgentSettings
 from quorate.ops.backup.catalog import BUMP_MIN, ArchiveHistory, is_written, later_tips
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
-from quorate.ops.backup.objects import ENCRYPTED, history_cluster, history_name, history_number, now_us
+from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number, now_us
 from quorate.ops.backup.records import Head, RefusedCluster
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
@@ -96,7 +96,10 @@ def _history_with_same_data(
     here = [each for each in same_id if each.head.is_at(position.address)]
     for history in [*here, *takewhile(lambda each: each not in here, same_id)]:
         fit = applicant.fits[history.name]
-        needs_proof = history in here[1:] or any(_against(each, applicant) for each in _since(history, last))
+        was_refused = any(_against(each, applicant) for each in _since(history, last))
+        needs_proof = history in here[1:] or was_refused
+        if was_refused and history in here[1:] and history.head.revision <= 1:
+            continue  # every cluster has that state
         if not fit.objection and (fit.is_proven or not needs_proof):
             return history
     return None
@@ -251,11 +254,12 @@ def _watch(history: ArchiveHistory, position: Position) -> Head | None:
     tip = history.head
     if is_own(tip, position) or (tip.stopped and tip.is_at(position.address)):
         return tip
-    first_us = 0
+    first_us, begun_us = 0, now_us()
     for tip in later_tips(history, trust_stop=False):  # after a move, another member's agent may be about to start
         if is_own(tip, position):
             break
         first_us = first_us or tip.steady_us
-        if tip.seen_us > first_us + TOLERANCE_US:  # that writer has polled its cluster after `position` was read
+        lag_us = LAG_S * SECOND_US if tip.time_us < begun_us + TOLERANCE_US else 0  # old heads may be listed only now
+        if tip.seen_us > first_us + lag_us + TOLERANCE_US:  # that writer has polled its cluster after `position`
             return None
     return tip

@@ -96,7 +96,7 @@ class Agent:
         head = self._last_seen().head
         snapshot = snapshot_named(head.snapshot)
         return AgentStatus(
-            active=self._writer is not None,
+            active=self._writer is not None and START not in self._failing,
             upload_s=(head.time_us if snapshot else head.gap_start_us) / SECOND_US,
             revision=head.revision,
             snapshot_s=snapshot.time_us / SECOND_US if snapshot else 0.0,
@@ -206,7 +206,7 @@ class Agent:
     async def _stop(self, writer: Writer) -> None:
         writer.head.stopped = True
         try:
-            await asyncio.wait_for(writer.upload(), FINAL_UPLOAD_S)
+            await asyncio.wait_for(_upload_after_remount(writer), FINAL_UPLOAD_S)
         except _RETRIED as error:
             text = str(error) or "timed out"
             self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)
@@ -233,7 +233,7 @@ class Agent:
         except (ArchiveError, OSError) as error:
             writer.is_failing = True
             self._report("upload", error)
-            if isinstance(error, ReplacedError) and self._starter.has_waited():
+            if isinstance(error, ReplacedError) and await in_thread(self._starter.may_replace, writer):
                 return await self._start_writer()
         else:
             writer.is_failing = False
@@ -257,6 +257,8 @@ class Agent:
                 pass
             except (EtcdError, TimeoutError) as error:
                 self._report("watch the cluster", error)
+                if isinstance(error, PermissionDeniedError):  # each login costs the member a password check
+                    await asyncio.sleep(2 * TICK_S)
             writer.due.set()
             await asyncio.sleep(RECONNECT_S)
 
@@ -321,6 +323,14 @@ class Agent:
             observer.release()
             writer.due.set()
             await asyncio.sleep(next_s - time.monotonic())
+
+
+async def _upload_after_remount(writer: Writer) -> None:
+    for _ in range(int(FINAL_UPLOAD_S) - 1):
+        with suppress(ReplacedError):
+            return await writer.upload()
+        await asyncio.sleep(1)
+    return await writer.upload()
 
 
 async def _race(*work: Coroutine[Any, Any, Writer | None]) -> Writer | None:

@@ -1,4 +1,4 @@
-"""Some buckets serve a new object at once, but list it only later. Such an object must not count as lost."""
+"""Some buckets list or serve a new object only after seconds. Such an object must not count as lost."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import time
 from collections.abc import Collection
 from typing import Final
 
+from quorate.ops.backup.agent.settings import LAG_S
 from quorate.ops.backup.errors import StoreError
 from quorate.ops.backup.store import Store
 
-LAG_MAX_S: Final = 60
+LAG_MAX_S: Final = 2 * LAG_S
 
 
 def unlisted(store: Store, names: Collection[str]) -> list[str]:
@@ -18,6 +19,13 @@ def unlisted(store: Store, names: Collection[str]) -> list[str]:
     for folder, first in dict(name.rsplit("/", 1) for name in sorted(names, reverse=True)).items():
         listed.update(each.name for each in store.entries(folder, first[:-1]))
     return [name for name in names if name not in listed]
+
+
+def wait_until_served(store: Store, name: str) -> None:
+    """Give a bucket up to LAG_S to serve an object that was just written. Raises StoreError."""
+    until_s = time.monotonic() + LAG_S
+    while store.page_size and not store.exists(name) and time.monotonic() < until_s:
+        time.sleep(1)
 
 
 def wait_until_listed(store: Store, names: Collection[str]) -> None:

@@ -4,28 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-BURST: Final = 3
-INTERVAL_S: Final = 300
+PAUSE_MAX_S: Final = 300
 REPAIRS: Final = ("first", "gap", "verify")  # the reasons that a failure can cause again and again
 
 
 class SnapshotLimit:
-    """A token bucket for each reason, so that a loop of one kind does not delay the snapshots of another.
-
-    Every upload takes a token. The caller returns it if the upload has succeeded and was not among the REPAIRS.
-    """
+    """An exponential backoff for each reason, so that a loop of one kind does not delay the snapshots of another."""
 
     def __init__(self) -> None:
-        self._full_at_s: dict[str, float] = {}
+        self._pauses: dict[str, tuple[float, float]] = {}  # the length and the end of the last one
 
     def wait_s(self, reason: str, now_s: float) -> float:
-        """Return how long it takes until there is a token, or 0."""
-        return max(self._full_at_s.get(reason, now_s) - (BURST - 1) * INTERVAL_S - now_s, 0)
+        """Return how long the next snapshot must wait, or 0."""
+        return max(self._pauses.get(reason, (0, now_s))[1] - now_s, 0)
 
-    def take(self, reason: str, now_s: float) -> None:
-        """Count an upload that begins."""
-        self._full_at_s[reason] = max(self._full_at_s.get(reason, now_s), now_s) + INTERVAL_S
-
-    def refund(self, reason: str) -> None:
-        """Undo `take`."""
-        self._full_at_s[reason] -= INTERVAL_S
+    def count(self, reason: str, begun_s: float, now_s: float) -> None:
+        """Count an upload that has failed, or was one of the REPAIRS. A quiet PAUSE_MAX_S before it ends the series."""
+        length_s, end_s = self._pauses.get(reason, (0, now_s))
+        length_s = min(2 * length_s, PAUSE_MAX_S) if length_s and begun_s < end_s + PAUSE_MAX_S else 1
+        self._pauses[reason] = length_s, now_s + length_s

@@ -67,16 +67,16 @@ async def upload_snapshot(writer: Writer, plain: IO[bytes], taken: Instant, reas
 
 
 async def _put(writer: Writer, name: str, stored: IO[bytes], reason: str) -> None:
-    limit = writer.snapshot_limit
-    limit.take(reason, time.monotonic())
+    begun_s, counts = time.monotonic(), True  # even if it is canceled, because its thread goes on
     try:
         await in_thread(writer.store.put, name, stored)
+        counts = reason in REPAIRS
     except FullError:
-        if not writer.store.page_size:  # a directory refuses before it writes
-            limit.refund(reason)
+        counts = writer.store.page_size > 0  # a directory refuses before it writes
         raise
-    if reason not in REPAIRS:
-        limit.refund(reason)
+    finally:
+        if counts:
+            writer.snapshot_limit.count(reason, begun_s, time.monotonic())
 
 
 async def _download(client: Client, file: IO[bytes], writer: Writer) -> Instant:

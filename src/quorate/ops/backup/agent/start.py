@@ -1,7 +1,8 @@
 """Starts a writer: reads the archive, applies for admission, and writes the first head.
 
 An agent that has seen a history does not take its absence for an empty archive until ABSENCE_S have passed. It then
-refills the history under the same name, and records the snapshots that are lost.
+refills the history under the same name, and records the snapshots that are lost. It does not wait to leave such a
+substitute for the archive itself.
 """
 
 from __future__ import annotations
@@ -15,13 +16,16 @@ from quorate.client.process import in_thread
 from quorate.interfaces import Log
 from quorate.ops.backup.agent import continuity
 from quorate.ops.backup.agent.admission import Admission, tip_of
+from quorate.ops.backup.agent.continuity import Fit
+from quorate.ops.backup.agent.listing_lag import wait_until_served
 from quorate.ops.backup.agent.settings import ABSENCE_S, CALLER, AgentSettings
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_history
+from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_history, read_tip
 from quorate.ops.backup.errors import ArchiveError, FullError, ReplacedError, StoreError
 from quorate.ops.backup.journal import newest_head, read_heads
+from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.policy import is_shorter, parse_policy
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.retention import prune
@@ -47,20 +51,34 @@ class Starter:
         self._admission = Admission(settings)
         self._snapshot_limit = SnapshotLimit()
         self._absent_since_s: float | None = None
+        self._left = ""  # the anchor in the archive that the agent has left for a substitute
+        self._earliest = 0, 0  # the revision and time at which it began to follow its cluster
 
     def note_presence(self) -> None:
         """Note that this agent or another one is writing to the archive."""
         self._absent_since_s = None
 
-    def has_waited(self) -> bool:
+    def _has_waited(self) -> bool:
         """Note that the archive is absent, and return whether that has lasted for ABSENCE_S."""
         if self._absent_since_s is None:
             self._absent_since_s = time.monotonic()
         return time.monotonic() >= self._absent_since_s + ABSENCE_S
 
+    def may_replace(self, writer: Writer) -> bool:
+        """Return whether to apply to the store that has taken the place of a writer's. This blocks."""
+        if self._has_waited() or (self._left and self._store.exists(self._left)):
+            return True
+        # A volume that is mounted late has only histories that are older than the one under the mount point.
+        tips = [read_tip(self._store, name) for name in history_names(self._store)]
+        return (
+            bool(tips)
+            and not writer.head.replaces
+            and all(each.revision and each.begun_us < writer.head.begun_us for each in tips)
+        )
+
     async def start(self, seen: Tip, previous: Writer | None) -> Writer:
         """Return a new writer. `seen` is what the agent last saw, and `previous` a writer whose store is absent."""
-        (history, tip), histories = await self._admit(seen)
+        (history, tip), histories = await self._admit(seen, previous)
         writer = Writer(self._store, self._snapshot_limit, self._settings, history, tip)
         if tip.keep and is_shorter(parse_policy(writer.head.keep), parse_policy(tip.keep)):
             text = "the retention policy is shorter than the previous agent's; older backups will be deleted"
@@ -71,10 +89,12 @@ class Starter:
             await prune_full_store(writer)
             await writer.start()
         await in_thread(_confirm, writer, histories, previous)
-        if history == seen.history and seen.head.snapshot and not tip.revision:
-            await writer.record_loss([*(previous.kept if previous else []), seen.head.snapshot])
+        writer.kept = [snapshot.name for each in histories if each.name == history for snapshot in each.snapshots]
+        if (history, tip.begun_us) == (seen.history, seen.head.begun_us) and (previous or not tip.revision):
+            await self._record_loss(writer, [*(previous.kept if previous else []), seen.head.snapshot])
         if previous is not None:
-            self._log.warn(CALLER, "the archive has not returned; using the one in its place", archive=self._store.url)
+            self._left = previous.store.anchor if self._has_waited() else ""
+            self._log.warn(CALLER, "the store at the archive's URL has changed; using the one that is there now")
         about = {"archive": self._store.url, "history": history, "encrypted": bool(self._settings.recipients)}
         self._log.info(CALLER, "backing up", **about, keep=writer.head.keep)
         if tip.replaces and not tip.writer:
@@ -86,13 +106,27 @@ class Starter:
             self._log.warn(CALLER, text, previous=tip.recipients, agent=tip.agent, now=self._settings.recipients)
         return writer
 
-    async def _admit(self, seen: Tip) -> tuple[Tip, list[ArchiveHistory]]:
+    async def _record_loss(self, writer: Writer, snapshots: list[str]) -> None:
+        """Have the snapshots that a store lacks reported, unless the cluster still has all of their revisions."""
+        async with self._access.client() as client:
+            if not writer.revision or await continuity.is_compacted(client, writer.revision):
+                await writer.record_loss(snapshots)
+
+    def _recall(self, fit: Fit, tip: Head, previous: Writer) -> Fit:
+        """Object to a history that was ahead when the agent began. The cluster may have passed it and compacted."""
+        (revision, time_us), is_unrelated = self._earliest, tip.begun_us != previous.head.begun_us
+        was_ahead = tip.revision > revision and tip.clock_us < time_us
+        if is_unrelated and was_ahead and not fit.is_proven and not fit.objection:
+            return Fit(f"it has revision {tip.revision}, and the cluster was at {revision} after that")
+        return fit
+
+    async def _admit(self, seen: Tip, previous: Writer | None) -> tuple[Tip, list[ArchiveHistory]]:
         """Return what to continue from, and the histories that the store has."""
         while True:
             async with self._access.client() as client:
                 await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
                 names = await in_thread(history_names, self._store)
-                if seen.history and seen.history not in names and not self.has_waited():
+                if not previous and seen.history not in ["", *names] and not self._has_waited():
                     raise ReplacedError(self._store.url, f"{seen.history} is missing")
                 histories = [await in_thread(load_history, self._store, name) for name in names]
                 tips = {each.name: await in_thread(tip_of, each) for each in histories}
@@ -100,6 +134,10 @@ class Starter:
                 fits = {name: await continuity.fit_of(client, position, name, tip) for name, tip in tips.items()}
                 is_emptied = seen.head.revision and not any(each.revision for each in tips.values())
                 refills = is_emptied and not await continuity.divergence(client, position, *seen)
+            if previous is None:
+                self._earliest = position.revision, now_us()
+            else:
+                fits = {name: self._recall(fits[name], each, previous) for name, each in tips.items()}
             if refills and seen.head.is_at(position.address):
                 tip = Tip(seen.history, _emptied(seen.head))
             else:
@@ -117,11 +155,13 @@ def _emptied(last: Head) -> Head:
 
 def _confirm(writer: Writer, histories: list[ArchiveHistory], previous: Writer | None) -> None:
     """Withdraw a writer's first head if the store has changed since the admission, when it had `histories`."""
+    wait_until_served(writer.store, writer.store.anchor)
     newest = next((each.head for each in histories if each.name == writer.history), Head())
     names = {each.name for each in histories}.symmetric_difference(history_names(writer.store)) - {writer.history}
     others = [each for each in read_heads(writer.store, writer.history, []) if each.writer != writer.head.writer]
     revision = newest_head(others).revision
     is_other = revision < newest.revision or (revision and all(each.writer != newest.writer for each in others))
+    writer.store.check()
     if names or is_other or (previous is not None and writer.store.exists(previous.store.anchor)):
         with suppress(StoreError):
             writer.store.delete([writer.store.anchor])

@@ -90,8 +90,8 @@ class Upkeep:
             return ""
         head.snapshot_due_us = head.snapshot_due_us or writer.now().steady_us
         wait_s = writer.snapshot_limit.wait_s(reason, time.monotonic())
-        if wait_s and not self._is_limited:
-            text = "delaying a full snapshot, because the last ones did not help"
+        if wait_s > 10 * RETRY_S and not self._is_limited:
+            text = "delaying a full snapshot, because several were needed in a row"
             self._log.warn(CALLER, text, reason=reason, delay=f"{wait_s:.0f}s")
         self._is_limited = wait_s > 0
         return "" if self._is_limited or writer.is_failing else reason
@@ -236,7 +236,7 @@ class Upkeep:
             compact_revision=hashed[1],
             steady_us=writer.now().steady_us,
             identities=identities,
-            recent=[*writer.recent, writer.store.anchor],
+            recent=[writer.store.anchor, *writer.recent],
             survey=begun_s >= self._survey_at_s,
         )
         outcome = await _run_child(job)

@@ -44,7 +44,7 @@ FRAME_OVERHEAD: Final = 200  # the memory of a frame besides its payload
 MARKS_MAX: Final = 100
 PERIODS_MAX: Final = 20  # how many gaps and unobserved periods a head lists
 HEADS_KEPT: Final = 60  # a listing can lag, and a reader needs time between its listing and its download
-RECENT_SEGMENTS: Final = 60
+RECENT_MAX: Final = 60
 AUTH_ENABLED: Final = " enabled"  # the end of `Head.auth`
 
 
@@ -88,8 +88,8 @@ class Writer:
         )
         self.written = Head()  # the head as it is in the store
         self.is_failing = False  # the last upload has failed
-        self.recent: deque[str] = deque(maxlen=RECENT_SEGMENTS)  # the segments that a listing may still lack
-        self.kept: list[str] = []  # the snapshots that the last test restore has left
+        self.recent: deque[str] = deque(maxlen=RECENT_MAX)  # the segments that a listing may still lack
+        self.kept: list[str] = []  # the snapshots that should exist
         self.auth = ""  # like `head.auth`, as last polled
         self.auth_revision = tip.raft.revision or tip.revision
         """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
@@ -166,6 +166,7 @@ class Writer:
         head.window_start_us = head.window_start_us if head.snapshot else snapshot.time_us
         head.snapshot, head.database_bytes, head.new_recipients, head.snapshot_due_us = snapshot.name, size, False, 0
         head.compared = head.compared or snapshot.name
+        self.kept.append(snapshot.name)
         self._keys[snapshot.name], self._next_key = self._next_key, ""
         self.due.set()
 
