@@ -1,11 +1,12 @@
 """Ends the Watch and Observe streams that `auth.revocations` selects. It is idle unless a permission was revoked.
 
 A stream ends with the error of a stopping member, so its client reconnects, and each of its watches is checked again.
+That takes at most GRACE_NS + _PAUSE_NS + _CATCH_UP_NS + _LINGER_NS, which is 13 s, and the time of the sweep.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate import errors
@@ -13,6 +14,7 @@ from quorate.auth.ranges import KeyRange
 from quorate.auth.revocations import GRACE_NS, Revocations
 from quorate.base.throttle import Throttle
 from quorate.base.units import SECOND
+from quorate.errors import RpcError
 from quorate.sched.limits import STEP_NS
 from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.server.core import Server
@@ -20,6 +22,8 @@ from quorate.wire.rpc import ServerCall
 
 STEP_CHECKS: Final = 1_000  # a step also ends after STEP_NS
 _PAUSE_NS: Final = 1 * SECOND  # between sweeps, so that many revocations share one
+_CATCH_UP_NS: Final = 2 * SECOND  # the longest wait for a read index, which a partitioned member never gets
+_LINGER_NS: Final = 2 * SECOND  # etcd's gRPC proxy must handle the cancellations before the stream ends
 
 
 class Lockout(Job):
@@ -28,8 +32,11 @@ class Lockout(Job):
     def __init__(self, server: Server) -> None:
         self.client = ""
         self.revocations = Revocations(server.auth)
+        self.before_end: dict[ServerCall, Callable[[], Iterator[bool]]] = {}
+        """Sends the last responses of a Watch call. Yields for each watch whether it was canceled."""
+
         self._server = server
-        self._sweep: Iterator[object] = iter([])
+        self._sweep: Iterator[None] = iter([])
         self._scheduled = False
         self._log_throttle = Throttle(GRACE_NS)
 
@@ -44,29 +51,65 @@ class Lockout(Job):
             self.revocations.revoke(self._server.loop.monotonic_ns(), user, grants)
             self._schedule()
 
+    def enabled(self) -> None:
+        """Handle `AuthStore.on_enabled`."""
+        self.revocations.recheck(self._server.loop.monotonic_ns())
+        self._schedule()
+
     def _schedule(self) -> None:
         if not self._scheduled and self.revocations.is_pending():
             self._scheduled = True
-            self._server.loop.later(_PAUSE_NS, self._begin)
+            self._server.loop.later(_PAUSE_NS, self._catch_up)
 
-    def _begin(self) -> None:
-        self._sweep = self.revocations.sweep(self._server.loop.monotonic_ns())
-        self._server.loop.scheduler.add(self)
+    def _catch_up(self) -> None:
+        """Begin a sweep after a read index, because a member that was stalled may have yet to apply a new grant."""
+        loop = self._server.loop
+        begun = False
+
+        def begin(_error: RpcError | None = None) -> None:
+            nonlocal begun
+            if not begun:
+                begun = True
+                self._sweep = self._end_streams(loop.monotonic_ns())
+                loop.scheduler.add(self)
+
+        if self.revocations.is_due(loop.monotonic_ns()):
+            loop.later(_CATCH_UP_NS, begin)
+            self._server.reads.linearizable(begin)
+        else:
+            loop.later(_PAUSE_NS, self._catch_up)
 
     def step(self) -> int:
         loop = self._server.loop
         end_ns = loop.monotonic_ns() + STEP_NS
-        for checks, call in enumerate(self._sweep):
-            if isinstance(call, ServerCall) and not call.ended:
-                self._end(call)
+        for checks, _ in enumerate(self._sweep):
             if checks >= STEP_CHECKS or loop.monotonic_ns() >= end_ns:
                 return MORE
         self._scheduled = False
         self._schedule()
         return DONE
 
-    def _end(self, call: ServerCall) -> None:
+    def _end_streams(self, now_ns: int) -> Iterator[None]:
+        for call in self.revocations.sweep(now_ns):
+            if isinstance(call, ServerCall) and not call.ended:
+                linger = False
+                if call in self.before_end:
+                    for canceled in self.before_end[call]():
+                        linger = linger or canceled
+                        yield None
+                self._end(call, linger)
+            yield None
+
+    def _end(self, call: ServerCall, linger: bool) -> None:
         if self._log_throttle.allows(self._server.loop.monotonic_ns(), call.user):
             text = "ending streams because their user has lost the permission to read their keys"
             self._server.log.warn("v3rpc/watch.go", text, user_name=call.user, remote=call.peer())
+        if linger:
+            self._server.loop.later(_LINGER_NS, lambda: _abort(call))
+        else:
+            _abort(call)
+
+
+def _abort(call: ServerCall) -> None:
+    if not call.ended:
         call.guarded(call.abort)(errors.STOPPED)

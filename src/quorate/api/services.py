@@ -52,6 +52,7 @@ class Services:
         """Add the methods to the router, and subscribe to the server's events that end streams."""
         guard, server = self.guard, self._server
         server.auth.on_revoked = self.lockout.revoked
+        server.auth.on_enabled = self.lockout.enabled
         server.contact.on_lost = guard.close_leaderless
         server.contact.is_required = guard.requires_leader
         server.state.on_change += [self.watch.follow_state, self.health.follow_state]

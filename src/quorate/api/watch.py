@@ -22,6 +22,7 @@ Source: etcd's server/etcdserver/api/v3rpc/watch.go.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
@@ -33,6 +34,7 @@ from quorate.api.decode_errors import stream_error
 from quorate.api.lockout import Lockout
 from quorate.api.served_calls import is_served
 from quorate.auth.needs import CHECKS_REQUEST
+from quorate.auth.revocations import Readable
 from quorate.base.protowire import bytes_field, varint_field
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.errors import RpcError
@@ -56,6 +58,7 @@ _CANCELED: Final = b"\x20\x01"
 _FRAGMENT: Final = b"\x38\x01"
 _NO_WATCH_ID: Final = varint_field(2, -1)
 _COMPACTED_REASON: Final = bytes_field(6, errors.COMPACTED.text.encode())
+_DENIED_REASON: Final = bytes_field(6, errors.rpc_text(errors.PERMISSION_DENIED_ERROR).encode())
 
 _TOO_MANY_WAITING: Final = RpcError(
     errors.RESOURCE_EXHAUSTED, f"etcdserver: more than {CONTROL_BACKLOG_BYTES} bytes of watch replies are unread"
@@ -143,6 +146,7 @@ class _WatchCall(WatchSink):
         server = service.server
         self._server = server
         self._lockout = service.lockout
+        self._user = ""  # of the latest watch that was accepted with authentication
         self._shared_id = call.metadata(SHARED_WATCH) if server.auth.enabled else None
         self._call = call
         self._stream = server.watch_hub.open_stream(self, call.peer())
@@ -158,6 +162,7 @@ class _WatchCall(WatchSink):
         self._meter = WatchMeter(server, call, self._stream)
         self._open_calls = service.calls
         self._open_calls[call] = None
+        self._lockout.before_end[call] = self._before_lockout
         if call.traffic is not None:
             call.traffic.streams[self._meter] = None
         call.on_message = self._on_message
@@ -187,6 +192,7 @@ class _WatchCall(WatchSink):
     def _on_end(self) -> None:
         self._stream.close()
         self._lockout.revocations.close(self._call)
+        self._lockout.before_end.pop(self._call, None)
         self._open_calls.pop(self._call, None)
         if self._call.traffic is not None:
             self._call.traffic.streams.pop(self._meter, None)
@@ -250,6 +256,7 @@ class _WatchCall(WatchSink):
             return
         watch = _Watch(watch_id, request.progress_notify, request.fragment, held)
         self._watches[watch_id] = watch
+        self._user = self._call.user or self._user
         self._lockout.add(self._call, watch_id, key, end, self._shared_id)
         started_ns = self._server.loop.monotonic_ns()
         self._call.send(self._server.current_header() + watch.id_field + _CREATED)
@@ -261,16 +268,41 @@ class _WatchCall(WatchSink):
     def _refuse_create(self, reason: bytes) -> None:
         self._call.send(self._server.current_header() + _NO_WATCH_ID + _CREATED + _CANCELED + reason)
 
-    def _cancel(self, watch_id: int) -> None:
+    def _cancel(self, watch_id: int, details: bytes = b"") -> None:
         if self._stream.cancel(watch_id):
             watch = self._watches.pop(watch_id)
             self._lockout.revocations.cancel(self._call, watch_id)
             self._try_charge(-watch.held)
-            self._call.send(self._server.current_header() + watch.id_field + _CANCELED)
+            self._call.send(self._server.current_header() + watch.id_field + _CANCELED + details)
 
     def _progress_all(self) -> None:
         if self._stream.progress_all():
             self._call.send(self._server.current_header() + _NO_WATCH_ID)
+
+    def _before_lockout(self) -> Iterator[bool]:
+        """Prepare the client for the end of the stream; see `Lockout.before_end`.
+
+        A permitted watch gets a progress notification, so that it does not resume from a compacted revision.
+
+        etcd's gRPC proxy puts the watches of all users on one stream, each with prev_kv and progress_notify. It hides a
+        refusal from its clients, but forwards a compaction. So a denied watch of that form is canceled as compacted.
+        """
+        readable = Readable(self._server.auth, self._user, {})  # no grace applies when the client reconnects
+        for watch_id in list(self._watches):
+            if self._call.ended:
+                return
+            canceled = False
+            watch = self._watches.get(watch_id)
+            if watch is not None:
+                watcher = self._stream.watchers[watch_id]
+                if readable.covers((watcher.key, watcher.end)):
+                    if self._stream.in_sync(watch_id):
+                        self._call.guarded(self._call.send)(self._server.current_header() + watch.id_field)
+                elif watch.progress and watcher.prev_kv and not self._shared_id:
+                    details = varint_field(5, self._stream.next_revision(watch_id)) + _DENIED_REASON
+                    self._call.guarded(self._cancel)(watch_id, details)
+                    canceled = True
+            yield canceled
 
     # From the hub
 

@@ -79,8 +79,20 @@ class Revocations:
     def revoke(self, now_ns: int, user: str, grants: list[KeyRange]) -> None:
         """Record that a user has lost these read grants. It may still have them through another role."""
         if grants and user in self._groups_of:
-            self._revoked.setdefault(user, deque()).append(grants)
-            self._expiries.append((now_ns + GRACE_NS, user))
+            self._expire_later(now_ns, user, grants)
+
+    def recheck(self, now_ns: int) -> None:
+        """Check all streams after GRACE_NS, because revocations end nothing while authentication is disabled."""
+        for user in self._groups_of:
+            self._expire_later(now_ns, user, [])
+
+    def _expire_later(self, now_ns: int, user: str, grants: list[KeyRange]) -> None:
+        self._revoked.setdefault(user, deque()).append(grants)
+        self._expiries.append((now_ns + GRACE_NS, user))
+
+    def is_due(self, now_ns: int) -> bool:
+        """Return whether `sweep` has work to do now."""
+        return bool(self._expiries) and self._expiries[0][0] <= now_ns
 
     def is_pending(self) -> bool:
         """Return whether a later `sweep` has work to do."""
@@ -92,7 +104,7 @@ class Revocations:
         Yields None after each small unit of work. The other methods may be called at every yield.
         """
         users: dict[str, None] = {}
-        while self._expiries and self._expiries[0][0] <= now_ns:
+        while self.is_due(now_ns):
             user = self._expiries.popleft()[1]
             users[user] = None
             self._revoked[user].popleft()
@@ -101,7 +113,7 @@ class Revocations:
             yield None
         while users:
             user = users.popitem()[0]
-            readable = _Readable(self._auth, user, self._revoked)
+            readable = Readable(self._auth, user, self._revoked)
             for group in list(self._groups_of.get(user, {})):
                 for stream in list(group.streams):
                     ranges = group.streams.get(stream, {})
@@ -119,8 +131,8 @@ class Revocations:
                             yield stream
 
 
-class _Readable:
-    """What the open streams of a user may read. It follows the changes that happen during a sweep."""
+class Readable:
+    """What a user may read with its grants and those in `revoked`. It follows changes during a sweep."""
 
     def __init__(self, auth: AuthStore, user: str, revoked: dict[str, deque[list[KeyRange]]]) -> None:
         self._auth = auth

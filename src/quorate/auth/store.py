@@ -102,6 +102,8 @@ class AuthStore:
         self.on_revoked: Callable[[str, list[KeyRange]], None] = lambda _user, _grants: None
         """Gets a user and read grants that it may be about to lose. It must not change the store or the list."""
 
+        self.on_enabled: Callable[[], None] = lambda: None
+
         self._accounts: dict[str, _Account] = {}
         self._roles: dict[str, Role] = {}
         self._infos: dict[str, AuthInfo] = {}
@@ -129,9 +131,12 @@ class AuthStore:
                 self._roles[text_of(name)] = Role.FromString(value)
         except (ValueError, DecodeError) as error:
             raise LocalDamageError("db", -1, f"buckets auth, authUsers, authRoles: {error}") from error
+        was_enabled = self.enabled
         self.enabled = self._backend.get(AUTH, _ENABLED_KEY) == b"\x01"
         if not self.enabled:
             self._tokens.drop_all()
+        elif not was_enabled:
+            self.on_enabled()
         for username, account in before.items():
             found = self._accounts.get(username)
             if found is None or found.user.password != account.user.password:
@@ -177,6 +182,7 @@ class AuthStore:
             raise errors.ROOT_ROLE_NOT_EXIST
         self._backend.put(AUTH, _ENABLED_KEY, b"\x01")
         self.enabled = True
+        self.on_enabled()
         self._log.info(_CALLER, "enabled authentication")
 
     def disable(self) -> None:

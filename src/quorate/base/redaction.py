@@ -29,9 +29,10 @@ def without_secrets(argv: Sequence[str]) -> list[str]:
     shown = []
     for previous, word in zip(["", *argv], argv, strict=False):
         flag, equals, value = word.partition("=")
-        if previous.startswith("-") and "=" not in previous and not word.startswith("--"):
-            word = redact(previous.lstrip("-"), word)
-        elif flag.startswith("-") and equals:
+        # Only the flag's type tells whether the next word is its value or another flag, so redact it as both.
+        if flag.startswith("-") and equals:
             word = f"{flag}={redact(flag.lstrip('-'), value)}"
+        if previous.startswith("-") and "=" not in previous:
+            word = redact(previous.lstrip("-"), word)
         shown.append(word)
     return shown

@@ -64,7 +64,7 @@ so that it can be merged. Until then progress reports are not trusted: etcd befo
 REFRESH_S: Final = 60.0
 """The interval of progress requests, which keep a quiet watch's revision ahead of routine compactions."""
 
-PROGRESS_S: Final = 1.0  # how long a watch waits for a progress report before it leaves a partitioned member
+PROGRESS_S: Final = 1.0  # how long a watch waits for a progress report before it fails over or its stream ends
 
 Kind = tuple[bytes, bytes, bool]
 """The key, the range end, and whether a leader is required. Only watches of one kind are merged."""
@@ -211,7 +211,9 @@ class Broadcast:
 
     def _canceled(self, response: WatchResponse) -> None:
         if not response.compact_revision and any(each.must_reconnect(response) for each in self.receivers):
-            self._fail(RpcError(errors.UNAVAILABLE, f"proxy: reconnect to resume: {response.cancel_reason}"))
+            error = RpcError(errors.UNAVAILABLE, f"proxy: reconnect to resume: {response.cancel_reason}")
+            for receiver in self.release(self.receivers):
+                receiver.on_refused(receiver, error)
             return
         needed = max(response.compact_revision, self.next_revision + 1)
         receivers = self.release(self.receivers)

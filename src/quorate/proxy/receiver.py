@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Final
 
 from quorate.client.policy import stale_reason
+from quorate.errors import RpcError
 from quorate.proto.kv_pb2 import Event
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchResponse
 from quorate.proxy.upstream import Reader
@@ -60,7 +61,10 @@ def updates_of(parts: Sequence[WatchResponse]) -> Iterator[Update]:
 
 
 class Receiver:
-    """A client's watch. While it is in `awaited`, the next progress report calls `on_progress`."""
+    """A client's watch. While it is in `awaited`, the next progress report calls `on_progress`.
+
+    `on_refused` ends the client's stream, if the client must reconnect to resume this watch.
+    """
 
     def __init__(
         self,
@@ -70,12 +74,14 @@ class Receiver:
         fields: list[Field],
         awaited: Container[Receiver],
         on_progress: Callable[[Receiver], None],
+        on_refused: Callable[[Receiver, RpcError], None],
     ) -> None:
         self.client = client
         self.id = watch_id
         self.request = request
         self.fields = fields
         self.on_progress = on_progress
+        self.on_refused = on_refused
         self.next_revision = request.start_revision  # it has or does not want all earlier events
         self.header = ResponseHeader()  # the last one that was sent
         self.progress = ResponseHeader()  # of the last progress report

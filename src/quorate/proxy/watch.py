@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.errors import DUPLICATE_WATCH_ID, RpcError
 from quorate.proto.rpc_pb2 import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
-from quorate.proxy.broadcast import WATCH, WatchHub
+from quorate.proxy.broadcast import PROGRESS_S, WATCH, WatchHub
 from quorate.proxy.kv import parse
 from quorate.proxy.receiver import NO_ID, Receiver
 from quorate.proxy.upstream import BROKEN, Reader, fields_of
@@ -45,6 +45,7 @@ class WatchStream:
         self._waiting_bytes = 0
         self._task = hub.upstream.spawn(self._run())
         self._awaited: set[Receiver] = set()  # the watches that have yet to report their progress
+        self._refusal: RpcError | None = None  # ends the stream after these reports
         call.on_message = self._received
         call.on_half_close = self._half_closed
         call.on_end = self._over
@@ -98,7 +99,9 @@ class WatchStream:
         while self._next_id in self._receivers:
             self._next_id += 1
         watch_id = request.watch_id or self._next_id
-        receiver = Receiver(self._client, watch_id, request, self._fields, self._awaited, self._progressed)
+        receiver = Receiver(
+            self._client, watch_id, request, self._fields, self._awaited, self._progressed, self._refused
+        )
         self._receivers[watch_id] = receiver
         receiver.accepted_by = self._accepted_by
         self._hub.start([receiver])
@@ -124,6 +127,18 @@ class WatchStream:
                 self._awaited.add(receiver)
                 self._hub.serving[receiver].request_progress()
 
+    def _refused(self, receiver: Receiver, error: RpcError) -> None:
+        """End the stream. Its other watches first report progress, so that they resume after the last compaction."""
+        if self._refusal is None:
+            self._refusal = error
+            self._request_progress()
+            asyncio.get_running_loop().call_later(PROGRESS_S, self._abort, error)
+        self._progressed(receiver)
+
+    def _abort(self, error: RpcError) -> None:
+        if not self._call.ended:
+            self._call.abort(error)
+
     def _progressed(self, receiver: Receiver) -> None:
         """Respond to a progress request once all watches have reported.
 
@@ -131,6 +146,13 @@ class WatchStream:
         whole stream, and each watch gets a notification of its own.
         """
         self._awaited.discard(receiver)
+        if self._refusal is not None:  # a notification for the whole stream would also advance the refused watch
+            broadcast = self._hub.serving.get(receiver)
+            if broadcast is not None and broadcast.next_revision > receiver.progress.revision:
+                receiver.notify(receiver.progress)
+            if not self._awaited:
+                asyncio.get_running_loop().call_soon(self._abort, self._refusal)  # the broadcast is still at work
+            return
         receivers = self._receivers.values()
         if self._awaited or not receivers:
             return

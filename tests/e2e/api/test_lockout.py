@@ -16,7 +16,7 @@ from etcd3gw.watch import Watcher
 
 from bench.kubernetes.processes import go_build
 from quorate import errors
-from quorate.client import BlockingClient, PermissionDeniedError
+from quorate.client import BlockingClient, CompactedError, PermissionDeniedError
 from tests.compat.gateway.recorded import b64
 from tests.e2e.proxy.commands import Proxy
 from tests.e2e.proxy.go_client import GoClients
@@ -136,6 +136,24 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
         proxied_bob.next(60)
 
 
+def test_other_user_of_upstreams_proxy_gets_an_error_and_can_watch_again(scenario: Scenario) -> None:
+    proxy = scenario.stack.enter_context(Proxy("upstream", "grpc-proxy", f"--endpoints={scenario.member.endpoint}"))
+    go = scenario.go(proxy=proxy.endpoint)
+    go.start("first", "watch", "created", user="alice", key="app/quiet")
+    go.check("after the proxy has opened its stream with alice's token")
+    bob = scenario.stack.enter_context(BlockingClient(proxy.endpoint, user="bob", password="bob"))
+    with bob.watch(KEY) as watch:
+        scenario.write()
+        assert values(watch, 1) == ["v0"]
+        scenario.etcdctl("user delete alice")
+        with pytest.raises(CompactedError) as canceled:
+            watch.next(60)
+    scenario.write()
+    until(lambda: scenario.member.metric("etcd_debugging_mvcc_watch_stream_total") <= 1)
+    with bob.watch(KEY, start_revision=canceled.value.compact_revision) as watch:
+        assert values(watch, 1) == ["v1"]
+
+
 def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: Scenario) -> None:
     scenario.etcdctl("user grant-role bob other")
     go = scenario.go(direct=scenario.member.endpoint, proxy=scenario.proxy.endpoint)
@@ -155,6 +173,7 @@ def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: S
         socket.send(json.dumps(body))
         sockets.append(socket)
         assert json.loads(socket.recv())["result"] == json.loads(next(lines[-1]))["result"]
+    scenario.etcdctl(*["put unwatched x"] * 3, "compact 6")  # after the last revision that "kept" has seen
     scenario.etcdctl("user revoke-role bob app")
     stopped = {"error": {"code": errors.UNAVAILABLE, "message": errors.STOPPED.text}}
     for rest, socket in zip(lines, sockets, strict=True):

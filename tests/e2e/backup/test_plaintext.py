@@ -19,7 +19,7 @@ from quorate.client import BlockingClient
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import ENCRYPTED
 from quorate.ops.backup.store import open_store
-from quorate.ops.doctor.backup import list_archive
+from quorate.ops.doctor.backup import continuous_backup, list_archive
 from quorate.ops.offline.restore import RestoreOptions
 from quorate.ops.probe.metrics import Metrics
 from tests.e2e.backup.harness import short_intervals
@@ -57,7 +57,10 @@ def reported(state):
         ([], ([], None)),
         ([AgentStatus(active=True)], ([], None)),
         ([PLAIN], (["not encrypted"], False)),
-        ([replace(PLAIN, upload_s=T - DAY), replace(PLAIN, encrypted=True)], (["encrypted"], True)),
+        (
+            [replace(PLAIN, upload_s=T - DAY), replace(PLAIN, encrypted=True)],
+            (["the newest snapshot is encrypted"], True),
+        ),
         ([replace(PLAIN, upload_s=T - DAY, encrypted=True), PLAIN], (["not encrypted"], False)),
     ],
 )
@@ -81,6 +84,18 @@ def test_doctor_reports_encryption_from_the_archive(tmp_path, layout, line):
     assert reported(state) == ([line], layout != "p")
 
 
+@pytest.mark.parametrize("layout", ["", "e", "p"])
+def test_doctor_suggests_removing_the_identity_only_if_the_archive_is_known_to_be_plaintext(tmp_path, layout):
+    state = reporting()
+    state.members[0].metrics = Metrics(f"{IDENTITY_WITHOUT_RECIPIENT} 1\n")
+    if layout:
+        write_archive(tmp_path, layout)
+        state.archive = list_archive(open_store(str(tmp_path)))
+    _, text, advice = next(iter(continuous_backup(state)))
+    assert "Set --backup-recipient" in advice
+    assert ("not encrypted" in text) == ("remove the identity" in advice) == (layout == "p")
+
+
 @pytest.fixture
 def outcome(tmp_path, monkeypatch):
     """Return a function that runs an automatic restore up to its first download, and returns how it ended."""
@@ -100,6 +115,7 @@ def outcome(tmp_path, monkeypatch):
 def test_plaintext_after_encryption_is_refused_only_by_a_member_that_encrypts(tmp_path, outcome, layout):
     write_archive(tmp_path, layout)
     assert REFUSED in outcome(True)
+    assert f"`quorate restore {open_store(str(tmp_path)).url} --history=HISTORY --data-dir=DIR " in outcome(True)
     assert outcome(False) == "accepted"
 
 

@@ -333,7 +333,10 @@ def test_quiet_watch_requests_progress_regularly(cluster: Cluster, monkeypatch: 
 
 
 @pytest.mark.parametrize(("member_id", "ends"), [(1, False), (2, True)])
-def test_stream_ends_if_only_a_new_member_refuses_its_token(cluster: Cluster, member_id: int, ends: bool) -> None:
+def test_stream_ends_if_only_a_new_member_refuses_its_token(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, member_id: int, ends: bool
+) -> None:
+    monkeypatch.setattr("quorate.proxy.watch.PROGRESS_S", 0)  # the first watch never reports progress
     client = cluster.connect(token=b"simple")
     cluster.request(client, create_request=WatchCreateRequest(key=b"first"))
     created = WatchResponse(header=ResponseHeader(member_id=1, revision=9), created=True)
@@ -343,6 +346,21 @@ def test_stream_ends_if_only_a_new_member_refuses_its_token(cluster: Cluster, me
     refusal.header.member_id = member_id
     cluster.deliver(cluster.streams[1], refusal.SerializeToString())
     assert (client.ended, client.responses) == (ends, [created] if ends else [created, refusal])
+
+
+def test_other_watches_report_progress_before_a_refusal_ends_their_stream(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorate.proxy.watch.PROGRESS_S", 3600)
+    client = cluster.watch(9)
+    cluster.request(client, create_request=WatchCreateRequest(key=b"refused"))
+    cluster.deliver(cluster.streams[1], response(9, created=True))
+    cluster.deliver(cluster.streams[1], None)
+    cluster.deliver(cluster.streams[1], response(20, watch_id=-1, created=True, canceled=True, cancel_reason=EXPIRED))
+    assert not client.ended
+    assert cluster.streams[0].requests[-1].HasField("progress_request")
+    cluster.deliver(cluster.streams[0], response(20, watch_id=-1))
+    assert (client.ended, client.progress) == (True, [(0, 20)])
 
 
 def test_events_are_encoded_once_for_clients_with_same_options() -> None:

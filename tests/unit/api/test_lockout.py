@@ -134,6 +134,63 @@ def test_shared_watch_continues_only_for_another_user_who_may_read_it(key, share
     assert served_later(member, [shared]) == [False]
 
 
+def test_streams_are_checked_again_at_auth_enable() -> None:
+    member, root, user = member_with_auth()
+    calls = [*streams(member, root, user), *streams(member, root, root)]
+    member.call(AUTH + "AuthDisable", pb.AuthDisableRequest(), root)
+    lose(member, b"", "UserDelete")
+    member.loop.advance(15 * SECOND)
+    member.enable()
+    assert served_later(member, calls) == [False, False, True, True]
+
+
+@pytest.mark.parametrize("catches_up", [True, False])
+def test_sweep_waits_for_a_read_index_for_a_bounded_time(catches_up: bool) -> None:
+    member, root, user = member_with_auth()
+    if not hasattr(member.server.reads, "__dict__"):
+        pytest.skip("a compiled method cannot be replaced")
+    calls, waiting = streams(member, root, user), []
+    lose(member, root)
+    member.server.reads.linearizable = waiting.append
+    member.loop.advance(9 * SECOND + SECOND // 2)
+    if catches_up:
+        member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="r"), root)
+        waiting.pop()(None)
+    member.loop.advance(3 * SECOND)
+    assert [call.ended for call in calls] == [not catches_up] * 2
+
+
+@pytest.mark.parametrize("our_proxy", [False, True])
+def test_last_responses_tell_each_watch_where_to_resume(our_proxy: bool) -> None:
+    member, root, user = member_with_auth()
+    member.add_role("kept", (READ, b"x", b"\0"), token=root)
+    member.call(AUTH + "UserGrantRole", pb.AuthUserGrantRoleRequest(user="u", role="kept"), root)
+    both = {"prev_kv": True, "progress_notify": True}
+    call = open_stream(member, WATCH, create(b"x"), {b"token": user} | ({SHARED_WATCH: b"1"} if our_proxy else {}))
+    for request in (
+        create(b"x", range_end=b"\0", **both),
+        create(b"a", **both),
+        create(b"a", start_revision=99, **both),
+        create(b"x", start_revision=99),
+        create(b"a", prev_kv=True),
+        create(b"a", progress_notify=True),
+    ):
+        call.receive(request)
+    member.call(KV + "Put", pb.PutRequest(key=b"other"), root)
+    revision = member.server.store.current_rev
+    call.messages.clear()
+    lose(member, root)
+    member.loop.advance(9 * SECOND + SECOND // 2)
+    assert call.ended == our_proxy
+    member.loop.advance(2 * SECOND)
+    assert call.error is errors.STOPPED
+    sent = [pb.WatchResponse.FromString(each) for each in call.messages]
+    assert {each.watch_id: each.header.revision for each in sent if not each.canceled} == {0: revision, 1: revision}
+    canceled = {each.watch_id: each.compact_revision for each in sent if each.canceled}
+    assert canceled == ({} if our_proxy else {2: revision + 1, 3: 99})
+    assert all(each.cancel_reason.endswith("permission denied") for each in sent if each.canceled)
+
+
 def test_100_000_watches_are_checked_in_many_steps() -> None:
     member, _, _ = member_with_auth()
     lockout, call, loop = Lockout(member.server), Call(), member.loop

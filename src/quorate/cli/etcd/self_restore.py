@@ -10,6 +10,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import shlex
 import shutil
 import signal
 import sys
@@ -78,7 +79,7 @@ def _newest(store: Store) -> str:
     return f"{last.head.revision:020}/{last.name}"  # every restore raises the revision
 
 
-def _refuse_plaintext_after_encryption(histories: list[ArchiveHistory], last: ArchiveHistory) -> None:
+def _refuse_plaintext_after_encryption(url: str, histories: list[ArchiveHistory], last: ArchiveHistory) -> None:
     """An agent does not continue an encrypted archive in plaintext, so such a backup is probably another cluster's."""
     newest = [each.name for each in last.snapshots[-1:]]
     if last.head.snapshot and not last.head.recipients:  # a copy with the same cluster ID lands in the same history
@@ -88,9 +89,10 @@ def _refuse_plaintext_after_encryption(histories: list[ArchiveHistory], last: Ar
         raise ArchiveError(
             f"the newest backup, in the history {last.name}, is not encrypted, although this member has "
             f"--backup-recipient and the history {latest(encrypted).name} has encrypted backups. It may be another "
-            "cluster's. Choose a history and a point from `quorate backup list`, and restore it with `quorate restore "
-            "--history --data-dir`, which also accepts plaintext. If the member is waiting, first stop it and move "
-            "its directory `member` elsewhere"
+            f"cluster's. Choose a history and a point from `quorate backup list {shlex.quote(url)}`, and restore it "
+            f"with `quorate restore {shlex.quote(url)} --history=HISTORY --data-dir=DIR --name=NAME "
+            "--initial-advertise-peer-urls=PEER_URL`, which also accepts plaintext. For encrypted backups, add "
+            "--identity=FILE. If the member is waiting, first stop it and move its directory `member` elsewhere"
         )
 
 
@@ -110,7 +112,7 @@ def restore_if_empty(
         raise ArchiveError(f"{paths.member} has files, but {paths.wal} has no WAL; check --wal-dir, or move them aside")
     last = certain_history(histories, address)
     if encrypts:
-        _refuse_plaintext_after_encryption(histories, last)
+        _refuse_plaintext_after_encryption(store.url, histories, last)
     if last.head.snapshot.endswith(ENCRYPTED) and not identity:
         raise ArchiveError(f"the archive {store.url} is encrypted; set --backup-identity to the file with its key")
     _LOG.info(CALLER, "the member has no data; restoring it from the archive", archive=store.url)

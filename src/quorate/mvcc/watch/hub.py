@@ -317,6 +317,13 @@ class WatchStream(Job):
         watcher, current = self.watchers[watch_id], self._hub.history.current_rev
         return (watcher.state == SYNCED or watcher.min_rev > current) and watcher.start_rev <= current
 
+    def next_revision(self, watch_id: int) -> int:
+        """Return the revision from which a new watcher would get exactly the events that this one has yet to get."""
+        if self.in_sync(watch_id):
+            return self._hub.history.current_rev + 1
+        watcher = self.watchers[watch_id]
+        return max(watcher.min_rev, watcher.start_rev)
+
     def progress_all(self) -> bool:
         """Return whether there are watchers and all are in sync; the caller may then announce the current revision."""
         return bool(self.watchers) and all(self.in_sync(watch_id) for watch_id in self.watchers)

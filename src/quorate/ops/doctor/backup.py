@@ -154,11 +154,12 @@ def continuous_backup(state: ClusterState) -> Found:
 
 def _identity_without_recipient(state: ClusterState) -> Found:
     if labels := [m.label for m in state.answering() if m.metrics and m.metrics.value(IDENTITY_WITHOUT_RECIPIENT)]:
-        text = f"backups by {', '.join(labels)} are not encrypted: --backup-identity is set, but not --backup-recipient"
-        advice = (
-            "Set --backup-recipient (in the chart, backup.recipient) to the identity's public key. If you want "
-            "plaintext backups, remove the identity."
-        )
+        cause = "--backup-identity is set, but not --backup-recipient"
+        text = f"{', '.join(labels)} cannot encrypt backups or continue an encrypted archive: {cause}"
+        advice = "Set --backup-recipient (in the chart, backup.recipient) to the identity's public key."
+        if is_encrypted(state) is False:
+            text = f"backups by {', '.join(labels)} are not encrypted: {cause}"
+            advice += " If you want plaintext backups, remove the identity."
         yield WARNING, text, advice
 
 

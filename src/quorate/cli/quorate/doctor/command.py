@@ -155,6 +155,8 @@ def _backup_line(state: ClusterState) -> str:
     encrypted, history = is_encrypted(state), own_history(state)
     if encrypted is None:
         return ""
+    if encrypted and not (history and history["snapshots"]):
+        return "backup: the newest snapshot is encrypted\n"  # the metrics say nothing about older objects
     if encrypted and history and (count := history["unencrypted_objects"]):
         return f"backup: encrypted, except for {plural(count, 'object')}\n"
     return f"backup: {'encrypted' if encrypted else 'not encrypted'}\n"
