@@ -32,6 +32,7 @@ from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.backup.undo import source
 from quorate.ops.backup.verify import verify
+from quorate.ops.doctor import backup as doctor
 from quorate.proto import rpc_pb2 as pb
 from quorate.server.history.evidence import UNRECORDED
 from quorate.storage import schema
@@ -171,6 +172,11 @@ def test_point_needs_a_choice_only_if_both_clusters_have_it():
         restored(store, 7)
     with pytest.raises(ArchiveError, match=f"must name one of: {HISTORY}/aaaa"):
         restored(store, 7, history="1/unknown")
+
+
+def test_doctor_reports_a_mixture_once_and_advises_a_new_url():
+    found = doctor._contents(summarize(mounted_late())["histories"])
+    assert ["new URL" in advice for _, text, advice in found if "mixes the backups" in text] == [True]
 
 
 def test_retention_deletes_nothing_from_a_mixed_history():

@@ -52,6 +52,7 @@ def _history(history: ArchiveHistory, histories: list[ArchiveHistory]) -> dict[s
         "last_verification": _time(verified.verified_us),
         "verified_revision": verified.verified_revision,
         "verification_error": head.verify_error,
+        "mixture": history.mixture,
         "problems": history.damage(),
         "disagreements": list(map(str, history.disagreements.values())),
         "written_last": is_latest,

@@ -132,16 +132,14 @@ def continuous_backup(state: ClusterState) -> Found:
     # An agent that refuses the archive never starts. The age limit is for a takeover, during which none is active.
     if progress and progress.errors and not progress.active and progress.now_s - progress.upload_s > TAKEOVER_S:
         yield WARNING, "members have --backup-url, but every backup agent fails or stands by", READ_LOG
-        for each in archive.histories if archive else ():
-            yield from _content(each)
+        yield from _contents(archive.histories if archive else [])
         return
     yield from _inactive_members(state, bool(progress and progress.problems))
     if archive and history:
         progress = _archived_progress(state, archive, history)
         yield from _keys(history, progress.now_s)
         yield from _agent(history)
-        for each in archive.histories:
-            yield from _content(each)
+        yield from _contents(archive.histories)
     elif archive and not archive.error:
         others = ", ".join(sorted({each["cluster_id"] for each in archive.histories}))
         text = f"the archive {archive.url} has no backup of this cluster ({_cluster_id(state)}), only of {others}"
@@ -196,9 +194,20 @@ def _agent(history: dict[str, Any]) -> Found:
             yield WARNING, step["text"], f"{CHECK_CLOCKS} Restore points near that time with --revision, not --to."
 
 
+def _contents(histories: list[dict[str, Any]]) -> Found:
+    """Each cluster of a mixed history is listed as a history, so their findings can repeat."""
+    yield from dict.fromkeys(finding for each in histories for finding in _content(each))
+
+
 def _content(history: dict[str, Any]) -> Found:
     yield from _gaps(history)
-    if problems := history["problems"]:
+    if history["mixture"]:
+        advice = (
+            "Back up to a new URL, because this history is neither pruned nor restored automatically. "
+            "`quorate backup list URL` shows what can be restored of each cluster."
+        )
+        yield WARNING, f"in the backup archive, {history['mixture']}", advice
+    elif problems := history["problems"]:
         more = f" (the first of {len(problems)} problems)" if len(problems) > 1 else ""
         yield WARNING, f"in the backup archive, {problems[0]}{more}", LOST
     for disagreement in history["disagreements"][:1]:

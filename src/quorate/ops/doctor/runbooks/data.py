@@ -287,6 +287,8 @@ RUNBOOKS = {
               $ quorate backup acknowledge URL
             - If a member has an identity but no recipient, set `--backup-recipient` on all members to the public key,
               which is in the identity's file. Earlier backups stay in plaintext until retention deletes them.
+            - If a history mixes the backups of different clusters, back up to a new URL. Delete the old archive when
+              you no longer need its points.
             - If a test restore is overdue, check the free space in the agent's work directory, and `--verify-interval`.
             - A gap cannot be filled, but the points before and after it can be restored. To prevent gaps, set
               `--auto-compaction-retention` to more than the longest outage of the agent or the store.
