@@ -16,7 +16,7 @@ from quorate.ops.backup.summary import summarize
 from quorate.ops.backup.target import Target, locate
 from quorate.ops.doctor.backup import continuous_backup
 from quorate.ops.probe.state import ArchiveListing
-from tests.sim.archive.ledger import DAY, HOUR, MINUTE, PERIODS, SECOND, TOLERANCE
+from tests.sim.archive.ledger import DAY, HOUR, MINUTE, PERIODS, SECOND, TOLERANCE, revisions_in
 
 SAMPLES = 4
 LOSS = "missing|no backup of this cluster"
@@ -154,7 +154,10 @@ class Check:
                 excused = excused | {bad: good for good, bad in ledger.cluster.flipped.items()}
             records = [excused.get(each, each) for each in state.key_values()]
             assert records == ledger.cluster.records(revision), f"revision {revision} has other keys"
-            assert ledger.lost_us or not state.damaged, f"a restore reports damage: {list(state.damaged)}"
+            damaged = list(state.damaged)
+            if self.world.store.is_full:  # it cannot record that the changes up to the snapshot have expired
+                damaged = [each for each in damaged if max(revisions_in(each)[1]) > state.base.revision]
+            assert ledger.lost_us or not damaged, f"a restore reports damage: {damaged}"
         self.world.reached["restored contents"] += 1
 
     def _guaranteed_time(self, ledger, revision, time_us):

@@ -106,7 +106,7 @@ def long_absence(world):
     other = _substitute(world)
     first, has_loss = cluster.revision, not _data(other)
     if world.process.writer.head.snapshot not in other.objects and world.rng.random() < 0.5:
-        cluster.compacted, has_loss = max(cluster.compacted, *world.ledger.archived), True
+        cluster.compacted, has_loss = world.process.writer.written.revision, True
     _write_for(world, world.rng.choice([80, 3600]))
     if other.changes_left:
         assert _is_restorable(world), "the agent does not use the store that has taken the archive's place"
