@@ -115,8 +115,8 @@ CLUSTER: Final = (
         (
             Edit(
                 "auth/store.py",
-                "        if not self.enabled:\n            self._tokens.drop_all()\n        for",
-                "        self._tokens.drop_all()\n        for",
+                "        if not self.enabled:\n            self._tokens.drop_all()\n        elif",
+                "        self._tokens.drop_all()\n        if self.enabled and",
             ),
         ),
     ),

@@ -298,7 +298,7 @@ def test_member_names_are_quoted_and_escaped_in_printed_commands() -> None:
     found = survivor(1, 2, 3, voters=2)
     found.members[1].name = "$(reboot)\x1b[2J"
     shown = text.recovered(make_plan([found]), 1)
-    assert "replace '$(reboot)" in shown
+    assert r"replace $'$(reboot)\x1b[2J' " in shown
     assert "\x1b" not in shown
 
 
