@@ -111,6 +111,7 @@ def long_absence(world):
     if other.changes_left:
         assert _is_restorable(world), "the agent does not use the store that has taken the archive's place"
         world.tick(verify=True)
+        has_loss &= world.terms.policy.get("all", 0) > HOUR  # otherwise they may have expired
         assert not has_loss or world.process.agent.status().problems, "no metric shows that snapshots are lost"
     else:
         cluster.compacted = cluster.revision
@@ -119,6 +120,23 @@ def long_absence(world):
     _expect_true_metrics(world)
     _write_for(world, 4)
     assert {*range(first, cluster.revision + 1)} <= world.ledger.archived, "the agent has not caught up"
+    world.trouble()
+    _settle(world)
+
+
+def emptied_beside_a_clone(world):
+    """A refused copy must not take the emptied archive while its owner waits."""
+    _unlock(world)
+    world.write()
+    copy = world.cluster.copy()
+    copy.address = world.new_address()
+    process = world.start(copy)
+    world.mount.switch(world.new_store())
+    _write_for(world, 50, writes=5)
+    assert process.writer is None, "a refused copy has taken the emptied archive"
+    world.stop(process)
+    world.mount.switch(world.store)
+    _write_for(world, 4)
     world.trouble()
     _settle(world)
 
@@ -229,6 +247,7 @@ def vanishing_snapshots(world):
 STORE_FAULTS = [
     short_absence,
     long_absence,
+    emptied_beside_a_clone,
     late_mount,
     mixed_copy,
     late_listing,

@@ -8,10 +8,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import anchor, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
+from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
+from quorate.ops.backup.agent.standby import Standby
+from quorate.ops.backup.agent.start import Starter, Tip
 from quorate.ops.backup.errors import ReplacedError, StoreError
+from quorate.ops.backup.journal import write_record
+from quorate.ops.backup.objects import SECOND_US, history_name
+from quorate.ops.backup.records import Head, head_name
 from tests.support.fakes.store import MemoryStore
 
 
@@ -73,6 +80,28 @@ def test_slow_bucket_is_checked_less_often(bucket, monkeypatch, read_s, checks):
     assert len(reads) == checks
     with pytest.raises(ReplacedError):
         [store.put(f"h/heads/{number}", io.BytesIO()) for number in range(20, 36)]
+
+
+def add_head(store, revision, steady_s):
+    head = Head("0123456789ab", revision=revision, steady_us=steady_s * SECOND_US)
+    write_record(store, head_name(history_name(1, 7), head.writer), head)
+    return head
+
+
+@pytest.mark.parametrize(("steady_s", "at_once"), [(5, False), (62, True)])
+def test_paused_agent_applies_at_once_if_another_one_may_have_pruned_its_anchor(bucket, steady_s, at_once):
+    add_head(bucket, 9, steady_s)
+    writer = SimpleNamespace(history=history_name(1, 7), written=Head(revision=9, steady_us=SECOND_US))
+    assert Starter(None, bucket, AgentSettings(""), NullLog()).may_replace(writer) == at_once
+
+
+def test_agent_that_stood_by_does_not_take_over_in_an_older_store_at_once(bucket):
+    standby, starter = Standby(None, bucket, NullLog()), Starter(None, bucket, AgentSettings(""), NullLog())
+    for revision in (9, 5):
+        head = add_head(bucket, revision, revision)
+        standby._read_tip(7, "")
+    with pytest.raises(ReplacedError, match="revision 9"):
+        starter._wait_if_absent(Tip(standby.history, standby.tip), {standby.history: head})
 
 
 def test_pause_between_repeated_snapshots_doubles_until_a_quiet_time():

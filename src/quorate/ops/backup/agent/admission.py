@@ -161,6 +161,11 @@ class Admission:
         self._refused: dict[str, RefusedCluster] = {}
         self._begun_us: dict[str, int] = {}  # tells apart the histories of one name in different stores
 
+    @property
+    def has_rival(self) -> bool:
+        """Whether the cluster is refused because another one is writing to the archive."""
+        return any(each.is_concurrent for each in self._refused.values())
+
     def admit(
         self, histories: Sequence[ArchiveHistory], position: Position, fits: Mapping[str, Fit]
     ) -> tuple[str, Head]:
@@ -168,6 +173,7 @@ class Admission:
         # A start that was withdrawn leaves an empty history, which any cluster with that ID would fit.
         histories = [each for each in histories if each.heads or each.revision]
         if not histories:
+            self._refused.clear()
             return history_name(1, position.cluster_id), Head(addresses=position.addresses)
         self._refuse_plaintext(latest(at_address(histories, position.address)))
         for each in histories:

@@ -206,7 +206,9 @@ class Agent:
     async def _stop(self, writer: Writer) -> None:
         writer.head.stopped = True
         try:
-            await asyncio.wait_for(_upload_after_remount(writer), FINAL_UPLOAD_S)
+            # A member has already waited for its agent's uploads.
+            upload = writer.upload() if self._settings.supervised else _upload_after_remount(writer)
+            await asyncio.wait_for(upload, FINAL_UPLOAD_S)
         except _RETRIED as error:
             text = str(error) or "timed out"
             self._log.warn(CALLER, "failed to upload the last changes", error=text, archived=writer.head.revision)

@@ -30,7 +30,7 @@ from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import MISSING, ArchiveHistory, load_history, with_records
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.database import Database, hash_kv, state_hash
-from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, StoreError
+from quorate.ops.backup.errors import ArchiveError, IdentityError, MissingError, ReplacedError, StoreError
 from quorate.ops.backup.journal import disagreement_name, read_horizon, write_record
 from quorate.ops.backup.objects import ENCRYPTED, Snapshot, now_us, snapshot_named
 from quorate.ops.backup.policy import parse_policy
@@ -123,6 +123,8 @@ def run_job(job: Job) -> Outcome:
         outcome.kept = read_horizon(archive.store, job.history, []).kept
         outcome.deleted = pruned.snapshots + pruned.segments
         outcome.kept_since_us = pruned.base.time_us if pruned.base else 0
+    except ReplacedError:  # the uploads report that, unless another agent has only pruned the snapshot
+        pass
     except ArchiveError as error:
         outcome.prune_error = str(error)
     return outcome

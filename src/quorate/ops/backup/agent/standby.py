@@ -86,7 +86,9 @@ class Standby:
         elif names := [each for each in history_names(self._store) if history_cluster(each) == cluster_id]:
             tips = [(name, read_tip(self._store, name)) for name in names]
             tips = [each for each in tips if each[1].is_at(address)] or tips  # a copy has the same cluster ID
-            self.history, self.tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
+            history, tip = max(tips, key=lambda each: max(each[1].seen_us, each[1].begun_us))
+            if history != self.history or tip.revision >= self.tip.revision:  # otherwise this is an older store
+                self.history, self.tip = history, tip
 
     async def wait_for_relief(self, writer: Writer) -> None:
         """Return when this member is not the leader, and another agent is uploading.

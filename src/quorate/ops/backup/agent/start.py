@@ -24,10 +24,10 @@ from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.catalog import ArchiveHistory, history_names, load_history, read_tip
 from quorate.ops.backup.errors import ArchiveError, FullError, ReplacedError, StoreError
-from quorate.ops.backup.journal import newest_head, read_heads
+from quorate.ops.backup.journal import OVERLAP_US, newest_head, read_heads
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.policy import is_shorter, parse_policy
-from quorate.ops.backup.records import Head
+from quorate.ops.backup.records import Head, horizon_name
 from quorate.ops.backup.retention import prune
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
@@ -52,29 +52,31 @@ class Starter:
         self._snapshot_limit = SnapshotLimit()
         self._absent_since_s: float | None = None
         self._left = ""  # the anchor in the archive that the agent has left for a substitute
+        self._unwritten_us = range(0)  # from the last upload to the store, until this agent began to write there
         self._earliest = 0, 0  # the revision and time at which it began to follow its cluster
 
     def note_presence(self) -> None:
         """Note that this agent or another one is writing to the archive."""
         self._absent_since_s = None
 
-    def _has_waited(self) -> bool:
-        """Note that the archive is absent, and return whether that has lasted for ABSENCE_S."""
+    def _has_waited(self, wait_s: float = ABSENCE_S) -> bool:
+        """Note that the archive is absent, and return whether that has lasted long enough."""
         if self._absent_since_s is None:
             self._absent_since_s = time.monotonic()
-        return time.monotonic() >= self._absent_since_s + ABSENCE_S
+        return time.monotonic() >= self._absent_since_s + wait_s
 
     def may_replace(self, writer: Writer) -> bool:
         """Return whether to apply to the store that has taken the place of a writer's. This blocks."""
         if self._has_waited() or (self._left and self._store.exists(self._left)):
             return True
-        # A volume that is mounted late has only histories that are older than the one under the mount point.
-        tips = [read_tip(self._store, name) for name in history_names(self._store)]
-        return (
-            bool(tips)
-            and not writer.head.replaces
-            and all(each.revision and each.begun_us < writer.head.begun_us for each in tips)
-        )
+        for name in history_names(self._store):
+            tip, own = read_tip(self._store, name), writer.written
+            is_mounted_late = tip.clock_us in self._unwritten_us and tip.writer != own.writer
+            # If this agent was paused, the retention of another may have deleted its anchor.
+            went_on = tip.revision >= own.revision and tip.steady_us > own.steady_us + OVERLAP_US
+            if is_mounted_late or (name == writer.history and went_on):
+                return True
+        return False
 
     async def start(self, seen: Tip, previous: Writer | None) -> Writer:
         """Return a new writer. `seen` is what the agent last saw, and `previous` a writer whose store is absent."""
@@ -92,6 +94,9 @@ class Starter:
         writer.kept = [snapshot.name for each in histories if each.name == history for snapshot in each.snapshots]
         if (history, tip.begun_us) == (seen.history, seen.head.begun_us) and (previous or not tip.revision):
             await self._record_loss(writer, [*(previous.kept if previous else []), seen.head.snapshot])
+        self._unwritten_us = range(
+            max([0, *[each.head.clock_us for each in histories]]) + 1, 0 if previous else now_us()
+        )
         if previous is not None:
             self._left = previous.store.anchor if self._has_waited() else ""
             self._log.warn(CALLER, "the store at the archive's URL has changed; using the one that is there now")
@@ -126,8 +131,6 @@ class Starter:
             async with self._access.client() as client:
                 await continuity.position_of(client)  # a cluster that is down should cost no requests to the store
                 names = await in_thread(history_names, self._store)
-                if not previous and seen.history not in ["", *names] and not self._has_waited():
-                    raise ReplacedError(self._store.url, f"{seen.history} is missing")
                 histories = [await in_thread(load_history, self._store, name) for name in names]
                 tips = {each.name: await in_thread(tip_of, each) for each in histories}
                 position = await continuity.position_of(client)  # after the tips, because another agent may be writing
@@ -135,16 +138,30 @@ class Starter:
                 is_emptied = seen.head.revision and not any(each.revision for each in tips.values())
                 refills = is_emptied and not await continuity.divergence(client, position, *seen)
             if previous is None:
+                self._wait_if_absent(seen, tips)
                 self._earliest = position.revision, now_us()
             else:
                 fits = {name: self._recall(fits[name], each, previous) for name, each in tips.items()}
-            if refills and seen.head.is_at(position.address):
+            if refills and seen.head.is_at(position.address) and not self._admission.has_rival:
                 tip = Tip(seen.history, _emptied(seen.head))
             else:
                 tip = Tip(*await in_thread(self._admission.admit, histories, position, fits))
             # That can take seconds, in which another agent may have started a history, even one of the same name.
-            if await in_thread(history_names, self._store) == names:
+            is_unlisted = tip.history not in names and await in_thread(self._store.exists, horizon_name(tip.history))
+            if is_unlisted and not self._has_waited():
+                await in_thread(time.sleep, 1)
+            elif await in_thread(history_names, self._store) == names:
                 return tip, histories
+
+    def _wait_if_absent(self, seen: Tip, tips: dict[str, Head]) -> None:
+        """For a while, raise ReplacedError if the store lacks what an agent without a writer has seen in it."""
+        if self._admission.has_rival:  # the other cluster must have the time to refill its archive
+            if any(each.revision for each in tips.values()):
+                self.note_presence()
+            elif not self._has_waited(3 * ABSENCE_S):
+                raise ReplacedError(self._store.url, "the history of the other cluster is missing")
+        elif tips.get(seen.history, Head()).revision < seen.head.revision and not self._has_waited():
+            raise ReplacedError(self._store.url, f"revision {seen.head.revision} of {seen.history} is missing")
 
 
 def _emptied(last: Head) -> Head:

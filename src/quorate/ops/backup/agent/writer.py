@@ -166,7 +166,7 @@ class Writer:
         head.window_start_us = head.window_start_us if head.snapshot else snapshot.time_us
         head.snapshot, head.database_bytes, head.new_recipients, head.snapshot_due_us = snapshot.name, size, False, 0
         head.compared = head.compared or snapshot.name
-        self.kept.append(snapshot.name)
+        self.kept = [*self.kept, snapshot.name]
         self._keys[snapshot.name], self._next_key = self._next_key, ""
         self.due.set()
 
