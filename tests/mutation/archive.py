@@ -17,13 +17,13 @@ ARCHIVE: Final = (
     Fault(
         "quiet-days-expire",
         "A snapshot expires by its own age, although its state was current for much longer.",
-        ArchiveSeeds(1),
+        ArchiveSeeds(2),
         (Edit("ops/backup/policy.py", "ages_of(snapshots, now)[1:]", "ages_of(snapshots, now)[:-1]"),),
     ),
     Fault(
         "late-snapshot-ignored",
         "Retention deletes the only changes that cover days without a snapshot.",
-        ArchiveSeeds(3),
+        ArchiveSeeds(5),
         (Edit("ops/backup/retention.py", "> head.snapshot_interval_us + LATE_US:", "< 0:"),),
     ),
     Fault(
@@ -47,13 +47,13 @@ ARCHIVE: Final = (
     Fault(
         "takeover-jump-unrecorded",
         "An agent does not notice that its clock is behind the previous agent's.",
-        ArchiveSeeds(4),
+        ArchiveSeeds(3),
         (Edit("ops/backup/clock.py", "not -TOLERANCE_US <= passed_us <= DOWNTIME_US", "passed_us > DOWNTIME_US"),),
     ),
     Fault(
         "highest-history-wins",
         "A restore takes the history with the highest number, even an abandoned one.",
-        ArchiveSeeds(8),
+        ArchiveSeeds(1),
         (Edit("ops/backup/succession.py", "(each.seen_us, history_number(each.name))", "history_number(each.name)"),),
     ),
     Fault(
@@ -65,7 +65,7 @@ ARCHIVE: Final = (
     Fault(
         "reader-trusts-writers",
         "A restore applies the changes of any writer in the history to a snapshot.",
-        ArchiveSeeds(1, "--only mixed_copy"),
+        ArchiveSeeds(2, "--only mixed_copy"),
         (
             Edit("ops/backup/catalog.py", "read_lineages(store, name, heads)", "[]"),
             Edit("ops/backup/lineage.py", "return segment.writer in self._writers", "return True"),
@@ -206,7 +206,7 @@ ARCHIVE: Final = (
     Fault(
         "refused-copy-takes-old-history",
         "A refused copy passes for the cluster of an earlier history.",
-        ArchiveSeeds(3, "--only move clone"),
+        ArchiveSeeds(4, "--only move clone"),
         (Edit(ADMISSION, "_since(found or last, last)", "(found or last,)"),),
     ),
     Fault(
@@ -356,7 +356,7 @@ ARCHIVE: Final = (
     Fault(
         "acknowledged-loss-reported",
         "A lost snapshot stays reported after a person has acknowledged it.",
-        ArchiveSeeds(12),
+        ArchiveSeeds(19),
         (Edit("ops/backup/catalog.py", " - self.acknowledged", ""),),
     ),
     Fault(

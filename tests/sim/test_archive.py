@@ -15,7 +15,7 @@ def test_archive_keeps_its_guarantees_for_a_year():
 
 
 def test_refused_copy_does_not_pass_for_the_cluster_of_an_earlier_history():
-    assert play(3, ["move", "clone"]).keys() >= {"move", "clone"}
+    assert play(4, ["move", "clone"]).keys() >= {"move", "clone"}
 
 
 def test_refusal_of_a_clone_at_the_same_address_does_not_keep_the_original_out_after_a_gap():
