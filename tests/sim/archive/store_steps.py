@@ -66,10 +66,10 @@ def _substitute(world):
     what = world.rng.choice(["an empty store", "an unwritable store", "an older copy"])
     other = world.store.copy() if what == "an older copy" else world.new_store()
     other.changes_left = 0 if what == "an unwritable store" else math.inf
-    before = _data(other)
+    newest = max(world.ledger.restorable(other), default=0)
     _write_for(world, world.rng.choice([2, 2 * 3600]))
     _switch(world, other, what)
-    assert before <= _data(other), "retention has deleted from a store that the agent was not admitted to"
+    assert not newest or newest in world.ledger.restorable(other), "retention has deleted the older copy's newest state"
     _expect_true_metrics(world)
     return other
 

@@ -69,14 +69,11 @@ class Starter:
         """Return whether to apply to the store that has taken the place of a writer's. This blocks."""
         if self._has_waited() or (self._left and self._store.exists(self._left)):
             return True
-        for name in history_names(self._store):
-            tip, own = read_tip(self._store, name), writer.written
-            is_mounted_late = tip.clock_us in self._unwritten_us and tip.writer != own.writer
-            # If this agent was paused, the retention of another may have deleted its anchor.
-            went_on = tip.revision >= own.revision and tip.steady_us > own.steady_us + OVERLAP_US
-            if is_mounted_late or (name == writer.history and went_on):
-                return True
-        return False
+        tips, own = {name: read_tip(self._store, name) for name in history_names(self._store)}, writer.written
+        tip = tips.get(writer.history, Head())
+        is_mounted_late = tip.writer != own.writer and any(t.clock_us in self._unwritten_us for t in tips.values())
+        # If this agent was paused, the retention of another may have deleted its anchor.
+        return is_mounted_late or (tip.revision >= own.revision and tip.steady_us > own.steady_us + OVERLAP_US)
 
     async def start(self, seen: Tip, previous: Writer | None) -> Writer:
         """Return a new writer. `seen` is what the agent last saw, and `previous` a writer whose store is absent."""
