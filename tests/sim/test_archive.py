@@ -26,5 +26,13 @@ def test_cluster_that_moves_back_is_admitted_and_restores_no_earlier_history():
     assert play(2, ["move_back", "empty_cluster"]).keys() >= {"move_back", "empty_cluster"}
 
 
+def test_retention_keeps_a_period_that_began_in_a_downtime_next_to_a_wrong_clock():
+    assert play(21618).keys() >= {"clock_jump", "downtime"}
+
+
+def test_snapshot_that_is_dated_in_the_future_does_not_hide_a_lost_change():
+    assert play(20834).keys() >= {"restore", "lost_object"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 from typing import Final
 
-from quorate.ops.backup.clock import Instant
+from quorate.ops.backup.clock import Instant, Jump
 from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import FOREVER, SECOND_US, Snapshot, to_datetime
 
@@ -69,7 +69,7 @@ def base_for(snapshots: Sequence[Snapshot], policy: Policy, now: Instant) -> Sna
     return old[-1] if old else None
 
 
-def periodic(snapshots: Sequence[Snapshot], policy: Policy, now: Instant) -> Iterator[Snapshot]:
+def periodic(snapshots: Sequence[Snapshot], jumps: Sequence[Jump], policy: Policy, now: Instant) -> Iterator[Snapshot]:
     """Yield the snapshots that were the newest at the start of a period that a rule covers. Periods are in UTC.
 
     What counts is the age of the following snapshot, because a quiet cluster keeps one state for a long time.
@@ -78,6 +78,9 @@ def periodic(snapshots: Sequence[Snapshot], policy: Policy, now: Instant) -> Ite
         # Either time may be from a wrong clock, so each is also derived from the other.
         between_us = following.steady_us - snapshot.steady_us
         times_us = [snapshot.time_us, snapshot.time_us + between_us, following.time_us - between_us, following.time_us]
+        for jump in jumps:  # the steady time lacks downtime, so only these show all times that the clock has passed
+            if snapshot.steady_us < jump.steady_us <= following.steady_us:
+                times_us += jump.before_us, jump.after_us
         start, end = to_datetime(min(times_us)), to_datetime(max(times_us))
         rules = [rule for rule in _PERIODS if rule in policy and age_us < policy[rule]]
         if any(start.strftime(_PERIODS[rule]) != end.strftime(_PERIODS[rule]) for rule in rules):

@@ -107,7 +107,7 @@ def _decide(archive: Archive, history: ArchiveHistory, policy: Policy, now: Inst
     known = sorted([*present, *lost])
     base, corrupt = verified_base(archive, previous, known, present, policy, now)
     intact = [each for each in present if each.name not in corrupt]
-    kept = snapshots_to_keep(known, intact, base, history.disputed(), policy, now)
+    kept = snapshots_to_keep(known, intact, base, history, policy, now)
     horizon = Horizon(base.name if base else "", kept)
     horizon.kept_changes = {name: each for name, each in previous.kept_changes.items() if name in horizon.kept}
     horizon.until_us = {name: each for name, each in previous.until_us.items() if name in horizon.kept}
@@ -148,13 +148,14 @@ def snapshots_to_keep(
     known: list[Snapshot],
     intact: list[Snapshot],
     base: Snapshot | None,
-    disputed: Collection[Snapshot],
+    history: ArchiveHistory,
     policy: Policy,
     now: Instant,
 ) -> list[str]:
     """Return the names of the snapshots that should exist from now on. Those in `known` may be lost or corrupt."""
     # A lost snapshot stays recorded for as long as the policy wants it, and the one before it takes its place.
-    wanted = {*periodic(known, policy, now), *periodic(intact, policy, now), *intact[-1:], *disputed}
+    jumps, disputed = history.head.jumps, history.disputed()
+    wanted = {*periodic(known, jumps, policy, now), *periodic(intact, jumps, policy, now), *intact[-1:], *disputed}
     lost_revisions = {each.revision for each in wanted.difference(intact)}
     wanted.update(each for each in intact if each.revision in lost_revisions)
     return [each.name for each in known if base is None or each >= base or each in wanted]

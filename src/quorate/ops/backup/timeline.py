@@ -109,6 +109,9 @@ def was_current(history: ArchiveHistory, windows: list[Window], epoch: Epoch, re
         return False
     if revision < window.last or (revision >= epoch.end.revision and epoch.start is not epoch.end):
         return True
+    earlier = [each.time_us for each in history.snapshots if each.steady_us < epoch.start.steady_us]
+    if epoch.start.is_backward and window.end_us in earlier and revision < history.revision:
+        return False  # the window's end is a time from before the clock went back
     return time_us <= window.end_us + (TOLERANCE_US if revision == history.revision else 0)
 
 
