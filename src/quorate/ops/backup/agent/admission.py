@@ -18,7 +18,7 @@ Then the first row that applies decides. With --new-history, a cluster that 6 or
     5. the history, or that of 3, is encrypted, and the agent has no recipient              REFUSE
     6. the history went on after the cluster was refused, or after it was restored          REFUSE
     7. the cluster lacks the history's data, and was not restored from this archive         REFUSE
-    8. another cluster is writing to the history (see `is_own`)                             REFUSE
+    8. another cluster is writing to the history (see `is_own`, `_resumed_after`)           REFUSE
     9. the cluster has the history's data and one of its addresses                          CONTINUE
     10. otherwise: it has moved, is a copy or was restored, or the archive is empty         NEW HISTORY
 """
@@ -105,6 +105,17 @@ def _history_with_same_data(
     return None
 
 
+def _resumed_after(
+    history: ArchiveHistory, histories: Sequence[ArchiveHistory], position: Position
+) -> ArchiveHistory | None:
+    """Return the earlier history that the cluster at this address went back to. Its copies still fit the later one."""
+    for each in histories[: histories.index(history)]:
+        is_here = history_cluster(each.name) == position.cluster_id and position.address in each.head.addresses
+        if is_here and each.head.resumed_us > history.seen_us:
+            return each
+    return None
+
+
 def _since(history: ArchiveHistory, last: ArchiveHistory) -> list[ArchiveHistory]:
     """Return the histories whose refusals count. Those of an earlier one never expire, and may have been overruled."""
     return [last, history] if last.seen_us > history.seen_us else [history]
@@ -182,6 +193,8 @@ class Admission:
             self._begun_us[each.name] = each.head.begun_us
         applicant = Applicant(position, fits, self._refused, self._origin(), self._settings.new_history)
         choice = choose(histories, applicant)
+        if choice.has_data and (resumed := _resumed_after(choice.history, histories, position)) and is_written(resumed):
+            choice = Choice(resumed)
         history = choice.history
         self._refuse_plaintext(history)
         seen = self._confirm(choice, applicant)
