@@ -103,7 +103,7 @@ class Lockout(Job):
     def _end(self, call: ServerCall, linger: bool) -> None:
         if self._log_throttle.allows(self._server.loop.monotonic_ns(), call.user):
             text = "ending streams because their user has lost the permission to read their keys"
-            self._server.log.warn("v3rpc/watch.go", text, user_name=call.user, remote=call.peer())
+            self._server.log.warn("api/lockout.py", text, user_name=call.user, remote=call.peer())
         if linger:
             self._server.loop.later(_LINGER_NS, lambda: _abort(call))
         else:
