@@ -74,7 +74,7 @@ def test_clone_gets_its_own_history_and_the_original_restores_its_own(tmp_path):
         original.stop()
         shutil.rmtree(clone.data_dir)
         clone.peer_port = original.peer_port  # as in the data that it had
-        assert "restore it with `quorate restore --history --data-dir`" in refusal(clone)
+        assert f"restore it with `quorate restore {tmp_path} --history=HISTORY --data-dir=DIR " in refusal(clone)
         succeeds("restore", tmp_path, "--history=3", *member_flags(clone))
         assert keys_of(clone.start()) == ["common", "later", "original"]
         wait_archived(clone, put(clone, "moved"))

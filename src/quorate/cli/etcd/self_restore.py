@@ -10,7 +10,6 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-import shlex
 import shutil
 import signal
 import sys
@@ -37,7 +36,7 @@ from quorate.ops.backup.records import address_of
 from quorate.ops.backup.restore import Restored, restore_member
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.store import DirectoryStore, Store, open_store
-from quorate.ops.backup.succession import certain_history, doubts, latest
+from quorate.ops.backup.succession import certain_history, doubts, latest, manual_restore_advice
 from quorate.ops.backup.target import Target
 from quorate.ops.offline.files import BackupError
 from quorate.ops.offline.restore import RestoreOptions
@@ -89,10 +88,7 @@ def _refuse_plaintext_after_encryption(url: str, histories: list[ArchiveHistory]
         raise ArchiveError(
             f"the newest backup, in the history {last.name}, is not encrypted, although this member has "
             f"--backup-recipient and the history {latest(encrypted).name} has encrypted backups. It may be another "
-            f"cluster's. Choose a history and a point from `quorate backup list {shlex.quote(url)}`, and restore it "
-            f"with `quorate restore {shlex.quote(url)} --history=HISTORY --data-dir=DIR --name=NAME "
-            "--initial-advertise-peer-urls=PEER_URL`, which also accepts plaintext. For encrypted backups, add "
-            "--identity=FILE. If the member is waiting, first stop it and move its directory `member` elsewhere"
+            f"cluster's. {manual_restore_advice(url)}"
         )
 
 

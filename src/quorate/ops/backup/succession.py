@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.shell import shell_word
 from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import ArchiveError
@@ -86,9 +87,16 @@ def certain_history(histories: Sequence[ArchiveHistory], address: str) -> Archiv
         doubt = f"the archive's newest state may have been abandoned by a rollback: {refusal}"
     else:
         return last
-    raise ArchiveError(
-        f"{doubt}. Choose a history and a point from `quorate backup list`, and restore it with `quorate restore "
-        "--history --data-dir`. If the member is waiting, first stop it and move its directory `member` elsewhere"
+    raise ArchiveError(f"{doubt}. {manual_restore_advice(last.store.url)}")
+
+
+def manual_restore_advice(url: str) -> str:
+    """Return what to do after an automatic restore has refused."""
+    return (
+        f"Choose a history and a point from `quorate backup list {shell_word(url)}`, and restore it with "
+        f"`quorate restore {shell_word(url)} --history=HISTORY --data-dir=DIR --name=NAME "
+        "--initial-advertise-peer-urls=PEER_URL`. For encrypted backups, add --identity=FILE. "
+        "If the member is waiting, first stop it and move its directory `member` elsewhere"
     )
 
 
