@@ -1,4 +1,4 @@
-"""Who may call a gRPC method or an HTTP route while authentication is enabled. Each one declares one of these values.
+"""The permission that a gRPC method or an HTTP route requires while authentication is enabled. Each declares one.
 
 The TLS settings of the port apply before any of them. The JSON gateway and the gRPC proxy pass the caller's credentials
 to a member's method, so its declaration also holds for them. tests/e2e/api/test_callers.py checks each declaration.

@@ -117,7 +117,7 @@ class Mux(HttpHandler):
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self.handlers: dict[str, tuple[Handler, str]] = {}
-        self.needs: dict[str, int] = {}  # by path: who may call it (`auth.needs`)
+        self.needs: dict[str, int] = {}  # by path: the required permission (`auth.needs`)
         self._mounted: dict[bytes, HttpHandler] = {}
 
     def mount(self, path: str, handler: HttpHandler, *, need: int) -> None:

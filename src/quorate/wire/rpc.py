@@ -275,7 +275,7 @@ class Router:
 
     def __init__(self) -> None:
         self.methods: dict[bytes, Method] = {}
-        self.needs: dict[str, int] = {}  # by path: who may call a member's method (`auth.needs`)
+        self.needs: dict[str, int] = {}  # by path: the permission that a member's method requires (`auth.needs`)
         self.clients = ClientTable()  # the connections that may call them
         self.until_registered: Method | None = None  # gets all calls while there are no methods
 

@@ -95,7 +95,7 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
     go.start("token", "watch", "created", user="alice", key=KEY, require_leader=True, fixed_token=True)
     go.start("bob", "watch", "created", user="bob", key="app/quiet")
     go.check("at the start")
-    ours = [scenario.watch("alice", endpoint) for endpoint in endpoints.values()]
+    watches = [scenario.watch("alice", endpoint) for endpoint in endpoints.values()]
     events = []
     scenario.stack.callback(Watcher(scenario.gateway("alice"), KEY, events.append).stop)
     until(lambda: metric(scenario.proxy.port, "etcd_grpc_proxy_watchers_coalescing_total") == 3)
@@ -124,7 +124,7 @@ def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) 
     for name in ("password", "token"):
         go.expect(name, f"PUT {scenario.written[-1]}")
     go.check("after the lock-out")
-    for watch in (*ours, proxied_bob):  # bob shares alice's watch until the proxy restarts
+    for watch in (*watches, proxied_bob):  # bob shares alice's watch until the proxy restarts
         assert values(watch, len(scenario.written)) == scenario.written
     until(lambda: len(events) >= len(scenario.written))
     assert [event["kv"]["value"].decode() for event in events] == scenario.written
@@ -161,7 +161,7 @@ def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: S
     go.check("at the start")
     go.start("kept", "watch", "created", key="other/key", client_of="lost")
     go.check("with two watches on one stream")
-    ours = scenario.watch("bob", scenario.member.endpoint)
+    watch = scenario.watch("bob", scenario.member.endpoint)
     gateway = scenario.gateway("bob")
     lines, sockets = [], []
     for path, body in (("watch", {"create_request": {"key": b64(KEY)}}), ("election/observe", {"name": b64("app")})):
@@ -181,7 +181,7 @@ def test_streams_end_on_every_transport_and_permitted_watches_resume(scenario: S
         assert int.from_bytes(socket.recv_frame().data) == websocket.STATUS_GOING_AWAY
     scenario.etcdctl("put other/key new")
     with pytest.raises(PermissionDeniedError):
-        ours.next(60)
+        watch.next(60)
     go.expect("lost", DENIED)
     go.expect("kept", "PUT new")
     go.check("after the lock-out")

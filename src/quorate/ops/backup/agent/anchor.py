@@ -4,9 +4,9 @@ A bare mount point, an older copy of the volume and another cluster's archive al
 head that a writer has just written, so that head serves as an anchor: an upload counts only if the anchor is still
 there after it. Device numbers cannot do this, because a remount changes them, and a rollback of the volume does not.
 
-A directory is checked before and after every operation. For a bucket, each check is a request. It is checked before a
-deletion and after an upload, or only every few seconds if that is slow. It may also serve a new head late, so the
-previous anchor counts until the new one has been read.
+The store is checked before a deletion and after an upload. A directory is also checked before an upload, with each
+listing, and if an object is missing. For a bucket, each check is a request, so a slow one is checked only every few
+seconds. It may also serve a new head late, so the previous anchor counts until the new one has been read.
 """
 
 from __future__ import annotations
