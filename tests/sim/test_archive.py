@@ -38,5 +38,9 @@ def test_outdated_copy_does_not_continue_a_history_that_the_original_has_left():
     assert play(30375).keys() >= {"move_back", "clone"}
 
 
+def test_expired_segment_that_is_dated_in_the_future_is_not_reported_missing():
+    assert play(30951).keys() >= {"move", "new_users"}
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

@@ -213,6 +213,23 @@ def test_changes_of_an_unrelated_writer_are_not_applied_even_if_no_mixture_shows
     assert (restored(store, 10), restored(store)) == (OLD[:9], NEW[:12])
 
 
+@pytest.mark.parametrize(("start_s", "deleted"), [(100, "heads/.*a{12}"), (100, r"[ab]{12}\.json"), (-100, "^$")])
+def test_refusal_of_one_cluster_with_unlinked_writers_names_a_flag_that_restores_it(start_s, deleted):
+    store = MemoryStore()
+    Uploader(store, "a", OLD, 0).snapshot().until(10)
+    Uploader(MemoryStore(), "b", OLD, start_s, revision=10).snapshot().mount(store).until(12).snapshot()
+    delete(store, deleted)
+    with pytest.raises(ArchiveError, match=f"--history={HISTORY}/all$"):
+        restored(store, 11)
+    assert restored(store, 11, history=f"{HISTORY}/all") == OLD[:10]
+    assert "keys are mixed" in locate(Archive(store), load_histories(store), Target(history="1/all")).warnings[0]
+
+
+def test_all_writers_are_refused_if_their_changes_differ():
+    with pytest.raises(ArchiveError, match="--revision 6"):
+        restored(mounted_late(), history="1/all")
+
+
 def forked(last):
     """The cluster and its store return to revision 4, and then the current store comes back."""
     store = MemoryStore()

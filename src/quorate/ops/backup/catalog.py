@@ -50,6 +50,7 @@ WATCH_S: Final = 4  # a history whose head does not advance for this long is not
 SEGMENT_REVISIONS_MAX: Final = 1_000_000
 BUMP_MIN: Final = 900_000_000  # a larger gap is taken to be a revision bump
 DISPUTED_MAX: Final = 10  # members that differ can cause a disagreement at each takeover
+ALL_WRITERS: Final = "all"  # in --history=HISTORY/WRITER
 COMPACTED: Final = "compacted"
 EXPIRED: Final = "expired"
 MISSING: Final = "missing"
@@ -227,6 +228,16 @@ class ArchiveHistory:
             for each in self.lineages
         ]
 
+    def merged(self) -> ArchiveHistory:
+        """Return the history with all writers in one lineage, for a user who knows that one cluster wrote it."""
+        writers = {each.writer for each in self.snapshots} | {each.writer for each in self.segments()}
+        return replace(self, lineages=[Lineage(self.heads, writers, self.head)], mixture="")
+
+    @property
+    def merge_advice(self) -> str:
+        """How to ask for `merged`."""
+        return f"if you are certain that only one cluster wrote this history, use --history={self.name}/{ALL_WRITERS}"
+
     def bases(self, revision: int) -> list[Snapshot]:
         """Return the snapshots from which segments lead to a revision."""
         first = next((each.first for each in self.windows() if each.first <= revision <= each.last), FOREVER)
@@ -236,7 +247,15 @@ class ArchiveHistory:
         """Return the snapshots and segments of these names that do not exist, unless that is explained."""
         unlisted = set(names) - {each.name for each in self.snapshots} - self.acknowledged
         items = [item for item in map(parse_name, sorted(unlisted)) if item and not self.horizon.expires(item)]
-        return [item for item in items if not self.store.exists(item.name)]
+        return [item for item in items if not self._expired_before_jump(item) and not self.store.exists(item.name)]
+
+    def _expired_before_jump(self, item: Snapshot | Segment) -> bool:
+        """Return whether a segment seems to follow the base only because the clock went back between the two."""
+        base = self.horizon.base_snapshot
+        if base is None or not isinstance(item, Segment) or item.last != base.revision:
+            return False
+        jumps = [each for each in self.head.jumps if each.revision == item.last and each.steady_us <= base.steady_us]
+        return any(each.is_backward and item.end_us <= each.before_us for each in jumps)
 
     def lost_snapshots(self) -> list[Snapshot]:
         """Return the snapshots that a record names, and that are missing."""

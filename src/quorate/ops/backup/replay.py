@@ -100,18 +100,18 @@ class State:
                     self.damaged[segment.name] = content
             elif self._kinship.admits(segment, (content.previous, content.snapshot)):
                 if conflict := overlaps.compare(segment, content.frames):
-                    raise self._safe_until(conflict.revision - 1, conflict)
+                    raise ArchiveError(self._safe_until(conflict.revision - 1, conflict))
                 self._apply(segment, content)
             done += segment.size
             self.archive.progress("Replaying changes", done, total)
         self._flush()
         self._note_missing(segments)
         if self.revision < wanted and self._kinship.foreign and not self.damaged:
-            raise self._safe_until(
-                self.revision,
+            cause = (
                 f"nothing shows that the changes after revision {self.revision} come from the same cluster as the "
-                f"snapshot of revision {self.base.revision}",
+                f"snapshot of revision {self.base.revision}"
             )
+            raise ArchiveError(f"{self._safe_until(self.revision, cause)}; {history.merge_advice}")
         if self.revision < wanted:
             cause = "; ".join(map(str, self.damaged.values())) or f"revision {self.revision + 1} is missing"
             raise unrestorable(history.without(self.damaged), wanted, cause)
@@ -119,8 +119,8 @@ class State:
         for frame in sorted(self._observed, key=lambda each: each.time_us):
             self._observe(frame)
 
-    def _safe_until(self, revision: int, cause: object) -> ArchiveError:
-        return ArchiveError(
+    def _safe_until(self, revision: int, cause: object) -> str:
+        return (
             f"cannot restore revision {self.point.revision}: {cause}; the nearest earlier restorable point is "
             f"--revision {revision}, and the revision of each snapshot can be restored too"
         )

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.ops.backup import succession, timeline
 from quorate.ops.backup.archive import Archive
-from quorate.ops.backup.catalog import EXPIRED, MISSING, ArchiveHistory, Window, safe_points, separated
+from quorate.ops.backup.catalog import ALL_WRITERS, EXPIRED, MISSING, ArchiveHistory, Window, safe_points, separated
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.codec import public_keys
 from quorate.ops.backup.errors import ArchiveError, DamagedError, IdentityError, MissingError
@@ -66,6 +66,10 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
     if history.mixture:
         point = replace(point, warnings=[*point.warnings, f"{history.mixture}; using only {history.label}"])
+    elif target.history.endswith(f"/{ALL_WRITERS}"):
+        point = replace(
+            point, warnings=[*point.warnings, "if several clusters wrote this history, their keys are mixed"]
+        )
     return replace(point, warnings=[*point.warnings, *_disagreements(histories, history)])
 
 
@@ -90,6 +94,8 @@ def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> Archi
     """
     name, _, writer = target.history.partition("/")
     history = _choose_folder(histories, replace(target, history=name))
+    if writer == ALL_WRITERS:
+        return history.merged()
     found = lineages = separated([history])
     if writer:
         found = [each for each in lineages if any(writer in lineage.writers for lineage in each.lineages)]
@@ -100,7 +106,7 @@ def choose_history(histories: Sequence[ArchiveHistory], target: Target) -> Archi
     elif len(lineages) > 1 and target.time_us is not None:
         found = timeline.histories_at([each for each in lineages if each.snapshots], target.time_us)
     if len(found) != 1 or not found[0].snapshots:
-        raise ArchiveError(f"{history.mixture}; {safe_points(lineages)}")
+        raise ArchiveError(f"{history.mixture}; {safe_points(lineages)}; {history.merge_advice}")
     return found[0]
 
 
