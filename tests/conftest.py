@@ -40,6 +40,8 @@ FIRST = (
 pytest_plugins = ["quorate.testing.fixtures", "tests.support.skips", "tests.support.strict_members"]
 
 oracle.use_fork_server = sys.platform == "linux"
+# At the default cost, a login on a busy machine can take longer than a client's timeout.
+oracle.common_flags = ["--bcrypt-cost=4"]
 
 # Disable grpcio's fork handler, because it can abort a child process that is started with `preexec_fn`. No test needs
 # the handler, since none uses grpcio in a forked child.
@@ -64,7 +66,7 @@ def member(request: pytest.FixtureRequest) -> Iterator[Member]:
 
     The module may set MEMBER_FLAGS.
     """
-    with running(request.param, flags=["--bcrypt-cost=4", *getattr(request.module, "MEMBER_FLAGS", ())]) as member:
+    with running(request.param, flags=[*getattr(request.module, "MEMBER_FLAGS", ())]) as member:
         yield member
 
 

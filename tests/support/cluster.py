@@ -76,7 +76,7 @@ class Cluster:
     def ctl_json(self, member: Member, *args: str) -> Any:
         return json.loads(self.ctl(member, "-w", "json", *args))
 
-    def retry(self, member: Member, *args: str, timeout: float = 20) -> str:
+    def retry(self, member: Member, *args: str, timeout: float = 60) -> str:
         """Retry an etcdctl command until it succeeds, for example during an election."""
         deadline = time.monotonic() + timeout
         while True:

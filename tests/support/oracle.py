@@ -33,6 +33,7 @@ ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "quorate"  # programs that make installs
 KIND_NAMES = {"quorate": "Quorate", "upstream": "etcd"}  # display name of each kind of server in reports
 use_fork_server = False  # set by tests/conftest.py; benchmarks must measure ordinary processes
+common_flags: list[str] = []  # also set there; a member's own flags override these
 REFERENCE = "3.7"  # the version of etcd that Quorate implements
 
 
@@ -226,6 +227,7 @@ class Member:
             f"--initial-advertise-peer-urls={peer}",
             *(self.discovery or [f"--initial-cluster={self.initial_cluster or f'{self.name}={peer}'}"]),
             *([f"--initial-cluster-state={self.initial_cluster_state}"] if self.initial_cluster_state else []),
+            *common_flags,
             *self.flags,
         ]
 
@@ -260,9 +262,15 @@ class Member:
 
     def metric(self, name: str) -> float:
         """Return the current value of the unlabeled Prometheus metric `name`."""
-        found = re.search(rf"^{name} (\S+)$", self.get("/metrics").decode(), re.MULTILINE)
-        assert found, name
-        return float(found[1])
+        return next(self.metric_values(name))
+
+    def metric_values(self, *names: str) -> Iterator[float]:
+        """Yield the values of several metrics from one scrape."""
+        page = self.get("/metrics").decode()
+        for name in names:
+            found = re.search(rf"^{name} (\S+)$", page, re.MULTILINE)
+            assert found, name
+            yield float(found[1])
 
     def log(self) -> str:
         """Return the server's output."""

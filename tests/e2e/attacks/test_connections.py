@@ -155,8 +155,8 @@ def test_idle_connections_are_evicted_when_descriptors_run_out():
 
 
 def test_login_flood_does_not_block_other_clients():
-    """Ten connections each send 100 Authenticate requests with wrong passwords."""
-    with running("quorate") as member:
+    """Ten connections each send 100 Authenticate requests with wrong passwords, at the default bcrypt cost."""
+    with running("quorate", flags=["--bcrypt-cost=10"]) as member:
         for line in ("user add root:secret", "user grant-role root root", "user add u:right", "auth enable"):
             assert member.etcdctl(*line.split()).returncode == 0
         with grpc.insecure_channel(member.endpoint, options=OPTIONS) as channel:

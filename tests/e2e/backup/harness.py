@@ -29,9 +29,7 @@ from tests.support.internal_errors import LogCheck
 from tests.support.oracle import QUORATE, ROOT, Member, environment, run, upstream_binary
 from tests.support.waiting import until
 
-DEFAULT_TICK = {
-    "TEST_DEFAULT_TICK": "1"
-}  # of `short_intervals`, this leaves only the snapshot for each change of users
+DEFAULT_TICK = {"TEST_DEFAULT_TICK": "1"}  # with `short_intervals`, the agent still polls and uploads once a second
 
 
 def short_intervals(python_path: str = str(ROOT / "src")) -> dict[str, str]:

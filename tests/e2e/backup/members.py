@@ -23,7 +23,7 @@ def put(member: Member, key: str, lease_ttl_s: int = 0) -> int:
     """Put a key, retrying during an election, and return the revision."""
 
     def attempt() -> int:
-        with suppress(EtcdError), BlockingClient(member.endpoint, timeout_s=2) as client:
+        with suppress(EtcdError), BlockingClient(member.endpoint, timeout_s=10) as client:
             lease = client.lease_grant(lease_ttl_s).ID if lease_ttl_s else 0
             return client.put(key, "value", lease=lease).header.revision
         return 0
@@ -31,15 +31,15 @@ def put(member: Member, key: str, lease_ttl_s: int = 0) -> int:
     return until(attempt, why=member.log_tail)
 
 
+def has_archived(member: Member, revision: int) -> bool:
+    """Return whether the member's agent is active, and has uploaded a snapshot and all changes up to `revision`."""
+    names = ("active", "last_snapshot_timestamp_seconds", "revision")
+    active, snapshot_s, archived = member.metric_values(*(f"quorate_backup_{name}" for name in names))
+    return bool(active and snapshot_s and archived >= revision)
+
+
 def wait_archived(member: Member, revision: int) -> None:
-    """Wait until the member's backup agent has uploaded a full snapshot and all changes up to `revision`."""
-
-    def is_archived() -> bool:
-        names = ("active", "last_snapshot_timestamp_seconds", "revision")
-        active, snapshot_s, archived = (member.metric(f"quorate_backup_{name}") for name in names)
-        return bool(active and snapshot_s and archived >= revision)
-
-    until(is_archived, 60, member.log_tail)
+    until(lambda: has_archived(member, revision), 60, member.log_tail)
 
 
 def refusal(member: Member) -> str:

@@ -78,6 +78,7 @@ def recorded(tmp_path_factory):
             agent.wait(lambda history: history.head.verified_us)
             client.user_add(USER, "secret")
             step(agent, b"2")
+            agent.wait(lambda history: "-auth-" in history.head.snapshot)
             deleted = client.delete(KEY).header.revision
             step(agent, b"3")
         with backing_up(folder / "archive", member.endpoint, *flags, "--snapshot-interval=1s") as agent:

@@ -31,13 +31,15 @@ from quorate.client import BlockingClient, TlsOptions
 from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import standby
+from quorate.ops.backup.catalog import load_histories
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head
+from quorate.ops.backup.store import open_store
 from quorate.runtime.child import Child
 from quorate.runtime.settings import MemberSettings
 from quorate.testing import EmbeddedMember
 from tests.e2e.backup.harness import DEFAULT_TICK, files_in, short_intervals
-from tests.e2e.backup.members import RESTORE, histories, put, refusal, wait_archived
+from tests.e2e.backup.members import RESTORE, has_archived, histories, put, refusal, wait_archived
 from tests.e2e.deploy.files import certs
 from tests.support.cluster import Cluster
 from tests.support.fakes.loop import FakeLoop
@@ -63,6 +65,10 @@ def agent_of(member: Member) -> int:
     return int(until(lambda: re.findall(r'started the backup agent","pid":(\d+)', member.log()))[-1])
 
 
+def heads(archive: Path) -> list[Head]:
+    return [history.head for history in load_histories(open_store(str(archive)))]
+
+
 def is_running(pid: int) -> bool:
     return run("ps", "-o", "stat=", "-p", str(pid)).stdout.strip()[:1] not in ("", "Z")
 
@@ -73,10 +79,19 @@ def content(member: Member) -> tuple[list, dict[int, int]]:
         return list(client.range(b"", prefix=True).kvs), leases
 
 
-def wait_only_uploader(member: Member, members: list[Member]) -> None:
-    wait_archived(member, put(member, f"uploader/{free_port()}", 600))
-    others = [each for each in members if each is not member]
-    until(lambda: not any(each.metric("quorate_backup_active") for each in others), 60, others[0].log_tail)
+def wait_only_leader_uploads(cluster: Cluster) -> Member:
+    """Wait until the leader's agent alone is active and has archived a new write. Return that leader.
+
+    On a busy machine, the leader can change during the wait.
+    """
+    revision = put(cluster.leader(), f"uploader/{free_port()}", 600)
+
+    def only_uploader() -> Member | None:
+        leader = cluster.leader()
+        others = (each.metric("quorate_backup_active") for each in cluster.running() if each is not leader)
+        return leader if has_archived(leader, revision) and not any(others) else None
+
+    return until(only_uploader, 90, lambda: cluster.leader().log_tail())
 
 
 @pytest.fixture
@@ -220,7 +235,9 @@ def test_backup_agent_needs_no_extra_settings_for_tls_and_authentication(member:
     with BlockingClient(url, tls=tls, user="root", password="secret") as client:
         revision = client.put("a", "b", lease=client.lease_grant(600).ID).header.revision
     wait_archived(member, revision)
-    until(lambda: "verified the archive" in member.log().partition('"reason":"auth"')[2], why=member.log_tail)
+    # The changes of users can cause several snapshots. Only the last one has authentication enabled.
+    until(lambda: any(head.auth.endswith("enabled") for head in heads(archive)), 60, member.log_tail)
+    until(lambda: "verified the archive" in member.log().rpartition('"reason":"auth"')[2], 60, member.log_tail)
     assert member.metric("quorate_backup_errors_total") == 0, member.log_tail()
     if sys.platform == "linux":
         assert member.process is not None
@@ -246,35 +263,33 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
     archive = tmp_path / "archive"
     with closing(Cluster(["quorate"] * 3, [f"--backup-url={archive}"])) as cluster:
         members = cluster.start().members
-        first = cluster.leader()
-        wait_only_uploader(first, members)
+        first = wait_only_leader_uploads(cluster)
 
         first.kill()
-        leader = cluster.leader()
-        wait_only_uploader(leader, cluster.running())
+        wait_only_leader_uploads(cluster)
 
         first.start()
-        cluster.retry(leader, "move-leader", cluster.id_of(first))
-        wait_only_uploader(first, members)
+        cluster.retry(cluster.leader(), "move-leader", cluster.id_of(first))
+        first = wait_only_leader_uploads(cluster)
 
         agent = agent_of(first)
         os.kill(agent, signal.SIGKILL)
         until(lambda: agent_of(first) != agent, why=first.log_tail)
         assert first.metric("quorate_backup_last_upload_timestamp_seconds") > 0
-        wait_only_uploader(first, members)
+        first = wait_only_leader_uploads(cluster)
 
         agent = agent_of(first)
         pause(agent)
         try:
-            revision = put(first, "while stopped", 700)
             followers = [each for each in members if each is not first]
-            (follower, *_) = until(lambda: [each for each in followers if each.metric("quorate_backup_active")], 60)
-            wait_archived(follower, revision)
-            wait_archived(follower, put(first, "from a follower", 800))
+            for key, ttl_s in (("while stopped", 700), ("from a follower", 800)):
+                revision = put(first, key, ttl_s)
+                # If both followers take over, one of them soon stands by again.
+                until(lambda revision=revision: any(has_archived(each, revision) for each in followers), 60)
             assert first.metric("quorate_backup_active") == 0
         finally:
             os.kill(agent, signal.SIGCONT)
-        wait_only_uploader(first, members)
+        first = wait_only_leader_uploads(cluster)
 
         expected = content(first)
         for each in members:
@@ -288,7 +303,7 @@ def test_backup_fails_over_between_three_members_and_restores_the_cluster(tmp_pa
             quorate("restore", archive, *flags)
         leader = cluster.start().leader()
         assert content(leader) == expected
-        wait_only_uploader(leader, members)
+        wait_only_leader_uploads(cluster)
         assert histories(archive) == ["0001", "0002"]
 
 
@@ -328,6 +343,8 @@ def test_a_member_restores_itself_after_each_disk_loss(member: Member, tmp_path:
 def test_an_embedded_member_backs_up_and_restores_itself(tmp_path: Path) -> None:
     settings = {"backup_url": str(tmp_path), "backup_restore_if_empty": True}
     with EmbeddedMember(**settings) as first, first.client() as client:
+        # A stopping member waits only 3 s for its agent, which can take longer than that to start.
+        until(lambda: any(head.snapshot for head in heads(tmp_path)), 60)
         client.put("kept", "yes")
     with EmbeddedMember(**settings) as second, second.client() as client:
         assert client.get("kept").value == b"yes"

@@ -25,7 +25,7 @@ from quorate.ops.probe.metrics import Metrics
 from tests.e2e.backup.harness import short_intervals
 from tests.e2e.backup.members import RESTORE, put, refusal, wait_archived
 from tests.e2e.ops.archives import DAY, GOOD, HOUR, FakeHistory, T, reporting
-from tests.support.oracle import QUORATE, Member, quorate_path, run
+from tests.support.oracle import LONG_TIMEOUT_FLAGS, QUORATE, Member, quorate_path, run
 from tests.support.waiting import until
 
 SECRET = pyrage.x25519.Identity.generate()
@@ -147,7 +147,7 @@ def member(tmp_path):
 @pytest.mark.long
 def test_identity_without_recipient_warns_until_the_recipient_is_set(member):
     wait_archived(member.start(), 1)
-    printed = run(*QUORATE, "doctor", f"--endpoints={member.endpoint}").stdout
+    printed = run(*QUORATE, "doctor", f"--endpoints={member.endpoint}", *LONG_TIMEOUT_FLAGS).stdout
     assert "--backup-identity is set, but not --backup-recipient" in printed
     assert "\nbackup: not encrypted\n" in printed
     member.stop()

@@ -161,6 +161,8 @@ def test_restores_of_random_revisions_match_the_cluster_at_those_revisions(kind,
                     disturb(number, cluster, client, agent, work)
                 elif step == 50 and number in (1, 2, 3):
                     work.change_users(number - 1)
+            # If a snapshot began between two changes of users, another one follows after a pause.
+            agent.wait(lambda history: history.head.auth == str(client.auth_status().authRevision))
             agent.settle()
             checkpoints.append(content_of_cluster(client))
             client.put(b"round", b"%d" % number)

@@ -80,10 +80,11 @@ def test_failing_snapshots_show_in_the_archive_and_the_metrics_until_one_succeed
         with BlockingClient(member.endpoint) as client:
             client.role_add("reader")
         until(lambda: member.metric("quorate_backup_problems"), why=member.log_tail)
-        assert "the agent failed to take a snapshot" in succeeds("backup", "list", archive)
+        # The agent updates the metrics and the archive independently.
+        until(lambda: "the agent failed to take a snapshot" in succeeds("backup", "list", archive), why=member.log_tail)
         work.mkdir()
         until(lambda: not member.metric("quorate_backup_problems"), why=member.log_tail)
-        assert listed(archive)["failures"] == []
+        until(lambda: listed(archive)["failures"] == [], why=member.log_tail)
 
 
 def on_terminal(answer, *words):
@@ -102,7 +103,7 @@ def test_shorter_policy_asks_on_a_terminal_but_not_in_a_script(tmp_path):
     with running("quorate") as member:
         with backing_up(archive, member.endpoint, "--snapshot-interval=1s") as agent:
             put(member, "key")
-            agent.wait(lambda history: len(history.snapshots) == 2)
+            agent.wait(lambda history: "-age-" in history.head.snapshot)
         for command in (["prune"], ["run", f"--endpoints={member.endpoint}"]):
             status, screen = on_terminal(b"n\n", "backup", *command, archive, "--keep=all:0s")
             assert (status, len(listed(archive)["snapshots"])) == (1, 2)

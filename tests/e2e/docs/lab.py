@@ -31,6 +31,7 @@ class Lab:
     def __init__(self, home: Path) -> None:
         path = f"{Path(quorate_command()[0]).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         self._env = environment({"PATH": path, "HOME": str(home), "PYTHONPATH": quorate_path()})
+        self._env["ETCD_BCRYPT_COST"] = "4"  # the manual's commands log in with the default timeouts
         self.directory = home / "quorate-lab"
         self._logs = [LogCheck(f"member etcd{each}", self.directory / f"etcd{each}/log") for each in range(1, 7)]
         self._logs.append(LogCheck("the backup agent", self.directory / "agent.log"))

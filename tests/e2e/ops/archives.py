@@ -16,6 +16,7 @@ from quorate.ops.backup.store import open_store
 from quorate.ops.doctor.backup import list_archive
 from quorate.ops.probe.metrics import Metrics
 from quorate.ops.probe.state import ClusterState
+from tests.e2e.backup.harness import DEFAULT_TICK, short_intervals
 from tests.support.doctor import NOW, healthy
 from tests.support.internal_errors import checked_log
 from tests.support.oracle import QUORATE, environment
@@ -82,7 +83,8 @@ class FakeHistory:
 def agent(endpoint: str, folder: Path) -> Iterator[None]:
     """Run a backup agent, and wait until it has verified its first snapshot."""
     command = [*QUORATE, f"--endpoints={endpoint}", "backup", "run", str(folder)]
-    with checked_log("the backup agent") as log, subprocess.Popen(command, stderr=log, env=environment()) as process:
+    env = environment(short_intervals() | DEFAULT_TICK)
+    with checked_log("the backup agent") as log, subprocess.Popen(command, stderr=log, env=env) as process:
         try:
             until(lambda: any(each["last_verification"] for each in list_archive(open_store(str(folder))).histories))
             yield

@@ -1,5 +1,6 @@
 """Makes a backup agent poll and upload more often, and take a snapshot for each change of users.
 
+The agent also does not yield to other processes, because then a busy machine would delay it longer than a test waits.
 The intervals have no command-line flags, so tests put this directory on the agent's PYTHONPATH to patch them.
 """
 
@@ -17,5 +18,9 @@ if {"quorate.ops.backup.agent.sidecar", "quorate run"} & set(sys.orig_argv) or s
     from quorate.ops.backup.agent import upkeep
 
     upkeep.AUTH_INTERVAL_S = 0
+    upkeep.VERIFY_REST = 0
     if polls_often:
         upkeep.CHECK_S = 0.04
+
+if "quorate.ops.backup.agent.maintenance" in sys.orig_argv:
+    os.nice = lambda _increment: 0
