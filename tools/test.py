@@ -24,6 +24,8 @@ COMPILED = (*SIMULATED, STORAGE)
 LONG = ("-m", "long or process", *(f"--ignore={path}" for path in COMPILED))
 CORES = os.cpu_count() or 1
 LONG_WORKERS = CORES + 4  # these tests often wait for timeouts, so one worker per core would leave the cores idle
+# After this time, pytest prints a test's stacks. That can crash a test that is only slow, because its threads run.
+HUNG_S = 1200
 NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
 # pytest's options whose value can look like a path under tests/
@@ -53,9 +55,8 @@ def main() -> int:
 
 def check_everything() -> int:
     """Run all of `make check`. The simulations run at the lowest priority, while the other tests wait."""
-    options = ("-o", "faulthandler_timeout=1200", *IMPORT_INSTALLED, *SIMULATED)
     with tempfile.TemporaryFile("w+", errors="replace") as output:
-        command = ["nice", "-n", "19", *pytest_command(CORES, *options)]
+        command = ["nice", "-n", "19", *pytest_command(CORES, *IMPORT_INSTALLED, *SIMULATED)]
         with subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output) as simulations:
             long = pytest(LONG_WORKERS, *LONG)
             print("Running the core packages' tests with the compiled modules:", flush=True)
@@ -75,7 +76,8 @@ def named_paths(arguments: list[str]) -> list[str]:
 
 
 def pytest_command(workers: int, *arguments: str) -> list[str]:
-    return [sys.executable, "-m", "pytest", f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", *arguments]
+    options = (f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", "-o", f"faulthandler_timeout={HUNG_S}")
+    return [sys.executable, "-m", "pytest", *options, *arguments]
 
 
 def pytest(workers: int, *arguments: str) -> int:
