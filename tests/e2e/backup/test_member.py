@@ -31,7 +31,7 @@ from quorate.client import BlockingClient, TlsOptions
 from quorate.client.errors import EtcdError
 from quorate.interfaces import NullLog
 from quorate.ops.backup.agent import standby
-from quorate.ops.backup.catalog import load_histories
+from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.policy import DEFAULT_POLICY
 from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import open_store
@@ -66,7 +66,8 @@ def agent_of(member: Member) -> int:
 
 
 def heads(archive: Path) -> list[Head]:
-    return [history.head for history in load_histories(open_store(str(archive)))]
+    store = open_store(str(archive))
+    return [read_tip(store, name) for name in history_names(store)]
 
 
 def is_running(pid: int) -> bool:
