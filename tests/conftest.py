@@ -27,8 +27,9 @@ LONG = (
     "e2e/attacks/", "e2e/audit/", "e2e/backup/", "e2e/benchmark/", "e2e/cluster/", "e2e/corruption/", "e2e/crash/",
     "e2e/deploy/", "e2e/operators/", "e2e/packaging/", "e2e/proxy/", "e2e/repair/", "e2e/tls/",
     "compat/differential/", "compat/etcdctl/", "compat/etcdutl/", "compat/gateway/", "compat/interchange/",
-    "compat/python_clients/", "mutation/", "sim/",
+    "compat/python_clients/", "mutation/", "sim/", "e2e/client/test_applications.py",
 )  # fmt: skip
+QUICK_SEEDS = 3  # how many seeds of a unit test `make test` runs; the others are `long`
 
 # These files take the longest. They start first, so that no worker is left running one of them alone at the end.
 FIRST = (
@@ -132,6 +133,16 @@ def _upstream_variants(items: list[pytest.Item]) -> list[pytest.Item]:
     return [item for item in e2e if has_parameter(item, "upstream") and item.nodeid.partition("[")[0] in of_quorate]
 
 
+def _further_seeds(items: list[pytest.Item]) -> Iterator[pytest.Item]:
+    """Yield the unit tests whose `seed` parameter is not among the first QUICK_SEEDS of their function."""
+    positions: dict[str, dict[object, int]] = {}
+    for item in items:
+        if hasattr(item, "callspec") and "seed" in item.callspec.params and _below_tests(item.path).startswith("unit/"):
+            seeds = positions.setdefault(item.nodeid.partition("[")[0], {})
+            if seeds.setdefault(item.callspec.params["seed"], len(seeds)) >= QUICK_SEEDS:
+                yield item
+
+
 def _shuffled_position(test: str, seed: str) -> list[float]:
     """Return a sort key. A file's tests stay together, and keep their order if the file runs alone."""
     return [random.Random(f"{seed} {name}").random() for name in (test.partition("::")[0], test)]
@@ -139,6 +150,8 @@ def _shuffled_position(test: str, seed: str) -> list[float]:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Order the tests, mark the long-running ones as `long`, and skip those marked `slow` unless QUORATE_SLOW=1."""
+    for item in _further_seeds(items):
+        item.add_marker(pytest.mark.long)
     if seed := os.environ.get("QUORATE_SHUFFLE"):
         items.sort(key=lambda item: _shuffled_position(item.nodeid, seed))
     else:

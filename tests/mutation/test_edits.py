@@ -12,9 +12,10 @@ import pytest
 from tests.mutation.__main__ import run_mutation
 from tests.mutation.fault import Fault, compiled_source
 from tests.mutation.faults import FAULTS
+from tests.support.tiers import slow
 
 BY_NAME = {fault.name: fault for fault in FAULTS}
-DETECTED = [BY_NAME[name] for name in ("answer-before-sync", "compares-ignored", "quiet-days-expire")]
+DETECTED = [BY_NAME["answer-before-sync"], *slow(BY_NAME["compares-ignored"], BY_NAME["quiet-days-expire"])]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name)

@@ -13,6 +13,7 @@ from quorate.proto.autopilot_peer_pb2 import Poll
 from quorate.server.autopilot import policy
 from quorate.server.autopilot.poll import Round
 from tests.sim.cluster import QUOTA, VALUE, Cluster, slow_down_copies
+from tests.support.tiers import slow
 
 
 def test_fragmented_members_are_defragmented_once_and_the_leader_last() -> None:
@@ -133,7 +134,7 @@ def test_autopilot_compacts_before_the_quota_is_hit_and_keeps_recent_history() -
     assert min(kept) * len(VALUE) > QUOTA // 4
 
 
-@pytest.mark.parametrize("seconds", [0, 30, 120])
+@pytest.mark.parametrize("seconds", [*slow(0, 30), 120])
 def test_slow_defragmentation_does_not_cause_nospace(monkeypatch, seconds):
     slow_down_copies(monkeypatch, seconds)
     cluster = Cluster(4 * QUOTA)

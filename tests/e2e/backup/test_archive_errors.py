@@ -39,6 +39,7 @@ from tests.e2e.backup.harness import (
     succeeds,
 )
 from tests.support.oracle import run, running
+from tests.support.tiers import slow
 from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.process
@@ -115,7 +116,7 @@ def depends_on(item, history, content):
     )
 
 
-@pytest.mark.parametrize("damage", [flip, truncate, os.unlink])
+@pytest.mark.parametrize("damage", [flip, os.unlink, *slow(truncate)])
 def test_verify_names_each_corrupt_object_and_unaffected_revisions_still_restore(recorded, damage, tmp_path):
     (history,) = load_histories(open_archive(recorded.archive).store)
     records = [

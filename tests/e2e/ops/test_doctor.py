@@ -58,6 +58,7 @@ from tests.e2e.ops.faults import (
 )
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.members import TlsMember, tls_cluster
+from tests.support import tiers
 from tests.support.cluster import Cluster, cluster
 from tests.support.doctor import DAY, HEALTHY_METRICS, NOW, doctor, healthy
 from tests.support.oracle import QUORATE, QUORATE_ETCDCTL, Member, run
@@ -994,7 +995,7 @@ def test_healthy_tls_cluster_has_no_findings(kind: str, tmp_path: Path) -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7", *tiers.slow("3.5")])
 def test_doctor_reports_each_new_fault_as_a_cluster_degrades(kind: str, tmp_path: Path) -> None:
     with cluster([kind] * 3, ["--quota-backend-bytes=1000000", "--strict-reconfig-check=false"]) as made:
         first = made.leader()

@@ -30,6 +30,7 @@ from tests.e2e.tls.certs import Authority
 from tests.support.cluster import cluster
 from tests.support.ports import free_port
 from tests.support.tcp_proxy import load_balancer
+from tests.support.tiers import slow
 from tests.support.waiting import pause
 
 
@@ -195,7 +196,7 @@ def test_single_bulk_load_does_not_count_as_growth() -> None:
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7", *slow("3.5")])
 def test_recorder_tracks_writes_a_paused_member_a_leader_change_and_a_crash(kind: str) -> None:
     with cluster([kind] * 3) as made:
         first = made.leader()

@@ -30,6 +30,7 @@ from quorate.proto.kv_pb2 import Event, KeyValue
 from tests.e2e.ops.terminal import Terminal
 from tests.support.cluster import NOWHERE, cluster
 from tests.support.oracle import Member, environment
+from tests.support.tiers import slow
 
 TOP = [sys.executable, "-m", "quorate.cli.etcdctl.main"]
 RESTORE_SCREEN = b"\x1b[?25h\x1b[?1049l"  # shows the cursor and leaves the alternate screen
@@ -230,7 +231,7 @@ def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> N
 
 @pytest.mark.process
 @pytest.mark.oracle
-@pytest.mark.parametrize("kind", ["quorate", "3.5", "3.7"])
+@pytest.mark.parametrize("kind", ["quorate", "3.7", *slow("3.5")])
 def test_member_reachable_only_by_its_peers_is_not_shown_as_down(kind: str) -> None:
     """Through `kubectl port-forward`, `top` can reach only one member, although the other members are running."""
     with cluster([kind] * 3, [NOWHERE]) as made:

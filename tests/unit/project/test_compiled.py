@@ -101,14 +101,14 @@ RULES = [
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("rule", RULES)
-def test_compiled_modules_avoid_miscompiled_constructs(rule: Callable[[ast.AST], Found]) -> None:
+def test_compiled_modules_avoid_miscompiled_constructs() -> None:
     found = []
     names = compiled_modules()
     assert "quorate.server.consensus.raft_loop" in names
     for name in names:
         path = ROOT / "src" / (name.replace(".", "/") + ".py")
-        found += [f"{path.relative_to(ROOT)}:{line}: {text}" for line, text in rule(ast.parse(path.read_text()))]
+        tree = ast.parse(path.read_text())
+        found += [f"{path.relative_to(ROOT)}:{line}: {text}" for rule in RULES for line, text in rule(tree)]
     assert found == []
 
 

@@ -37,6 +37,7 @@ from quorate.server.boot.bootstrap import Bootstrap, BootstrapOptions
 from quorate.server.shared.config import ServerConfig
 from quorate.sim.disk import PowerCut, SimDisk
 from tests.support.fakes.loop import FakeLoop
+from tests.support.tiers import slow
 from tests.unit.recover.three_members import (
     CONTENTS,
     FIRST,
@@ -93,10 +94,11 @@ def test_recovery_raises_the_revision_by_the_requested_amount(bump: int) -> None
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("wal_dir", ["", pytest.param("/wal", marks=pytest.mark.slow)])
-def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: str) -> None:
+@pytest.mark.parametrize("wal_dir", ["", *slow("/wal")])
+@pytest.mark.parametrize("stride", [5, *slow(1)])
+def test_a_power_cut_at_any_operation_leaves_the_old_or_the_new_state(wal_dir: str, stride: int) -> None:
     outcomes = []
-    for operation in range(1, 1000):
+    for operation in range(1, 1000, stride):
         disk = SimDisk(operation)
         create(disk, [put("1"), put("2")], 1, wal_dir=wal_dir)
         before = inspect(disk, "host", "/a", wal_dir)
