@@ -87,6 +87,7 @@ def scenario(request: pytest.FixtureRequest, program: Path, tmp_path: Path) -> I
         yield Scenario(stack, members, program)
 
 
+@pytest.mark.alone  # each permission must be granted again within the grace period of 8 s
 def test_clients_lose_no_event_while_users_and_roles_change(scenario: Scenario) -> None:
     endpoints = {"direct": scenario.member.endpoint, "proxy": scenario.proxy.endpoint}
     proxied_bob = scenario.watch("bob", endpoints["proxy"])  # first, so the shared watch has his credentials
