@@ -42,5 +42,13 @@ def test_expired_segment_that_is_dated_in_the_future_is_not_reported_missing():
     assert play(30951).keys() >= {"move", "new_users"}
 
 
+def test_cluster_that_moves_back_keeps_the_policy_that_it_got_meanwhile():
+    assert play(40255).keys() >= {"policy_change", "move_back"}
+
+
+def test_first_snapshot_that_is_lost_with_the_retention_record_is_reported():
+    assert play(41836)["lost_object"] >= 2
+
+
 def test_seed_is_reproducible():
     assert play(7) == play(7)

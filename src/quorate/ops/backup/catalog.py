@@ -320,11 +320,18 @@ class ArchiveHistory:
         """Describe a mixture, and the objects that the listing shows to be missing or corrupt, except for gaps."""
         found = [*self.damaged, *[MissingError(each.name) for each in self.lost_snapshots()]]
         found += [DamagedError(name, "is corrupt") for name in self.horizon.corrupt if name not in self.acknowledged]
-        return [str(each) for each in (self.mixture, *found) if each] + [
+        return [str(each) for each in (self.mixture, *found, "" if found else self._unnamed_loss()) if each] + [
             f"the segment with revision {after.first} is missing"
             for before, after in pairwise(self.windows())
             if after.first == before.last + 1 and self._why_apart(before, after) == MISSING
         ]
+
+    def _unnamed_loss(self) -> str:
+        """Describe a lost first snapshot whose name is lost too. Only the changes after it show that it existed."""
+        if self.horizon.base or self.acknowledged or not self.snapshots or self.snapshots[0].reason in ("first", "gap"):
+            return ""
+        orphan = next(self.segments(0, self.snapshots[0].revision), None)
+        return f"the snapshot before revision {orphan.first} is missing" if orphan else ""
 
 
 def history_names(store: Store) -> list[str]:

@@ -51,6 +51,15 @@ def is_shorter(policy: Policy, other: Policy) -> bool:
     return any(max(policy.get(rule, 0), policy.get(ALL, 0)) < age_us for rule, age_us in other.items())
 
 
+def combine_policies(*texts: str) -> str:
+    """Return a policy with the longest age of each rule."""
+    longest: dict[str, tuple[int, str]] = {}
+    for part in filter(str.strip, ",".join(texts).split(",")):
+        for rule, age_us in parse_policy(part).items():
+            longest[rule] = max(longest.get(rule, (0, "")), (age_us, part.strip()))
+    return ",".join(part for _, part in longest.values())
+
+
 def ages_of(snapshots: Sequence[Snapshot], now: Instant) -> list[int]:
     """Return the age of each sorted snapshot by the clock that makes it younger, so that one wrong clock expires none.
 

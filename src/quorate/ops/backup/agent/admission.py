@@ -38,6 +38,7 @@ from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number, now_us
+from quorate.ops.backup.policy import combine_policies
 from quorate.ops.backup.records import Head, RefusedCluster
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
@@ -148,6 +149,12 @@ def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluste
     ]
 
 
+def _inherited_policy(history: ArchiveHistory, keep: str, histories: Sequence[ArchiveHistory]) -> str:
+    """The policy may have changed while the cluster wrote another history. That may be a copy's, so shorten nothing."""
+    last = latest([each for each in histories if history_cluster(each.name) == history_cluster(history.name)])
+    return keep if last is history else combine_policies(keep, last.head.keep)
+
+
 def is_own(tip: Head, position: Position) -> bool:
     """Return whether the writer of a head has seen the cluster where it is now, and since its last election.
 
@@ -204,10 +211,11 @@ class Admission:
             assert history_cluster(history.name) == position.cluster_id, "a history has one cluster ID"
             assert not fits[history.name].objection, "a cluster continues only a history whose data it has"
             tip = replace(tip_of(history), steady_us=steady_us, begun_us=history.begun_us, addresses=position.addresses)
+            tip.keep = _inherited_policy(history, tip.keep, histories)
             return history.name, tip if history is latest(histories) else replace(tip, resumed_us=steady_us + 1)
         name = history_name(history_number(histories[-1].name) + 1, position.cluster_id)
         assert all(each.name != name for each in histories), "a new history has no objects"
-        tip = Head(keep=seen.keep, steady_us=steady_us, clock_us=seen.clock_us)
+        tip = Head(keep=_inherited_policy(history, seen.keep, histories), steady_us=steady_us, clock_us=seen.clock_us)
         return name, replace(tip, addresses=position.addresses, replaces=history.name)
 
     def _origin(self) -> str:
