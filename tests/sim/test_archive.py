@@ -46,6 +46,10 @@ def test_cluster_that_moves_back_keeps_the_policy_that_it_got_meanwhile():
     assert play(40255).keys() >= {"policy_change", "move_back"}
 
 
+def test_drill_does_not_bring_back_an_earlier_policy():
+    assert play(41993).keys() >= {"policy_change", "drill_after_disaster"}
+
+
 def test_first_snapshot_that_is_lost_with_the_retention_record_is_reported():
     assert play(41836)["lost_object"] >= 2
 

@@ -149,10 +149,10 @@ def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluste
     ]
 
 
-def _inherited_policy(history: ArchiveHistory, keep: str, histories: Sequence[ArchiveHistory]) -> str:
+def _inherited_policy(history: ArchiveHistory, histories: Sequence[ArchiveHistory], fits: Mapping[str, Fit]) -> str:
     """The policy may have changed while the cluster wrote another history. That may be a copy's, so shorten nothing."""
-    last = latest([each for each in histories if history_cluster(each.name) == history_cluster(history.name)])
-    return keep if last is history else combine_policies(keep, last.head.keep)
+    last = latest([each for each in histories if each is history or not fits[each.name].objection])
+    return combine_policies(history.head.keep, last.head.keep)
 
 
 def is_own(tip: Head, position: Position) -> bool:
@@ -211,11 +211,11 @@ class Admission:
             assert history_cluster(history.name) == position.cluster_id, "a history has one cluster ID"
             assert not fits[history.name].objection, "a cluster continues only a history whose data it has"
             tip = replace(tip_of(history), steady_us=steady_us, begun_us=history.begun_us, addresses=position.addresses)
-            tip.keep = _inherited_policy(history, tip.keep, histories)
+            tip.keep = _inherited_policy(history, histories, fits)
             return history.name, tip if history is latest(histories) else replace(tip, resumed_us=steady_us + 1)
         name = history_name(history_number(histories[-1].name) + 1, position.cluster_id)
         assert all(each.name != name for each in histories), "a new history has no objects"
-        tip = Head(keep=_inherited_policy(history, seen.keep, histories), steady_us=steady_us, clock_us=seen.clock_us)
+        tip = Head(keep=seen.keep, steady_us=steady_us, clock_us=seen.clock_us)
         return name, replace(tip, addresses=position.addresses, replaces=history.name)
 
     def _origin(self) -> str:
