@@ -15,7 +15,7 @@ from quorate.ops.backup.catalog import load_history
 from quorate.ops.backup.clock import Instant
 from quorate.ops.backup.errors import ArchiveError, FullError, StoreError
 from quorate.ops.backup.objects import SECOND_US, segment_name, snapshot_name, to_datetime
-from quorate.ops.backup.policy import DEFAULT_POLICY, parse_policy
+from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies, parse_policy
 from quorate.ops.backup.records import Horizon, encode_record, horizon_name
 from quorate.ops.backup.retention import prune
 from tests.support.fakes.store import MemoryStore
@@ -209,3 +209,9 @@ def test_faulty_decision_cannot_delete_the_newest_state(name, faulty, monkeypatc
     with pytest.raises(AssertionError, match="retention would delete"):
         prune_at(store, parse_policy("all:1h"), time_us + 2 * HOUR_US)
     assert restorable(listed(store), set()) == {1, 2, 3}
+
+
+def test_combined_policy_has_the_longest_age_of_each_rule():
+    assert (
+        combine_policies("all:2d, daily:5w,", "", "all:36h,daily:forever,yearly:1y") == "all:2d,daily:forever,yearly:1y"
+    )
