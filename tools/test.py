@@ -24,8 +24,6 @@ COMPILED = (*SIMULATED, STORAGE)
 LONG = ("-m", "long or process", *(f"--ignore={path}" for path in COMPILED))
 CORES = os.cpu_count() or 1
 LONG_WORKERS = CORES + 4  # these tests often wait for timeouts, so one worker per core would leave the cores idle
-# After this time, pytest prints a test's stacks. That can crash a test that is only slow, because its threads run.
-HUNG_S = 1200
 NO_TESTS = 5  # the exit status of pytest if it has selected no test
 IMPORT_INSTALLED = ("-o", "pythonpath=.")
 # pytest's options whose value can look like a path under tests/
@@ -76,8 +74,7 @@ def named_paths(arguments: list[str]) -> list[str]:
 
 
 def pytest_command(workers: int, *arguments: str) -> list[str]:
-    options = (f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", "-o", f"faulthandler_timeout={HUNG_S}")
-    return [sys.executable, "-m", "pytest", *options, *arguments]
+    return [sys.executable, "-m", "pytest", f"-n{workers}", "--dist=loadfile", "--no-loadscope-reorder", *arguments]
 
 
 def pytest(workers: int, *arguments: str) -> int:
