@@ -142,6 +142,11 @@ def run(
 LONG_TIMEOUT_FLAGS = ("--dial-timeout=20s", "--command-timeout=25s")
 
 
+def complete_lines(text: str) -> str:
+    """Drop an unfinished last line. A file's reader can see a part of a write that crosses a page boundary."""
+    return text[: text.rfind("\n") + 1]
+
+
 class Member:
     """A server process. `kind` is "quorate", "upstream", or an upstream version from "3.4" to "3.7".
 
@@ -273,8 +278,10 @@ class Member:
             yield float(found[1])
 
     def log(self) -> str:
-        """Return the server's output."""
-        return Path(self.log_path).read_text(errors="replace")
+        """Return the server's output. While it runs, that has only complete lines."""
+        is_running = self.process is not None and self.process.returncode is None
+        text = Path(self.log_path).read_text(errors="replace")
+        return complete_lines(text) if is_running else text
 
     def log_tail(self, size: int = 4000) -> str:
         """Return the end of the server's output."""

@@ -117,8 +117,7 @@ def test_log_level_can_be_changed_at_runtime(profiled: Member) -> None:
     profiled.etcdctl("put", "during", "x")
     assert get(url, "PUT", b'{"Level":"INFO"}')[0] == 204
     profiled.etcdctl("put", "after", "x")
-    with open(profiled.log_path, encoding="utf-8") as file:
-        stats = [line for line in map(json.loads, file) if line["msg"] == "request stats"]
+    stats = [line for line in map(json.loads, profiled.log().splitlines()) if line["msg"] == "request stats"]
     assert [line["request content"] for line in stats] == ['key:"during" value_size:1 ']
     assert stats[0]["level"] == "debug"
     assert stats[0]["response type"] == "/etcdserverpb.KV/Put"

@@ -55,8 +55,7 @@ def test_memory_rejection_names_budget_and_does_not_affect_other_unix_socket_cli
         until(lambda: by_budget(member, "used_bytes")["long_keys"] == 0)
 
         def logged():
-            with open(member.log_path) as log:
-                return [json.loads(line) for line in log if "memory budget exhausted" in line]
+            return [json.loads(line) for line in member.log().splitlines() if "memory budget exhausted" in line]
 
         until(logged)
         assert [(line["budget"], line["rejections"]) for line in logged()] == [("long_keys", 1)]

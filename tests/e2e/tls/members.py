@@ -23,7 +23,7 @@ from quorate.runtime.tls.info import TlsInfo
 from quorate.server.shared.config import ServerConfig
 from tests.e2e.tls.certs import Authority, Pair
 from tests.support.cluster import Cluster
-from tests.support.oracle import Member
+from tests.support.oracle import Member, complete_lines
 from tests.support.waiting import until
 
 
@@ -107,7 +107,7 @@ class TlsMember(Member):
 
 
 def lines_of(path: Path, text: str) -> list[dict[str, Any]]:
-    lines = [json.loads(line) for line in path.read_text().splitlines() if line.startswith("{")]
+    lines = [json.loads(line) for line in complete_lines(path.read_text()).splitlines() if line.startswith("{")]
     return [line for line in lines if text in line["msg"]]
 
 
