@@ -9,12 +9,14 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.interfaces import NullLog
-from quorate.ops.backup.agent import anchor, listing_lag
+from quorate.ops.backup.agent import admission, anchor, listing_lag
 from quorate.ops.backup.agent.anchor import AnchoredStore
+from quorate.ops.backup.agent.continuity import Fit
 from quorate.ops.backup.agent.settings import AgentSettings
 from quorate.ops.backup.agent.snapshot_limit import SnapshotLimit
 from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.start import Starter, Tip
+from quorate.ops.backup.catalog import ArchiveHistory
 from quorate.ops.backup.errors import ReplacedError, StoreError
 from quorate.ops.backup.journal import write_record
 from quorate.ops.backup.objects import SECOND_US, history_name
@@ -102,6 +104,14 @@ def test_agent_that_stood_by_does_not_take_over_in_an_older_store_at_once(bucket
         standby._read_tip(7, "")
     with pytest.raises(ReplacedError, match="revision 9"):
         starter._wait_if_absent(Tip(standby.history, standby.tip), {standby.history: head})
+
+
+def test_history_without_heads_inherits_no_policy_below_the_default(bucket):
+    own = ArchiveHistory(bucket, history_name(1, 7))
+    other = ArchiveHistory(bucket, history_name(2, 7), heads=[Head(keep="all:1h,daily:90d", time_us=1)])
+    assert (
+        admission._inherited_policy(own, [own, other], {other.name: Fit()}) == "all:2d,hourly:7d,daily:90d,monthly:1y"
+    )
 
 
 def test_pause_between_repeated_snapshots_doubles_until_a_quiet_time():

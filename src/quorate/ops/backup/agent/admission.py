@@ -38,7 +38,7 @@ from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.errors import RefusedError, StoreError
 from quorate.ops.backup.journal import REFUSAL_AGE_US, write_refusal
 from quorate.ops.backup.objects import ENCRYPTED, SECOND_US, history_cluster, history_name, history_number, now_us
-from quorate.ops.backup.policy import combine_policies
+from quorate.ops.backup.policy import DEFAULT_POLICY, combine_policies
 from quorate.ops.backup.records import Head, RefusedCluster
 from quorate.ops.backup.succession import at_address, contenders, latest, went_on_after
 from quorate.server.boot.dirs import ORIGIN
@@ -152,7 +152,7 @@ def _refusals(history: ArchiveHistory, position: Position) -> list[RefusedCluste
 def _inherited_policy(history: ArchiveHistory, histories: Sequence[ArchiveHistory], fits: Mapping[str, Fit]) -> str:
     """The policy may have changed while the cluster wrote another history. That may be a copy's, so shorten nothing."""
     last = latest([each for each in histories if each is history or not fits[each.name].objection])
-    return combine_policies(history.head.keep, last.head.keep)
+    return last.head.keep if last is history else combine_policies(history.head.keep or DEFAULT_POLICY, last.head.keep)
 
 
 def is_own(tip: Head, position: Position) -> bool:
