@@ -223,6 +223,8 @@ def test_refusal_of_one_cluster_with_unlinked_writers_names_a_flag_that_restores
         restored(store, 11)
     assert restored(store, 11, history=f"{HISTORY}/all") == OLD[:10]
     assert "keys are mixed" in locate(Archive(store), load_histories(store), Target(history="1/all")).warnings[0]
+    merged = load_histories(store)[0].merged()  # as in `verify`
+    assert "keys are mixed" in locate(Archive(store), [merged], Target()).warnings[0]
 
 
 def test_all_writers_are_refused_if_their_changes_differ():

@@ -116,6 +116,7 @@ class ArchiveHistory:
     part_of: ArchiveHistory | None = None  # set in a result of `since`
     lineages: list[Lineage] = field(default_factory=list)
     mixture: str = ""  # what shows that the history has the objects of several clusters; see `separated`
+    warnings: list[str] = field(default_factory=list)  # for every result that is read from this history
 
     @property
     def label(self) -> str:
@@ -231,7 +232,8 @@ class ArchiveHistory:
     def merged(self) -> ArchiveHistory:
         """Return the history with all writers in one lineage, for a user who knows that one cluster wrote it."""
         writers = {each.writer for each in self.snapshots} | {each.writer for each in self.segments()}
-        return replace(self, lineages=[Lineage(self.heads, writers, self.head)], mixture="")
+        warning = "if several clusters wrote this history, their keys are mixed"
+        return replace(self, lineages=[Lineage(self.heads, writers, self.head)], mixture="", warnings=[warning])
 
     @property
     def merge_advice(self) -> str:

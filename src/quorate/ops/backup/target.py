@@ -66,11 +66,7 @@ def locate(archive: Archive, histories: Sequence[ArchiveHistory], target: Target
         raise unrestorable(history, point.revision, _why_not(archive, history, windows, point.revision))
     if history.mixture:
         point = replace(point, warnings=[*point.warnings, f"{history.mixture}; using only {history.label}"])
-    elif target.history.endswith(f"/{ALL_WRITERS}"):
-        point = replace(
-            point, warnings=[*point.warnings, "if several clusters wrote this history, their keys are mixed"]
-        )
-    return replace(point, warnings=[*point.warnings, *_disagreements(histories, history)])
+    return replace(point, warnings=[*point.warnings, *history.warnings, *_disagreements(histories, history)])
 
 
 def _newest_part(history: ArchiveHistory) -> ArchiveHistory:

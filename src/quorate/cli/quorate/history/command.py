@@ -77,7 +77,7 @@ def _from_archive(
 ) -> str:
     histories = load_histories(archive.store, archive.progress)
     chosen = choose_history(histories, Target(history=context.text("history")))
-    doubts = succession.doubts([chosen] if context.text("history") else histories, chosen)
+    doubts = succession.doubts([chosen] if context.text("history") else histories, chosen) + chosen.warnings
     if span:
         for doubt in doubts:
             warn(doubt)
