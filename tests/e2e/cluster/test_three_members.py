@@ -216,7 +216,7 @@ def test_cluster_id_mismatch_is_logged_once_with_both_ids() -> None:
 
 
 def log_lines(member: Member) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in member.log().splitlines() if line.endswith("}")]
+    return [json.loads(line) for line in member.log().splitlines()]
 
 
 def logged(member: Member, text: str) -> list[dict[str, Any]]:

@@ -119,7 +119,7 @@ def prepare(member: Member, planted: dict[str, object]) -> None:
 
 
 def records(member: Member) -> list[dict[str, str]]:
-    return [json.loads(line) for line in member.log().split("\n")[:-1] if '"msg":"internal error; ' in line]
+    return [json.loads(line) for line in member.log().splitlines() if '"msg":"internal error; ' in line]
 
 
 def counts(member: Member) -> Counter[str]:
