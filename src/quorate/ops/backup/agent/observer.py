@@ -64,7 +64,8 @@ class Observer:
         self._has_auth_status = False  # the Raft entry of that call permanently crashes etcd 3.4
         self._own_entries = 1  # the Raft entries that asking for it adds: one on upstream etcd, none on Quorate
         self._compacted = 0
-        self._members_index = -1  # the applied index at which the addresses were read
+        self._polled = RaftMark()  # where the cluster was when the compact revision and the addresses were read
+        self._listed = RaftMark()  # the same for the leases
         self._leases: set[int] = set()
         self._listed_revision = writer.revision
         self._list_at_s = 0.0
@@ -78,13 +79,14 @@ class Observer:
 
     def resync(self) -> None:
         """Record the whole list of leases next time, because a snapshot may have some that were never listed."""
-        self._in_sync, self._list_at_s = False, 0.0
+        self._in_sync = False
 
     def attached(self, leases: dict[int, int]) -> None:
         """Take note of leases that keys were attached to, with the revisions."""
         for lease, revision in leases.items():
             if lease not in self._leases:
                 self._leases.add(lease)
+                self._listed = RaftMark()  # if the watch lags, the lease may have ended before the last list
                 self._lookups[lease] = now_us(), revision
                 self.idle.clear()
                 self._has_lookups.set()
@@ -106,16 +108,18 @@ class Observer:
 
     async def _poll(self) -> None:
         before = self._writer.now()
+        # After a linearizable read, the applied index covers all that was acknowledged before.
+        revision = (await self._client.range(_NO_KEY, count_only=True)).header.revision
         status = await self._client.status()
         if status.header.cluster_id != history_cluster(self._writer.history):
             raise EtcdError(errors.UNAVAILABLE, f"{self._client.channel.endpoint} belongs to another cluster")
-        self.revision = await self._poll_compaction()
-        if status.raftAppliedIndex != self._members_index:
+        if RaftMark(status.raftTerm, status.raftAppliedIndex, revision) != self._polled:
+            self.revision = await self._poll_compaction()
             self._writer.head.addresses = (await addresses_of(self._client))[1]
-            self._members_index = status.raftAppliedIndex
-        self._writer.mark(before, RaftMark(status.raftTerm, status.raftAppliedIndex, self.revision))
-        if time.monotonic() >= self._list_at_s:
-            await self._poll_leases()
+            self._polled = RaftMark(status.raftTerm, status.raftAppliedIndex, self.revision)
+        self._writer.mark(before, self._polled)
+        if not self._in_sync or (self._listed != self._polled and time.monotonic() >= self._list_at_s):
+            await self._poll_leases(status.header.member_id)
         if status.raftIndex != self._auth_index:
             await self._poll_auth(status)
         if not self._writer.head.history_id and time.monotonic() >= self._history_at_s:
@@ -141,7 +145,7 @@ class Observer:
         self._held.append(Frame(frames.COMPACTED, now_us(), revision, pack_numbers([self._compacted])))
         return revision
 
-    async def _poll_leases(self) -> None:
+    async def _poll_leases(self, member_id: int) -> None:
         known, received = set(self._leases), self._writer.revision
         answer = await self._client.channel.unary(methods.LEASE_LEASES, pb.LeaseLeasesRequest())
         revision = answer.header.revision
@@ -159,6 +163,8 @@ class Observer:
         elif gone:
             self._held.append(Frame(frames.REVOKED, now_us(), ended, pack_numbers(gone)))
         self._in_sync, self._listed_revision = True, revision
+        if answer.header.member_id == member_id and len(self._leases) == len(listed):  # a proxy may ask any member
+            self._listed = self._polled
         self._list_at_s = time.monotonic() + len(listed) / LEASES_PER_S
 
     async def look_up_leases(self) -> None:
