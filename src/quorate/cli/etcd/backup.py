@@ -82,12 +82,11 @@ def _check_restore(_: Values, settings: MemberSettings) -> None:
 
 
 def _check_agent(values: Values, settings: MemberSettings) -> None:
-    from quorate.ops.backup.agent.agent import check_settings
-    from quorate.ops.backup.agent.settings import AgentSettings
-    from quorate.ops.backup.codec import parse_recipients
+    from quorate.ops.backup.codec import parse_recipients, zstd
     from quorate.ops.backup.errors import ArchiveError
     from quorate.ops.backup.policy import parse_policy
     from quorate.ops.backup.scratch import Scratch
+    from quorate.ops.backup.store import open_store
 
     _check_encryption(values, settings)  # first, because the other problems can pass while the member runs
     name = "backup-recipient"
@@ -99,7 +98,8 @@ def _check_agent(values: Values, settings: MemberSettings) -> None:
         name = "backup-work-dir"
         Scratch(settings.backup_work_dir).file().close()
         name = "backup-url"
-        check_settings(AgentSettings(settings.backup_url, work_dir=settings.backup_work_dir))
+        zstd()
+        open_store(settings.backup_url)
     except ArchiveError as error:
         advice = "; set this flag to a writable directory that exists" if name == "backup-work-dir" else ""
         raise SettingError(f"--{name}: {error}{advice}") from None
