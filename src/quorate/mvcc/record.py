@@ -194,6 +194,16 @@ def only_key_and_revisions(data: bytes) -> bytes:
     return data
 
 
+def event_revision_and_lease(data: bytes, start: int, end: int) -> tuple[int, int]:
+    """Return mod_revision and lease of the Event in data[start:end], without copying it. Raises ValueError."""
+    mod = lease = 0
+    fields = FieldScanner(data, start, end)
+    while fields.next():
+        if fields.number == 2:
+            _, _, mod, _, lease = record_fields_in(data, fields.start, fields.end)
+    return mod, lease
+
+
 def decode_event(data: bytes) -> tuple[bool, bytes, bytes | None]:
     """Return whether an encoded Event is a deletion, its KeyValue, and the previous one. Raises ValueError."""
     deleted = False

@@ -24,6 +24,7 @@ from quorate.client.errors import CompactedError, EtcdError, public
 from quorate.client.link import Link, Stream
 from quorate.client.methods import WATCH
 from quorate.errors import RpcError
+from quorate.mvcc.record import event_revision_and_lease
 from quorate.ops.backup.frames import EVENTS_FIELD, changes_in
 from quorate.proto import rpc_pb2 as pb
 
@@ -169,11 +170,15 @@ def _scan(data: bytes, expected: int) -> Revisions:
     """Describe events that must begin with the revision `expected` (0: any), and skip no revision."""
     last, last_at = (expected or _revision_of(data)) - 1, -1
     leases: dict[int, int] = {}
-    for revision, _, _, lease, _, offset in changes_in(data):
+    fields = FieldScanner(data)
+    while fields.next():
+        if fields.number != EVENTS_FIELD:
+            continue
+        revision, lease = event_revision_and_lease(data, fields.start, fields.end)
         if revision != last or last_at < 0:
             if revision != last + 1:
                 raise EtcdError(errors.DATA_LOSS, f"the watch sent revision {revision} after {last}")
-            last, last_at = revision, offset
+            last, last_at = revision, fields.tag_at
         if lease:
             leases.setdefault(lease, revision)
     return Revisions(last, data, last_at, leases)
