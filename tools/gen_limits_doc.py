@@ -547,7 +547,7 @@ def backups() -> list[str]:
             upload fails, the pause before the next snapshot doubles, from 1 s up to {snapshot_limit.PAUSE_MAX_S // 60}
             minutes.""",
         ),
-        text(f"""A member restarts an agent that does not respond for {duration(backup.HUNG_POLLS * POLL_INTERVAL_NS)}.
+        text(f"""A member restarts an agent that does not respond for {duration(backup.HUNG_NS)}.
             When the member is stopped, it waits up to {duration(backup.STOP_POLLS * POLL_INTERVAL_NS)} for the last
             upload. A request to the store times out after {store.RESPONSE_TIMEOUT_S} s without a response, or
             {store.UPLOAD_TIMEOUT_S} s for a large upload. The agent then retries, and catches up afterward."""),

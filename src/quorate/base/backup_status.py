@@ -79,6 +79,7 @@ METRICS: Final = (
 )
 """For each metric: the field of `AgentStatus`, and the metric's name, type and help text."""
 
+LEADER_CHANGED: Final = b"L"  # a member writes this to its agent's stdin
 IDENTITY_WITHOUT_RECIPIENT: Final = "quorate_backup_identity_without_recipient"
 """A metric of the member itself, because an agent has no identity."""
 

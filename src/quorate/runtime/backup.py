@@ -18,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, METRICS
+from quorate.base.backup_status import IDENTITY_WITHOUT_RECIPIENT, LEADER_CHANGED, METRICS
 from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.runtime.child import MALFORMED, POLL_INTERVAL_NS, Child, spawn
@@ -35,9 +35,8 @@ FAMILIES: Final = {name: (kind, text) for _, name, kind, text in METRICS}
 PROBLEMS: Final = "quorate_backup_problems"
 CONNECTIONS_PER_POLL: Final = 4
 CONNECTIONS_MAX: Final = 16
-# Counted in polls, so that a pause of the member itself is not blamed on the agent.
-SILENT_POLLS: Final = 4 * SECOND // POLL_INTERVAL_NS  # without a status for this long, the agent is not active
-HUNG_POLLS: Final = 60 * SECOND // POLL_INTERVAL_NS  # without a status for this long, it is killed
+SILENT_NS: Final = 4 * SECOND  # without a status for this long, the agent is not active
+HUNG_NS: Final = 60 * SECOND  # without a status for this long, it is killed
 STOP_POLLS: Final = 5 * SECOND // POLL_INTERVAL_NS  # how long a shutdown waits for the last upload
 _COUNTERS: Final = tuple(field for field, _, kind, _ in METRICS if kind == "counter")
 
@@ -78,7 +77,7 @@ class BackupAgent(Child):
         self._connecting: set[asyncio.Task[None]] = set()
         self._status = {field: 0.0 for field, *_ in METRICS}
         self._earlier = dict.fromkeys(_COUNTERS, 0.0)  # the counts of the processes that have exited
-        self._silent_polls = 0
+        self._silent_ns = 0
         self._down = False  # the agent has failed, and no new process has reported yet
         self._stop_polls = 0
         self._stopped: Callable[[], None] | None = None
@@ -93,6 +92,12 @@ class BackupAgent(Child):
             self.part.run(self.launch)
         elif self._server.state.doubts_data():
             self.process.kill()
+
+    def leader_changed(self) -> None:
+        """Tell the agent, so that it need not poll the member's role."""
+        if self.stdin is not None:
+            with suppress(OSError):
+                self.stdin.send(LEADER_CHANGED)
 
     def reset(self) -> None:
         self._finish_stop()
@@ -128,22 +133,25 @@ class BackupAgent(Child):
             raise
         assert process.stdout is not None, "stdout is a pipe"
         os.set_blocking(process.stdout.fileno(), False)
-        self._silent_polls = 0
+        self._silent_ns = 0
         self.log.info(CALLER, "started the backup agent", pid=process.pid)
         return process, stdin
 
-    def poll(self) -> None:
+    def poll(self, waited_ns: int) -> None:
         if self.process is None or self.process.stdout is None or self.stdin is None:
             return
-        self._silent_polls += 1
+        was_hung = self._silent_ns >= HUNG_NS
+        self._silent_ns += waited_ns
         self._accept(self.stdin)
         for line in self.read_lines(self.process.stdout):
             self._handle(line)
-        if self._silent_polls >= SILENT_POLLS:
+        if self._silent_ns >= SILENT_NS:
             self._status["active"] = 0
         if self._stopped is not None:
             self._stop_polls += 1
-        if self.process.returncode is None and (self._silent_polls == HUNG_POLLS or self._stop_polls == STOP_POLLS):
+            self.poll_soon()
+        hangs = self._silent_ns >= HUNG_NS and not was_hung
+        if self.process.returncode is None and (hangs or self._stop_polls == STOP_POLLS):
             text = "the backup agent does not respond; killing it; later writes may not be archived"
             self.log.warn(CALLER, text, archived_revision=int(self._status["revision"]))
             self.process.kill()
@@ -179,6 +187,7 @@ class BackupAgent(Child):
         if self.stdin is not None and (self._status["active"] or self._server.raft.leader == self._server.member_id):
             with suppress(OSError):
                 self.stdin.send(b"\n")
+                self.poll_soon()
                 return True
         return False
 
@@ -191,7 +200,7 @@ class BackupAgent(Child):
 
     def _let_exit(self) -> None:
         self.stop_monitoring()
-        if self.process is not None and self._silent_polls >= SILENT_POLLS:
+        if self.process is not None and self._silent_ns >= SILENT_NS:
             self.process.kill()  # it would not notice that the member has exited
         self.release()
 
@@ -216,7 +225,7 @@ class BackupAgent(Child):
 
     def _handle(self, line: bytes) -> None:
         if status := _status_in(line):
-            self._silent_polls, self._down = 0, False
+            self._silent_ns, self._down = 0, False
             # A new process reports zeros until it has read the archive. The last values are still true.
             known = status if status["revision"] or status["upload_s"] else ("active", *_COUNTERS)
             self._status.update({field: status[field] for field in known})

@@ -3,6 +3,8 @@
 The child's stdin is a socket. The child reads its configuration from it as one line of JSON. The socket stays open
 while the member runs, so the child can exit when the member does, even after a crash.
 
+The member polls the child when it has written something or exited, but at most once in POLL_INTERVAL_NS.
+
 A bug in the supervising code kills the child. A new one starts after the backoff of `sched.supervisor`.
 """
 
@@ -15,14 +17,18 @@ import subprocess
 import sys
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
-from typing import IO, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 from quorate.base.bugs import HEADLINE
 from quorate.base.python_variables import crash_advice
 from quorate.base.units import SECOND
-from quorate.interfaces import Log, Loop, Timer
+from quorate.interfaces import Log, Timer
+
+if TYPE_CHECKING:
+    from quorate.runtime.loop import UvLoop
 
 POLL_INTERVAL_NS: Final = SECOND // 10
+SILENT_POLL_NS: Final = 3 * SECOND // 2  # for a child that writes nothing
 RESTART_MIN_NS: Final = SECOND // 4
 RESTART_MAX_NS: Final = 30 * SECOND
 STABLE_NS: Final = 10 * SECOND  # a child that ran this long is restarted without backoff
@@ -63,7 +69,7 @@ def relay(log: Log, caller: str, part: str, line: bytes) -> int:
 class Child:
     """Starts a process, and restarts it with backoff. Subclasses implement `spawn`."""
 
-    def __init__(self, name: str, part: str, log: Log, loop: Loop) -> None:
+    def __init__(self, name: str, part: str, log: Log, loop: UvLoop) -> None:
         self.name = name
         self.log = log
         self.loop = loop
@@ -75,15 +81,24 @@ class Child:
         self._part_name = part
         self._output = b""
         self._timer: Timer | None = None
-        self._started_ns = 0
+        self._watched: list[int] = []  # the descriptors whose input causes a poll
+        self._started_ns = self._polled_ns = 0
         self._delay_ns = RESTART_MIN_NS
 
     def spawn(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         """Start the process. Raises OSError."""
         raise NotImplementedError
 
-    def poll(self) -> None:
-        """Do the periodic work for the process. This is also called once after it has exited."""
+    def poll(self, waited_ns: int) -> None:
+        """Handle the output of the process. This is also called once after it has exited.
+
+        `waited_ns` is the time since the last poll, without a long pause of the member itself.
+        """
+
+    def poll_soon(self) -> None:
+        """Poll after POLL_INTERVAL_NS, and not earlier."""
+        self._unwatch()
+        self._poll_after(POLL_INTERVAL_NS)
 
     def exited(self, status: int) -> bool:
         """Handle the exit of the process, and return whether to restart it."""
@@ -106,11 +121,13 @@ class Child:
             self.log.warn(CALLER, f"failed to start the {self.name}", error=str(error))
             self._restart()
         else:
-            self._timer = self.loop.later(POLL_INTERVAL_NS, self.part.guard(self._check))
+            self._polled_ns = self._started_ns
+            self.poll_soon()
 
     def stop_monitoring(self) -> None:
         """Stop polling and restarting the process. It exits when the member does."""
         self.wanted = False
+        self._unwatch()
         self._cancel_timer()
 
     def reset(self) -> None:
@@ -129,6 +146,8 @@ class Child:
             if len(self._output) == LINE_BYTES:
                 lines, self._output = [self._output], b""
             found += lines
+        if b"\n" in self._output:
+            self.poll_soon()
         return found
 
     def log_line(self, caller: str, line: bytes) -> None:
@@ -139,10 +158,34 @@ class Child:
 
     def release(self) -> None:
         """Close the connections to the process, which tells it to exit."""
-        for each in (self.stdin, self.process and self.process.stdout, self.process and self.process.stderr):
-            if each:
-                each.close()
+        self._unwatch()
+        for each in self._connections():
+            each.close()
         self.process = self.stdin = None
+
+    def _connections(self) -> list[socket.socket | IO[bytes]]:
+        pipes = [self.process.stdout, self.process.stderr] if self.process else []
+        return [each for each in (self.stdin, *pipes) if each]
+
+    def _watch(self) -> None:
+        if not self._watched:
+            self._watched = [each.fileno() for each in self._connections()]
+            for descriptor in self._watched:
+                self.loop.aio.add_reader(descriptor, self.part.guard(self._on_readable))
+
+    def _unwatch(self) -> None:
+        while self._watched:
+            self.loop.aio.remove_reader(self._watched.pop())
+
+    def _on_readable(self) -> None:
+        if self.loop.monotonic_ns() < self._polled_ns + POLL_INTERVAL_NS:
+            self.poll_soon()
+        else:
+            self._check()
+
+    def _poll_after(self, delay_ns: int) -> None:
+        self._cancel_timer()
+        self._timer = self.loop.later(delay_ns, self.part.guard(self._check))
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
@@ -151,8 +194,10 @@ class Child:
     def _check(self) -> None:
         assert self.process is not None, "the timer runs only while there is a process"
         status = self.process.poll()
-        self._timer = self.loop.later(POLL_INTERVAL_NS, self.part.guard(self._check))
-        self.poll()
+        before_ns, self._polled_ns = self._polled_ns, self.loop.monotonic_ns()
+        self._watch()
+        self._poll_after(SILENT_POLL_NS)
+        self.poll(min(self._polled_ns - before_ns, SILENT_POLL_NS))
         if status is not None:
             self._cancel_timer()
             self.release()

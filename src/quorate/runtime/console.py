@@ -12,8 +12,9 @@ import subprocess
 from contextlib import suppress
 from dataclasses import asdict
 
-from quorate.interfaces import Log, Loop
+from quorate.interfaces import Log
 from quorate.runtime.child import CALLER, Child, spawn
+from quorate.runtime.loop import UvLoop
 from quorate.runtime.settings import MemberSettings
 from quorate.runtime.tls.ciphers import policy_of
 
@@ -23,7 +24,7 @@ MODULE = "quorate.console.sidecar"
 class Console(Child):
     """Supervises the console process."""
 
-    def __init__(self, settings: MemberSettings, log: Log, loop: Loop) -> None:
+    def __init__(self, settings: MemberSettings, log: Log, loop: UvLoop) -> None:
         super().__init__("console", "console", log, loop)
         self._settings = settings
         self._address_file = f"{settings.server.member_dir}/console"
@@ -35,7 +36,7 @@ class Console(Child):
         self.log.info(CALLER, "starting the console; its sign-in URL is in a file", path=self._address_file)
         return process, stdin
 
-    def poll(self) -> None:
+    def poll(self, _waited_ns: int) -> None:
         if self.process is not None and self.process.stderr is not None:
             for line in self.read_lines(self.process.stderr):
                 self.log_line(CALLER, line)

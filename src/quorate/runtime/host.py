@@ -135,6 +135,7 @@ class OsHost(Host):
             self._backup = BackupAgent(self.settings, self.log, self.loop, self.router, server)
             handlers.metrics.add_families(FAMILIES, self._backup.metrics)
             self.state.on_change.append(self._backup.follow_state)
+            server.on_leader_change = self._backup.leader_changed
         elif lacks_url(self.settings):
             handlers.metrics.add_families({PROBLEMS: FAMILIES[PROBLEMS]}, lambda: {PROBLEMS: 1.0})
         self._time_calls()

@@ -155,6 +155,7 @@ class Server(RaftEvents):
         self.times = self._notes.times
 
         self.on_removed: Callable[[], None] | None = None  # called when this member was removed and should stop
+        self.on_leader_change: Callable[[], None] | None = None
         self._ticks = 0
         self._tick_due_ns = 0
         self._ticked_ns = 0
@@ -402,6 +403,8 @@ class Server(RaftEvents):
         self.leasing.leader_changed()
         self._leader_requests.leader_changed()
         self.transfers.settle()
+        if self.on_leader_change is not None:
+            self.on_leader_change()
 
     def term_begun(self) -> None:
         self.leasing.term_begun()

@@ -423,6 +423,19 @@ def test_backup_moves_to_other_follower_in_cluster_with_upstream_leader(tmp_path
         assert other.log().count("the uploading agent has stopped") > before
 
 
+def test_agents_follow_a_change_of_leader_without_polling(tmp_path: Path) -> None:
+    with closing(Cluster(["quorate"] * 2, [f"--backup-url={tmp_path}"])) as cluster:
+        for each in cluster.members:
+            each.env = short_intervals(quorate_path()) | {"TEST_NO_STANDBY_POLLS": "1"}
+        leader = wait_only_leader_uploads(cluster.start())
+        with BlockingClient(leader.endpoint, timeout_s=20) as client:
+            own = client.status().header.member_id
+            client.move_leader(next(each.ID for each in client.members() if own != each.ID))
+        wait_only_leader_uploads(cluster)
+        assert "standing by" in leader.log()
+        assert "exited" not in leader.log()
+
+
 def test_failure_to_start_a_child_process_is_retried_with_backoff() -> None:
     class Unstartable(Child):
         def spawn(self):

@@ -24,6 +24,15 @@ def zstd() -> ModuleType:
         raise ArchiveError(f"backups need zstd, which this Python lacks: {error}") from None
 
 
+def fast_compressor(target: IO[bytes]) -> Any:
+    """Return a file that compresses into `target` at level 1.
+
+    It has the default level's window of 2 MiB, so that it still finds the previous version of a large value.
+    """
+    names = zstd().CompressionParameter
+    return zstd().ZstdFile(target, "w", options={names.compression_level: 1, names.window_log: 21, names.hash_log: 16})
+
+
 def _age() -> Any:
     try:
         import pyrage

@@ -12,15 +12,15 @@ if {"quorate.ops.backup.agent.sidecar", "quorate run"} & set(sys.orig_argv) or s
     from quorate.ops.backup.agent import settings
 
     # Set TICK_S before the agent's other modules are imported, because they copy its value on import.
-    if polls_often := not os.environ.get("TEST_DEFAULT_TICK"):
+    if not os.environ.get("TEST_DEFAULT_TICK"):
         settings.TICK_S = 0.2
 
-    from quorate.ops.backup.agent import upkeep
+    from quorate.ops.backup.agent import standby, upkeep
 
     upkeep.AUTH_INTERVAL_S = 0
     upkeep.VERIFY_REST = 0
-    if polls_often:
-        upkeep.CHECK_S = 0.04
+    if os.environ.get("TEST_NO_STANDBY_POLLS"):
+        standby.ARCHIVE_POLL_S = standby.CALM_POLL_S = 3600
 
 if "quorate.ops.backup.agent.maintenance" in sys.orig_argv:
     os.nice = lambda _increment: 0

@@ -91,6 +91,11 @@ class Agent:
         """Whether the snapshot after `auth enable` is still to be uploaded."""
         return self._writer is not None and self._writer.lacks_auth
 
+    def leader_changed(self) -> None:
+        """Make a member's agent check whether it should upload."""
+        if self._standby is not None:
+            self._standby.leader_changed.set()
+
     def status(self) -> AgentStatus:
         """Return the current state."""
         head = self._last_seen().head
@@ -226,6 +231,7 @@ class Agent:
                     return successor
             except _RETRIED as error:
                 await self._pause_after(error)
+            writer.notify()
             if writer.is_failing:
                 await asyncio.sleep(TICK_S)
 
@@ -323,6 +329,7 @@ class Agent:
                 async with asyncio.timeout(LOOKUP_WAIT_S):
                     await observer.idle.wait()
             observer.release()
+            writer.notify()
             writer.due.set()
             await asyncio.sleep(next_s - time.monotonic())
 

@@ -1,7 +1,8 @@
 """Entry point of the agent that `etcd --backup-url` starts. See `quorate.runtime.backup`.
 
-Stdin is a socket to the member. The first line holds the settings. Another line means that the member has stopped
-serving clients, and waits until the last writes are archived. When stdin closes, the member has exited.
+Stdin is a socket to the member. The first line holds the settings. LEADER_CHANGED follows at each change of leader.
+A newline means that the member has stopped serving clients, and waits until the last writes are archived. When stdin
+closes, the member has exited.
 """
 
 from __future__ import annotations
@@ -13,10 +14,12 @@ import signal
 import socket
 import time
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Final
 
+import uvloop
+
 from quorate.base import child_bugs
+from quorate.base.backup_status import LEADER_CHANGED
 from quorate.client.aio import Client
 from quorate.client.errors import EtcdError
 from quorate.interfaces import Log
@@ -81,7 +84,7 @@ def _dial() -> socket.socket:
 
 async def _report(agent: Agent) -> None:
     while True:
-        send({"status": asdict(agent.status())})
+        send({"status": vars(agent.status())})
         await asyncio.sleep(TICK_S)
 
 
@@ -103,7 +106,9 @@ async def _run(agent: Agent, stdin: socket.socket) -> None:
     async def wait_for_stop() -> None:
         loop = asyncio.get_running_loop()
         with suppress(OSError):
-            if await loop.sock_recv(stdin, 1):
+            while (notice := await loop.sock_recv(stdin, 1)) == LEADER_CHANGED:
+                agent.leader_changed()
+            if notice:
                 await _flush(agent)
 
     running = asyncio.create_task(agent.run())
@@ -134,7 +139,7 @@ def main() -> None:
     except ArchiveError as error:
         MemberLog().warn(CALLER, "failed to start backing up", error=str(error))
         os._exit(1)
-    asyncio.run(_run(agent, stdin))
+    uvloop.run(_run(agent, stdin))
     os._exit(0)
 
 

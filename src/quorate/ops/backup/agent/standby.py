@@ -11,6 +11,7 @@ import asyncio
 import random
 import time
 from collections import Counter
+from contextlib import suppress
 from typing import Final
 
 from quorate.client.aio import Client
@@ -29,7 +30,7 @@ from quorate.ops.backup.records import Head
 from quorate.ops.backup.store import Store
 from quorate.ops.probe.access import Access
 
-LEADER_POLL_S: Final = 0.25
+RETRY_S: Final = 0.25  # while the member does not answer
 ARCHIVE_POLL_S: Final = 2 * TICK_S
 CALM_POLL_S: Final = 5 * TICK_S  # while another agent is uploading; stores charge as much for a listing as for a write
 CHANGES_TO_YIELD: Final = 3  # see `wait_for_relief`
@@ -42,6 +43,7 @@ class Standby:
         self._access = access
         self._store = store
         self._log = log
+        self.leader_changed = asyncio.Event()
         self.history = ""
         self._tried = ""  # the last stopped writer that this agent has tried to take over from, or its own
         self.tip = Head()  # of the agent that is uploading
@@ -76,7 +78,13 @@ class Standby:
                     elif time.monotonic() >= changed_s + patience_s:
                         self._log.info(CALLER, "no other agent is uploading; taking over")
                         return
-                await asyncio.sleep(LEADER_POLL_S)
+                await self._wait_for_leader_change(read_at_s - time.monotonic() if cluster_id else RETRY_S)
+
+    async def _wait_for_leader_change(self, timeout_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self.leader_changed.wait()
+        self.leader_changed.clear()
 
     def _read_tip(self, cluster_id: int, address: str) -> None:
         """Update `tip`. While an agent is writing, that takes one short listing and one download."""
@@ -103,6 +111,7 @@ class Standby:
                 await asyncio.sleep(TICK_S * random.uniform(1, 1.5))
                 if (await _role(client))[0]:
                     seen, changes = {}, Counter()
+                    await self._wait_for_leader_change(CALM_POLL_S)
                     continue
                 try:
                     since_us = writer.now().steady_us - OVERLAP_US

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import subprocess
 import sys
 import time
 from collections.abc import Callable
@@ -31,7 +32,6 @@ from quorate.ops.probe.access import Access
 
 CHANGE_BYTES_MIN: Final = 64 << 20  # a snapshot is due when the changes exceed this and the database's size
 AUTH_INTERVAL_S: Final = 300  # the shortest time between two snapshots for changes of users or roles
-CHECK_S: Final = 0.1
 STORE_CHECK_S: Final = 10.0
 SURVEYED_PER_S: Final = 8  # all segments are listed again after their number divided by this: 172,800 every 6 hours
 RETRY_S: Final = 1.0
@@ -65,7 +65,7 @@ class Upkeep:
         """Take a snapshot whenever one is needed."""
         retry_s = RETRY_S
         while True:
-            await asyncio.sleep(CHECK_S)
+            await self._writer.changed.wait()
             if not (reason := self.next_snapshot(observer.auth)):
                 continue
             begun_s = time.monotonic()
@@ -197,7 +197,7 @@ class Upkeep:
     async def verify_regularly(self) -> None:
         """Run a test restore, and retention after it, whenever one is due."""
         while True:
-            await asyncio.sleep(CHECK_S)
+            await self._writer.changed.wait()
             if self._should_verify():
                 await self._check_snapshot()
             if self._should_verify():
@@ -280,23 +280,27 @@ def _has_passed(interval_s: float, since: Instant, now: Instant) -> bool:
 
 
 async def _run_child(job: Job) -> Outcome:
-    pipe = asyncio.subprocess.PIPE
     # -P keeps the working directory out of sys.path. A session of its own keeps Ctrl-C for the parent.
-    child = await asyncio.create_subprocess_exec(
-        sys.executable, "-P", "-m", MODULE, stdin=pipe, stdout=pipe, start_new_session=True
-    )
-    assert child.stdin is not None
-    assert child.stdout is not None
+    # uvloop's subprocesses are not used, because they do not inherit ignored signals.
+    command, pipe = [sys.executable, "-P", "-m", MODULE], subprocess.PIPE
+    child = subprocess.Popen(command, stdin=pipe, stdout=pipe, start_new_session=True)
+
+    def exchange() -> bytes:
+        assert child.stdin is not None
+        assert child.stdout is not None
+        with suppress(BrokenPipeError), child.stdin, child.stdout:
+            child.stdin.write(json.dumps(asdict(job)).encode() + b"\n")
+            child.stdin.flush()  # not closed, because the child then exits
+            return child.stdout.read()
+        return b""
+
     try:
-        child.stdin.write(json.dumps(asdict(job)).encode() + b"\n")
-        output = await child.stdout.read()
+        output = await in_thread(exchange)
     except asyncio.CancelledError:
-        with suppress(ProcessLookupError):
-            child.kill()
+        child.kill()
         raise
     finally:
-        status = await child.wait()
-        child.stdin.close()
+        status = await in_thread(child.wait)
     if status:
         return Outcome(f"the process of the test restore exited with status {status}")
     return Outcome(**json.loads(output))

@@ -95,6 +95,7 @@ class Writer:
         """The revision at which users and roles were last polled. Later ones may be received before a reconnect."""
 
         self.due = asyncio.Event()  # set when `upload` should run
+        self.changed = asyncio.Event()  # see `notify`
         self._has_space = asyncio.Event()
         self._open = _Batch(tip.revision + 1, tip.revision, tip.change_hash)
         self._sealed: deque[_Batch] = deque()
@@ -130,6 +131,11 @@ class Writer:
         if self.clock.jumps is not jumps:
             self._seal()
         return now
+
+    def notify(self) -> None:
+        """Wake the tasks that wait for `changed`. The agent calls this after each poll and each upload."""
+        self.changed.set()
+        self.changed.clear()
 
     async def start(self) -> None:
         """Write the objects that must exist before any snapshot or segment."""
@@ -310,7 +316,7 @@ class Writer:
         (start_us, end_us), unobserved = batch.times_us, batch.unobserved or ()
         header = {"format": FORMAT, "previous": previous, "snapshot": snapshot, "unobserved_us": unobserved}
         plain = io.BytesIO()
-        with io.BufferedWriter(codec.zstd().ZstdFile(plain, "w"), CHUNK_BYTES) as file:
+        with io.BufferedWriter(codec.fast_compressor(plain), CHUNK_BYTES) as file:
             for frame in [Frame(HEADER, start_us, batch.first, json.dumps(header).encode()), *batch.frames]:
                 file.write(frame.prefix())
                 file.write(frame.payload)
