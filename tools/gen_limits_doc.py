@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "src"))
 
 from quorate.api import slow_calls, snapshot  # noqa: E402
-from quorate.auth import password  # noqa: E402
+from quorate.auth import password, password_cache, tokens  # noqa: E402
 from quorate.base import fragmentation  # noqa: E402
 from quorate.base.comparison import UPSTREAM_HASH_BYTES  # noqa: E402
 from quorate.base.units import HOUR, MILLISECOND, MINUTE, SECOND  # noqa: E402
@@ -314,6 +314,9 @@ def requests() -> list[str]:
          "Setting a longer one fails. At login the rest is ignored.", HANDLED),
         ("Waiting password checks", f"{password.JOBS_MAX:,}", "",
          f"A client with many waiting checks gets {TOO_MANY}.", HANDLED),
+        ("Cached passwords", f"{password_cache.ENTRIES_MAX:,}", "", "Other users' logins need bcrypt."),
+        ("Simple tokens, before cached logins are limited", f"{tokens.MANY_TOKENS:,}", "",
+         "Only this many logins per `--auth-token-ttl` skip bcrypt. No token is dropped."),
         ("Revisions in one `quorate.Insight/TimesOf` request", f"{TIMES_OF_MAX:,}", "", "`INVALID_ARGUMENT`"),
         ("Names and values in one JSON request", f"{gojson.MAX_VALUES:,}",
          f"{gojson.VALUES_PER_TXN_OP} x `--max-txn-ops`, if that is more",

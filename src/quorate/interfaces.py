@@ -153,6 +153,10 @@ class Loop:
         """Return how many CPUs the process may use before it is throttled; 0 if there is no limit. This may block."""
         return 0.0
 
+    def spare_cores(self) -> int:
+        """Return how many jobs of `compute` can run at once without slowing the loop; at least 1. This may block."""
+        return 1
+
     def soon(self, call: Callable[[], None]) -> None:
         """Call after the events of this iteration have been delivered."""
         raise NotImplementedError
@@ -182,7 +186,7 @@ class Loop:
         return True
 
     def compute(self, job: Callable[[], T], done: Done[T]) -> None:
-        """Like `work`, for a long computation. If there is a compute thread, it does not delay disk work."""
+        """Like `work`, for a long computation. With threads, it runs beside disk work and other computations."""
         self.work(job, done)
 
     def read(self, job: Callable[[], T], done: Done[T]) -> None:

@@ -1,6 +1,6 @@
 """etcdserverpb.Auth: manages users, roles and permissions, and exchanges passwords for tokens.
 
-    Authenticate   read index -> check the password in a worker thread -> Raft log -> token;
+    Authenticate   read index -> check the password in the cache or a worker thread -> Raft log -> token;
                    repeated if users or roles have changed meanwhile
     UserAdd, UserChangePassword
                    check for the root role -> hash the password in a worker thread -> Raft log
@@ -38,7 +38,7 @@ M = TypeVar("M", bound=Message)
 
 _CALLER: Final = "etcdserver/v3_server.go"
 _TRIES: Final = 16
-"""The maximum number of password checks for one login while users or roles keep changing."""
+"""The maximum number of password checks for one login while users or roles keep changing, but its hash does not."""
 
 
 class AuthService:
@@ -215,6 +215,8 @@ class _Login(OnBehalf):
         self._password = request.password[:MAX_BYTES]  # bcrypt ignores the rest
         self._revision = 0
         self._tries = 0
+        self._hashed = b""  # the stored hash of the last try
+        self._response = b""  # of the last try
 
     def check(self, error: RpcError | None) -> None:
         """Check the password against the user's current hash."""
@@ -235,6 +237,10 @@ class _Login(OnBehalf):
             # No user has an empty name. This is how doctor and the console ask whether authentication is enabled.
             self.call.fail(errors.AUTH_FAILED)
             return
+        if self._tries >= _TRIES and hashed == self._hashed:
+            self.call.complete(self._response)
+            return
+        self._hashed = hashed
         self._revision = auth.revision
         self._tries += 1
         self._server.passwords.check(self._password, hashed, self.call, self.call.guarded(self._checked))
@@ -262,10 +268,11 @@ class _Login(OnBehalf):
 
     def complete(self, response: bytes) -> None:
         """Respond with the token, unless users or roles have changed since the password was checked."""
-        if self._revision == self._server.auth.revision or self._tries >= _TRIES:
+        if self._revision == self._server.auth.revision:
             self.call.complete(response)
         else:
             self._server.log.info(_CALLER, "revision when password checked became stale; retrying")
+            self._response = response
             self.check(None)
 
     def fail(self, error: RpcError) -> None:

@@ -1,8 +1,12 @@
 """Hashes and checks passwords with bcrypt, without blocking the event loop or the storage thread.
 
-By design, one check takes as long as a thousand puts. Jobs therefore run one at a time in a separate thread
+By design, one check takes as long as a thousand puts. Jobs therefore run in threads, one for each spare core
 (`Loop.compute`). Connections are served round-robin, and jobs of calls that have ended are skipped. At most `JOBS_MAX`
 jobs wait. Beyond that, a connection with at least the average number of jobs loses its newest one.
+
+A check looks at the cache only when it has its turn and a thread is free. After a miss, bcrypt occupies that thread,
+even if the call ends. So a wrong guess costs a full check, although the lack of a quick response already reveals that
+it is wrong. Nothing that happens to a waiting job may depend on its password: not its position, and not its rejection.
 
 In an overload, the oldest call is always about to time out, so serving in order would waste every check. After a wasted
 job, the next `RANDOM_JOBS` are therefore drawn at random, with a preference for new ones. Always serving the newest
@@ -18,8 +22,10 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
+from quorate.auth.password_cache import PasswordCache
 from quorate.errors import TOO_MANY_REQUESTS, UNKNOWN, RpcError
 from quorate.interfaces import Loop
 from quorate.wire.rpc import ServerCall
@@ -30,6 +36,7 @@ DEFAULT_COST: Final = 10
 MAX_BYTES: Final = 72
 JOBS_MAX: Final = 1024
 RANDOM_JOBS: Final = 15
+HITS_PER_STEP: Final = 32  # waiting checks that the cache answers before other work gets a turn
 _DRAWS: Final = 3  # the newest of these wins, so that a check that takes half of the timeout is rarely wasted
 
 TOO_LONG: Final = RpcError(UNKNOWN, "bcrypt: password length exceeds 72 bytes")
@@ -66,8 +73,9 @@ def matches(password: bytes, hashed: bytes) -> bool:
 class Passwords:
     """Hashes and checks passwords for the loop."""
 
-    def __init__(self, loop: Loop, cost: int = DEFAULT_COST) -> None:
+    def __init__(self, loop: Loop, cost: int, cache: PasswordCache) -> None:
         self._loop = loop
+        self.cache = cache
         self.cost = cost if MIN_COST <= cost <= MAX_COST else DEFAULT_COST
         self.dummy_hash = b"$2a$%02d$" % self.cost + b"." * 53
         """A hash that matches no password, but takes as long to check as a real user's."""
@@ -75,7 +83,8 @@ class Passwords:
         self._waiting: dict[str, list[_Job]] = {}  # by client address, in round-robin order
         self._count = 0  # of waiting jobs
         self._added = 0
-        self._running: _Job | None = None
+        self._free_threads = loop.spare_cores()
+        self._paused = False  # until the next iteration
         self._random_jobs = 0  # how many of the next jobs are drawn at random
 
     def hash(self, password: str, call: ServerCall, then: Callable[[bytes, RpcError | None], None]) -> None:
@@ -92,7 +101,7 @@ class Passwords:
         def done(hashed: object, error: RpcError | None) -> None:
             then(hashed if isinstance(hashed, bytes) else b"", error)
 
-        self._add(_Job(call, lambda: hash_password(raw, cost, salt), done))
+        self._add(_Job(call, b"", lambda: hash_password(raw, cost, salt), done))
 
     def check(
         self, password: str, hashed: bytes, call: ServerCall, then: Callable[[bool, RpcError | None], None]
@@ -101,8 +110,9 @@ class Passwords:
 
         If `call` ends first, `then` might not be called.
         """
-        raw = password.encode()
-        self._add(_Job(call, lambda: matches(raw, hashed), lambda matched, error: then(matched is True, error)))
+        raw = password.encode()[:MAX_BYTES]
+        entry = self.cache.entry_for(raw, hashed)
+        self._add(_Job(call, entry, lambda: matches(raw, hashed), lambda matched, error: then(matched is True, error)))
 
     def _add(self, job: _Job) -> None:
         self._added += 1
@@ -110,7 +120,7 @@ class Passwords:
         queue = self._waiting.setdefault(job.peer, [])
         queue.append(job)
         self._count += 1
-        if self._running is None:
+        if self._free_threads and not self._paused:
             self._next()
         elif self._count > JOBS_MAX:
             self._drop_one(queue)
@@ -123,10 +133,30 @@ class Passwords:
         queue.pop().then(None, TOO_MANY_REQUESTS)
 
     def _next(self) -> None:
+        """Give waiting jobs their turn while a thread is free."""
         self._drop_ended()
         if not self._waiting:
             self._random_jobs = 0
-            return
+        hits: list[_Job] = []
+        while self._waiting and self._free_threads and not self._paused:
+            job = self._take()
+            if self.cache.admit(job.entry):
+                hits.append(job)
+                if len(hits) == HITS_PER_STEP:
+                    self._paused = True
+                    self._loop.soon(self._resume)
+            else:
+                self._loop.compute(job.run, partial(self._finished, job))
+                self._free_threads -= 1
+        for job in hits:
+            job.then(True, None)
+
+    def _resume(self) -> None:
+        self._paused = False
+        self._next()
+
+    def _take(self) -> _Job:
+        """Remove and return the job whose turn it is."""
         if self._random_jobs and self._count > 1:
             queues = list(self._waiting.values())
             job = max([self._draw(queues) for _ in range(_DRAWS)], key=lambda each: each.number)
@@ -137,8 +167,7 @@ class Passwords:
         self._count -= 1
         if queue:
             self._waiting[job.peer] = queue
-        self._running = job
-        self._loop.compute(job.run, self._finished)
+        return job
 
     def _draw(self, queues: list[list[_Job]]) -> _Job:
         """Return a random job of a random connection."""
@@ -154,27 +183,28 @@ class Passwords:
             else:
                 del self._waiting[peer]
 
-    def _finished(self, result: object, error: BaseException | None) -> None:
-        job = self._running
-        self._running = None
+    def _finished(self, job: _Job, result: object, error: BaseException | None) -> None:
+        self._free_threads += 1
+        if result is True:
+            self.cache.add(job.entry)
         if self._random_jobs:
             self._random_jobs -= 1
-        elif job is not None and job.call.ended:
+        elif job.call.ended:
             self._random_jobs = RANDOM_JOBS
         self._next()
-        if job is not None:
-            job.then(result, None if error is None else RpcError(UNKNOWN, str(error)))
+        job.then(result, None if error is None else RpcError(UNKNOWN, str(error)))
 
 
 class _Job:
     """Something to compute on behalf of a call."""
 
     def __init__(
-        self, call: ServerCall, run: Callable[[], object], then: Callable[[object, RpcError | None], None]
+        self, call: ServerCall, entry: bytes, run: Callable[[], object], then: Callable[[object, RpcError | None], None]
     ) -> None:
         """`run` is called in another thread, `then` with what it returns, or with an error."""
         self.call = call
         self.peer = call.peer()
         self.number = 0  # in the order of arrival
+        self.entry = entry  # for the cache; b"" is never cached
         self.run = run
         self.then = then

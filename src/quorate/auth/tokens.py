@@ -10,6 +10,9 @@ the entry yet, the call waits (see `access`).
 A token becomes invalid when it has been unused for its TTL, its user's password changes, the user is deleted,
 authentication is disabled, or the member restarts.
 
+No token is evicted to make space for another. In etcd, only the time that bcrypt takes limits their number. Logins that
+skip bcrypt therefore have a limit of their own (`admit_cached_login`), which also protects etcd members of the cluster.
+
 The member that receives the request draws the random letters, so applying the entry is deterministic. Each member
 expires tokens by its own clock.
 Source: etcd's server/auth/simple_token.go, nop.go.
@@ -21,9 +24,11 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
+from quorate.base.units import SECOND
 from quorate.errors import AUTH_FAILED
 from quorate.interfaces import Loop
 
+MANY_TOKENS: Final = 30_000
 PREFIX_LETTERS: Final = 16
 _LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _MAX_INDEX: Final = (1 << 64) - 1
@@ -41,6 +46,10 @@ class Claim:
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Tokens:
     """Issues and checks tokens. This base class issues and accepts none, for an empty `--auth-token`."""
+
+    def admit_cached_login(self) -> bool:
+        """Return whether one more token may be issued without the delay of bcrypt, and count it if so."""
+        return True
 
     def new_prefix(self) -> str:
         """Return the random part of a new token, which goes into the Raft entry."""
@@ -90,9 +99,21 @@ class SimpleTokens(Tokens):
         self._loop = loop
         self._ttl_ns = ttl_ns
         self._tokens: dict[bytes, _Token] = {}  # by their letters
+        self._claims: dict[str, Claim] = {}  # one for all tokens of a user
+        self._next_cached_ns = loop.monotonic_ns()
 
     def __len__(self) -> int:
         return len(self._tokens)
+
+    def admit_cached_login(self) -> bool:
+        """While the member has MANY_TOKENS, admit only that many logins per TTL, and a second's share at once."""
+        if len(self._tokens) < MANY_TOKENS:
+            return True
+        now_ns = self._loop.monotonic_ns()
+        if now_ns < self._next_cached_ns:
+            return False
+        self._next_cached_ns = max(self._next_cached_ns, now_ns - SECOND) + self._ttl_ns // MANY_TOKENS
+        return True
 
     def new_prefix(self) -> str:
         letters: list[str] = []
@@ -106,7 +127,8 @@ class SimpleTokens(Tokens):
     def assign(self, username: str, prefix: str, index: int) -> str:
         """Remember and return a token."""
         if prefix:  # empty if the entry comes from a member that uses JWT
-            self._tokens[prefix.encode()] = _Token(Claim(username, -1), self._loop.monotonic_ns() + self._ttl_ns)
+            claim = self._claims.setdefault(username, Claim(username, -1))
+            self._tokens[prefix.encode()] = _Token(claim, self._loop.monotonic_ns() + self._ttl_ns)
         return f"{prefix}.{index - 1}"
 
     def claim(self, token: bytes) -> Claim | None:
@@ -132,12 +154,16 @@ class SimpleTokens(Tokens):
         return index + 1 if index <= _MAX_INDEX else 0
 
     def drop_user(self, username: str) -> None:
-        gone = [token for token, found in self._tokens.items() if found.claim.username == username]
+        claim = self._claims.pop(username, None)
+        if claim is None:
+            return
+        gone = [token for token, found in self._tokens.items() if found.claim is claim]
         for token in gone:
             del self._tokens[token]
 
     def drop_all(self) -> None:
         self._tokens = {}
+        self._claims = {}
 
     def expire(self) -> None:
         now_ns = self._loop.monotonic_ns()

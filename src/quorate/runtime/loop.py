@@ -76,6 +76,7 @@ class UvLoop(Loop):
         self._iteration = self._run_iteration
         self._context = copy_context()  # without one, asyncio copies the current context for each callback
         self._threads: dict[str, tuple[threading.Thread, queue.SimpleQueue[Job | None]]] = {}  # by name
+        self._computing: set[str] = set()  # the names of the busy compute threads
         self._outcomes: list[Outcome] = []
         self._outcomes_lock = threading.Lock()  # also guards `_awaited`
         self._awaited: Callable[[], object] | None = None  # the job that `sync_within` is waiting for
@@ -95,6 +96,12 @@ class UvLoop(Loop):
 
     def cpu_quota(self) -> float:
         return cpu_quota()
+
+    def spare_cores(self) -> int:
+        affinity = getattr(os, "sched_getaffinity", None)  # macOS has none
+        cores: int = len(affinity(0)) if affinity else os.cpu_count() or 1
+        quota = self.cpu_quota()
+        return max((min(cores, int(quota)) if quota else cores) - 1, 1)
 
     def random_bits(self, bits: int) -> int:
         return self._random.getrandbits(bits)
@@ -190,8 +197,21 @@ class UvLoop(Loop):
         return True
 
     def compute(self, job: Callable[[], T], done: Done[T]) -> None:
-        """Run a long computation in the compute thread. The job must release the GIL."""
-        self._submit("compute", job, done)
+        """Run a job that releases the GIL in an idle or new compute thread. The caller limits the number of jobs."""
+        name, number = "compute", 1
+        while name in self._computing:
+            number += 1
+            name = f"compute-{number}"
+
+        def finished(result: Any, error: BaseException | None) -> None:
+            self._computing.discard(name)
+            done(result, error)
+
+        try:
+            self._submit(name, job, finished)
+            self._computing.add(name)
+        except RuntimeError:  # the process may not start another thread
+            self._submit("compute", job, done)
 
     def read(self, job: Callable[[], T], done: Done[T]) -> None:
         """Run a job in the reader thread."""

@@ -25,6 +25,7 @@ from quorate import errors
 from quorate.auth.access import Access
 from quorate.auth.options import TokenOptionError, make_tokens
 from quorate.auth.password import Passwords
+from quorate.auth.password_cache import PasswordCache
 from quorate.auth.store import AuthStore
 from quorate.auth.tokens import Tokens
 from quorate.base.gotext import format_duration
@@ -98,7 +99,8 @@ class Server(RaftEvents):
         self.state = components.state
 
         self.tokens = _make_tokens(components)
-        self.passwords = Passwords(components.loop, config.bcrypt_cost)
+        password_cache = PasswordCache(components.loop, config.password_cache_ttl_ns, self.tokens)
+        self.passwords = Passwords(components.loop, config.bcrypt_cost, password_cache)
         self.auth = AuthStore(components.loop, components.log, components.backend, self.tokens, self.passwords.cost)
         self.access = Access(self.auth, self.tokens, components.budgets.token_waits, config.client_cert_auth)
         self.authorizer = Authorizer(self.auth, self.access, components.lessor)

@@ -65,5 +65,6 @@ def empty_a_cache(server: Server, rng: random.Random) -> None:
                 lease.forget_checks()
         case 3:
             server.auth.drop_caches()
+            server.passwords.cache.clear()
         case _:
             server.tokens.drop_all()

@@ -8,6 +8,7 @@ from quorate import errors
 from quorate.api.services import Services
 from quorate.auth.access import Access
 from quorate.auth.password import Passwords
+from quorate.auth.password_cache import PasswordCache
 from quorate.auth.store import NOBODY, AuthStore
 from quorate.auth.tokens import SimpleTokens
 from quorate.errors import RpcError
@@ -227,7 +228,7 @@ class FakeServer(Server):
         self.headers = Headers(99, 7)
         self.headers.set_term(2)
         self.tokens = SimpleTokens(self.loop, 300_000_000_000)
-        self.passwords = Passwords(self.loop, 4)
+        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, self.tokens))
         self.auth = AuthStore(self.loop, self.log, self.backend, self.tokens, 4)
         self.auth.recover()
         self.access = Access(self.auth, self.tokens, self.budgets.token_waits)

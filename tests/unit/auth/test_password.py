@@ -8,6 +8,8 @@ import pytest
 
 from quorate import errors
 from quorate.auth.password import JOBS_MAX, MAX_BYTES, RANDOM_JOBS, Passwords, hash_password, matches
+from quorate.auth.password_cache import PasswordCache
+from quorate.auth.tokens import Tokens
 from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.support.fakes.loop import WorkLoop
@@ -34,7 +36,7 @@ class HashQueue:
         self.loop = WorkLoop()
         self.loop.compute = lambda job, done: self.jobs.append((job, done))  # type: ignore[method-assign]
         self.jobs: list = []
-        self.passwords = Passwords(self.loop, 4)
+        self.passwords = Passwords(self.loop, 4, PasswordCache(self.loop, 0, Tokens()))
         self.done: list[str] = []
         self.refused: list[str] = []
 
