@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from dataclasses import asdict
 from typing import Any
@@ -18,7 +19,7 @@ from quorate.ops.probe.recorder import Recorder
 from quorate.ops.probe.state import ClusterState
 
 FRESH_S = 60.0  # how long findings are cached, unless the user rechecks or a member's state changes
-IDLE_TIMEOUT_S = 300.0  # recording stops after this long without a request
+IDLE_TIMEOUT_S = 300.0  # after this long without a request, recording stops or, if it is lasting, polls less
 
 
 class Health:
@@ -33,7 +34,7 @@ class Health:
         self._pool = Pool(access)
         self._recorder: Recorder
         self._recording: asyncio.Task[None] | None = None
-        self._last_request_s = 0.0
+        self._last_request_s = -math.inf
         self._check_task: asyncio.Task[ClusterState] | None = None
         self._checked_s = 0.0
         self._checked_outline: object = None
@@ -41,6 +42,14 @@ class Health:
     def wake(self) -> None:
         """Start recording if it has stopped, and reset the idle timeout."""
         self._last_request_s = time.monotonic()
+        self.start()
+        self._recorder.unwatched = False
+
+    def _is_idle(self) -> bool:
+        return time.monotonic() >= self._last_request_s + IDLE_TIMEOUT_S
+
+    def start(self) -> None:
+        """Start recording, unless it is running."""
         if self._recording is None or self._recording.done():
             self._recorder = Recorder(self._access)
             self._recording = asyncio.get_running_loop().create_task(self._record())
@@ -49,7 +58,8 @@ class Health:
     async def _record(self) -> None:
         async with self._recorder:
             moment = await self._recorder.next()  # a request may be waiting for the first sample
-            while self._lasting or time.monotonic() < self._last_request_s + IDLE_TIMEOUT_S:
+            while self._lasting or not self._is_idle():
+                self._recorder.unwatched = self._is_idle()
                 moment = await self._recorder.next(moment)
                 await self._pool.close(keep=[*self._access.endpoints, *[each.endpoint for each in moment.members]])
         await self._pool.close()

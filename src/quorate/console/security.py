@@ -101,7 +101,7 @@ class Sessions:
 
     def start(self) -> None:
         """Start monitoring the cluster, and issue the first token."""
-        self._own.health.wake()
+        self._own.health.start()
         self._issue_token()
 
     def _issue_token(self) -> None:

@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from types import FrameType
 from typing import Any
 
 import uvicorn
@@ -89,6 +90,26 @@ class Site:
             connection.context = self.tls_context()
 
 
+class _Server(uvicorn.Server):
+    """Wakes once a second for the Date header, and on a signal. uvicorn would poll ten times a second."""
+
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self._loop = asyncio.get_running_loop()
+        self._wake = asyncio.Event()
+
+    async def main_loop(self) -> None:
+        while not await self.on_tick(0):
+            timer = self._loop.call_later(1, self._wake.set)
+            await self._wake.wait()
+            self._wake.clear()
+            timer.cancel()
+
+    def handle_exit(self, sig: int, frame: FrameType | None) -> None:
+        super().handle_exit(sig, frame)
+        self._loop.call_soon_threadsafe(self._wake.set)
+
+
 def listen(host: str, port: int) -> Listener:
     """Return a listening socket. Port 0 selects a free port. Raises OSError."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
@@ -118,6 +139,7 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
             log_level="error",
             access_log=False,
             server_header=False,
+            http="h11",  # by default, the parser and its limits depend on the installed packages
             ws="none",
             proxy_headers=False,
             timeout_graceful_shutdown=SHUTDOWN_GRACE_S,
@@ -128,7 +150,7 @@ def serve(access: Access, site: Site, announce: Callable[[str], None]) -> None:
             config.ssl.sni_callback = site.reload_certificate
         logging.getLogger("uvicorn.error").addFilter(_is_worth_logging)
         sessions.start()
-        await uvicorn.Server(config).serve([site.listener])
+        await _Server(config).serve([site.listener])
 
     asyncio.run(run())
 

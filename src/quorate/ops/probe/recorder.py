@@ -8,6 +8,9 @@
 Each member is sampled independently, with at most one sample in flight, so a hung member does not delay the others. The
 recorder follows changes of the member list. A moment holds no keys or values, so an hour of five members takes a few
 megabytes regardless of the size of the database.
+
+Reading /metrics is most of the cost. So while the recorder is `unwatched`, it first asks only for the members' status.
+If none has changed since the last two samples, it repeats the previous moment, at most REPEATS_MAX times in a row.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ MOMENTS_MAX = 1800  # with a short interval, this limits the history to less tha
 SOON_S = 1.0  # the longest delay before the second sample, because rates need two, and while a member is loading
 MAX_WAIT_S = 1.0  # how long a moment waits for slow members
 ELECTIONS_MAX = 1000
+REPEATS_MAX = 3  # leaves one sample for each point of the console's charts when they cover an hour
 
 
 @dataclass(frozen=True)
@@ -110,6 +114,7 @@ class Recorder:
 
     def __init__(self, access: Access, *, interval_s: float = INTERVAL_S, kept_s: float = KEPT_S) -> None:
         self.interval_s = interval_s
+        self.unwatched = False  # set by the owner while nobody looks at the latest moment
         self.moments: deque[Moment] = deque(maxlen=min(max(int(kept_s / interval_s), 1), MOMENTS_MAX))
         self.elections: deque[Election] = deque(maxlen=ELECTIONS_MAX)
         self._access = access
@@ -164,18 +169,27 @@ class Recorder:
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         first = True
+        repeats_left = 0
         while True:
             begun_s = loop.time()
-            await self._ask(self._samplers)
-            known = [*self._samplers]
-            await self._follow_list()
-            await self._ask([each for each in self._samplers if each not in known])
-            self._record()
+            if repeats_left and await self._may_repeat():
+                repeats_left -= 1
+                self.moments.append(replace(self.moments[-1], at=time.time()))
+            else:
+                await self._ask(self._samplers)
+                known = [*self._samplers]
+                await self._follow_list()
+                await self._ask([each for each in self._samplers if each not in known])
+                self._record()
+                repeats_left = REPEATS_MAX if all(each.steady for each in self._samplers) else 0
             self._recorded.set()
             self._recorded = asyncio.Event()
             pause_s = min(self.interval_s, SOON_S) if first or self.moments[-1].loading else self.interval_s
             first = False
             await asyncio.sleep(max(begun_s + pause_s - loop.time(), 0))
+
+    async def _may_repeat(self) -> bool:
+        return self.unwatched and all(await asyncio.gather(*[each.is_unchanged() for each in self._samplers]))
 
     async def _ask(self, samplers: list[Sampler]) -> None:
         """Sample the members, and stop waiting for slow ones after MAX_WAIT_S."""

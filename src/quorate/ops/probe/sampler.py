@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 
 from quorate.base.tls_errors import go_error_text
 from quorate.client.aio import Client
-from quorate.client.errors import EtcdError
+from quorate.client.errors import EtcdError, PermissionDeniedError
 from quorate.errors import WAITING
 from quorate.ops.probe.access import Access
 from quorate.ops.probe.cluster import agrees, greet
@@ -105,11 +105,13 @@ class Sampler:
         self.peers: set[str] | None = None  # IDs of the member that served the metrics and of its connected peers
         self.hung = False  # the endpoint accepts connections but does not respond
         self.metrics_only = False  # only /metrics responds, as when logins fail for lack of quorum
+        self.steady = False  # the last two samples had the same status, so the rates include no write
         self._reading = Reading(endpoint, "waiting for the first response", loading=True)
         self._access = access
         self._client: Client | None = None
         self._task: asyncio.Task[None] | None = None
         self._asked_s = 0.0
+        self._status: pb.StatusResponse | str | None = None  # the last status or denial; None after any other failure
         self._own: Counter[str] = Counter()  # the sampler's own calls by method, since the previous sample
         self._before: _Counts | None = None
         self._past: deque[tuple[float, dict[str, Histogram]]] = deque()
@@ -130,6 +132,18 @@ class Sampler:
             return Reading(self.endpoint, f"no response for {waited_s:.0f} s")
         return self._reading
 
+    async def is_unchanged(self) -> bool:
+        """Return whether the member reports the same status as in the last sample, or still denies access.
+
+        If so, it has applied no entry and seen no election. This costs a small fraction of a sample.
+        """
+        assert self._client is not None, "only for a steady sampler"
+        self._own["Status"] += 1
+        try:
+            return await self._client.status(timeout_s=READ_S) == self._status
+        except (EtcdError, OSError) as error:
+            return str(error) == self._status
+
     async def close(self) -> None:
         if self._task is not None:
             self._task.cancel()
@@ -139,6 +153,7 @@ class Sampler:
 
     async def _ask(self) -> None:
         metrics = None
+        previous, self._status, self.steady = self._status, None, False
         try:
             metrics = await self._metrics()
             if self._client is None:  # created late, because this can fail briefly during a certificate renewal
@@ -154,7 +169,11 @@ class Sampler:
             if metrics is not None and not metrics.is_from(self.answered_by):
                 metrics = None
             self._reading = replace(self._read(status, metrics, read_s), proxy=is_proxy)
+            if read_s is not None or status.isLearner:
+                self._status = status
         except (EtcdError, OSError) as error:
+            if isinstance(error, PermissionDeniedError):
+                self._status = str(error)
             text = go_error_text(error) if isinstance(error, OSError) else str(error)
             text = text.removeprefix("context deadline exceeded: last connection error: ") or "timed out"
             self.answered_by = 0
@@ -167,6 +186,7 @@ class Sampler:
             )
             self._forget()
             self.hung = await hangs(self._access.target(self.endpoint))
+        self.steady = previous is not None and previous == self._status
 
     def _forget(self) -> None:
         """Discard earlier metrics, so that no rate is computed against them."""
