@@ -10,7 +10,7 @@ import pytest
 import uvicorn
 from cryptography import x509
 
-from quorate.console.serve import Site, listen, serve
+from quorate.console.serve import Site, _Server, listen, serve
 from quorate.ops.probe.access import Access
 from tests.e2e.tls.certs import Authority
 
@@ -21,7 +21,7 @@ def test_renewed_certificate_is_served_without_a_restart(tmp_path: Path, monkeyp
     site = Site(listen("127.0.0.1", 0), "127.0.0.1", cert_file=str(pair.cert), key_file=str(pair.key))
     servers = []
 
-    class Server(uvicorn.Server):
+    class Server(_Server):
         def __init__(self, config: uvicorn.Config) -> None:
             super().__init__(config)
             servers.append(self)
@@ -30,7 +30,7 @@ def test_renewed_certificate_is_served_without_a_restart(tmp_path: Path, monkeyp
         shown = ssl.get_server_certificate(site.listener.getsockname(), timeout=10)
         return x509.load_pem_x509_certificate(shown.encode()).serial_number
 
-    monkeypatch.setattr(uvicorn, "Server", Server)
+    monkeypatch.setattr("quorate.console.serve._Server", Server)
     serving = threading.Thread(target=serve, args=[Access(["127.0.0.1:1"]), site, lambda _: None])
     serving.start()
     try:
