@@ -101,6 +101,7 @@ class SimpleTokens(Tokens):
         self._tokens: dict[bytes, _Token] = {}  # by their letters
         self._claims: dict[str, Claim] = {}  # one for all tokens of a user
         self._next_cached_ns = loop.monotonic_ns()
+        self._valid_until_ns = 0  # no token expires before this
 
     def __len__(self) -> int:
         return len(self._tokens)
@@ -167,9 +168,13 @@ class SimpleTokens(Tokens):
 
     def expire(self) -> None:
         now_ns = self._loop.monotonic_ns()
+        if now_ns <= self._valid_until_ns:
+            return  # after a flood of logins, finding the first token means skipping many deleted slots
+        self._valid_until_ns = now_ns + self._ttl_ns
         gone: list[bytes] = []
         for token, found in self._tokens.items():
             if now_ns <= found.until_ns:
+                self._valid_until_ns = found.until_ns
                 break
             gone.append(token)
         for token in gone:

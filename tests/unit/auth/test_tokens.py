@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hmac
 import json
+import random
 from pathlib import Path
 
 import pytest
@@ -53,6 +54,20 @@ def test_unused_tokens_are_forgotten() -> None:
     tokens.expire()
     assert len(tokens) == 2
     assert tokens.claim(b"p1.1") is None
+
+
+def test_each_tick_forgets_exactly_the_expired_tokens() -> None:
+    loop, rng, used_ns = Loop(), random.Random(1), {}
+    tokens = SimpleTokens(loop, 10)
+    for _ in range(500):
+        name = rng.choice("abcdef")
+        if rng.random() < 0.4:
+            if tokens.claim(f"{name}.0".encode()) is None:
+                tokens.assign("u", name, 1)
+            used_ns[name] = loop.now_ns
+        loop.now_ns += rng.randrange(5)
+        tokens.expire()
+        assert len(tokens) == sum(loop.now_ns <= each + 10 for each in used_ns.values())
 
 
 def test_unknown_simple_token_yields_the_raft_index_to_wait_for() -> None:
