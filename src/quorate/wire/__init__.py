@@ -9,5 +9,5 @@ Reading order:
 - the server: `request` (classifies requests), `http2rpc`, `gzip_call` and `http2web` (serve them), `server`
 - the client: `client`
 - `traffic` and `client_table`: what each client has done, for `quorate clients`
-- HTTP/1.1: `http1reply` (output), `chunks` (chunked request bodies), `http1`
+- HTTP/1.1: `http1head` (request heads), `http1reply` (output), `chunks` (chunked request bodies), `http1`
 """

@@ -1,7 +1,7 @@
-"""The HTTP/1.1 server, built on h11. It passes requests to a handler, one at a time per keep-alive connection.
+"""The HTTP/1.1 server. It passes requests to a handler, one at a time per keep-alive connection.
 
-h11 parses request headers and frames responses. This module adds size limits, timeouts, streamed bodies in both
-directions, and `drain`.
+`http1head` parses request headers, and `http1reply` frames responses. This module adds size limits, timeouts, streamed
+bodies in both directions, and `drain`.
 
 A pipelined request stays buffered, and the socket unread, until the previous response is complete and has been taken
 for writing. A client therefore gets one response per event-loop iteration, and none while it does not read. Parsing
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import h11
 
@@ -23,11 +23,11 @@ from quorate.wire import endpoint
 from quorate.wire.chunks import ChunkReader
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.headers import ENTRY_OVERHEAD
+from quorate.wire.http1head import parse_head
 from quorate.wire.http1reply import Http1Output, Http1Reply
 from quorate.wire.web import DEFAULT_LIMIT, STATUS_TEXTS, STREAMED, Field, HttpHandler, HttpRequest
 
 BLANK_LINE: Final = re.compile(rb"\n\r?\n")
-LAST_CHUNK: Final = b"0\r\n\r\n"
 UPGRADED_STEP_BYTES: Final = 2048  # processed between two clock reads; this can be 300 WebSocket frames
 
 IDLE: Final = 0  # between requests
@@ -179,7 +179,7 @@ class Http1Connection(Http1Output):
         self.signal()
 
     def _read_head(self) -> bool:
-        """Pass complete headers to h11. Their size is checked first, because h11 parses them in one step."""
+        """Parse the headers if they are complete. Their size is checked first, because they are parsed in one step."""
         self._state = HEADER
         blank = BLANK_LINE.search(self._in, self._searched)
         size = len(self._in) if blank is None else blank.end()
@@ -190,60 +190,49 @@ class Http1Connection(Http1Output):
             self._searched = max(size - 2, 0)
         else:
             self._searched = 0
-            self._feed_h11(size)
+            self._began(Http1Request(self, self._consume(size)))
         return blank is not None
 
     def _read_body(self) -> bool:
         """Consume part of the body. Return False if more input is needed."""
         size = len(self._in)
         if self.upgraded:
-            data = bytes(self._in[:UPGRADED_STEP_BYTES])
-            del self._in[:UPGRADED_STEP_BYTES]
-            self._take_body(data)
+            self._take_body(self._consume(UPGRADED_STEP_BYTES))
             return True
         chunks = self._chunks
         if chunks is None:
             size = min(size, self._body_left)
             self._body_left -= size
-            self._feed_h11(size)
+            self._take_body(self._consume(size))
+            if self._body_left == 0:
+                self._end_body()
             return True
         data = chunks.read(self._in)
         if data:
             self._take_body(data)
-        if chunks.ended and not self.closed:
-            self.h11.receive_data(LAST_CHUNK)
-            self._events()
+        if chunks.ended:
+            self._end_body()
         return len(self._in) < size
 
-    def _feed_h11(self, size: int) -> None:
-        """Pass the first `size` bytes of the input to h11."""
-        self.h11.receive_data(bytes(self._in[:size]))
+    def _consume(self, size: int) -> bytes:
+        """Remove and return the first `size` bytes of the input."""
+        data = bytes(self._in[:size])
         del self._in[:size]
-        self._events()
+        return data
 
-    def _events(self) -> None:
-        while not self.closed:
-            event = self.h11.next_event()
-            if isinstance(event, h11.Request):
-                self._began(event)
-            elif isinstance(event, h11.Data):
-                self._take_body(_data_of(event))
-            elif isinstance(event, h11.EndOfMessage):
-                self._complete()
-                # After a synchronous response, continue here. Doing it in `send_end` would recurse per request.
-                if self._state == RESPONDING and self._request is None and not self.closed:
-                    self._next()
-            elif isinstance(event, h11.ConnectionClosed):
-                self.shut("")
-            else:  # NEED_DATA or PAUSED
-                return
+    def _end_body(self) -> None:
+        if not self.closed:
+            self._complete()
+        # After a synchronous response, continue here. Doing it in `send_end` would recurse per request.
+        if self._state == RESPONDING and self._request is None and not self.closed:
+            self._next()
 
-    def _began(self, event: h11.Request) -> None:
-        request = Http1Request(self, event)
+    def _began(self, request: HttpRequest) -> None:
+        self.prepare_response(request)
         self._request = request
-        self._reply = Http1Reply(self, request)
+        self._reply = Http1Reply(self)
         self._state = BODY
-        if request.method == b"CONNECT":  # only for proxies; h11 allows no body in the response
+        if request.method == b"CONNECT":  # only for proxies
             self._refuse(405, "CONNECT is not supported")
             return
         self._body = bytearray()
@@ -256,10 +245,12 @@ class Http1Connection(Http1Output):
         if self._limit != STREAMED and self._body_left > self._limit:
             self._refuse(413, "request body too large")
             return
-        if self.h11.they_are_waiting_for_100_continue:
-            self.write(self.h11.send(h11.InformationalResponse(status_code=100, headers=[])))
+        if not self.is_http10 and request.has_token(b"expect", b"100-continue"):
+            self.write(b"HTTP/1.1 100 \r\n\r\n")
         if self._limit == STREAMED:
             self._handle()
+        if self._chunks is None and self._body_left == 0:
+            self._end_body()
 
     def _handle(self) -> None:
         request = self._request
@@ -326,20 +317,12 @@ class Http1Connection(Http1Output):
 
     def _refuse(self, status: int, text: str) -> None:
         """Send an error response unless a response has started, and close."""
-        if self.h11.our_state in (h11.IDLE, h11.SEND_RESPONSE):
+        if not self.head_sent:
             body = text.encode() if status == 503 else STATUS_TEXTS.get(status, b"Bad Request")
             headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"connection", b"close")]
-            response = h11.Response(
-                status_code=status,
-                headers=[*headers, (b"content-length", b"%d" % len(body))],
-                reason=STATUS_TEXTS.get(status, b""),
-            )
-            try:
-                self.write(self.h11.send(response))
-                if self._request is None or self._request.method != b"HEAD":
-                    self.write(self.h11.send(h11.Data(data=body)))
-            except h11.LocalProtocolError:
-                pass  # h11 has already put the connection into its error state
+            self.write_head(status, [*headers, (b"content-length", b"%d" % len(body))])
+            if self._request is None or self._request.method != b"HEAD":
+                self.write(body)
         self.shut(text)
 
     # Output
@@ -355,7 +338,7 @@ class Http1Connection(Http1Output):
         if self.upgraded:
             self.shut("")
             return
-        self._send(h11.EndOfMessage())
+        self.finish_body()
         self._request = None
         self._reply = None
         if self._state == RESPONDING and not self._parsing and not self.closed:
@@ -372,13 +355,13 @@ class Http1Connection(Http1Output):
 
     def _next(self) -> None:
         self._served += 1
-        if self.draining or self.h11.our_state is not h11.DONE or self.h11.their_state is not h11.DONE:
+        if self.draining or not self.keep_alive:
             self.shut("")
             return
         if self._eof and not self._in:
             self.shut("")
             return
-        self.h11.start_next_cycle()
+        self.head_sent = False
         self._state = HEADER if self._in else IDLE
         self._since_ns = self._clock()
         self._input_deferred = self.queued_bytes > 0
@@ -413,9 +396,9 @@ class Http1Connection(Http1Output):
 class Http1Request(HttpRequest):
     """A request received over HTTP/1.x."""
 
-    def __init__(self, conn: Http1Connection, event: h11.Request) -> None:
-        headers = [(bytes(name), bytes(value)) for name, value in event.headers]
-        super().__init__(bytes(event.method), bytes(event.target), headers, conn.peer, bytes(event.http_version))
+    def __init__(self, conn: Http1Connection, head: bytes) -> None:
+        method, target, version, headers = parse_head(head)
+        super().__init__(method, target, headers, conn.peer, version)
         self.common_name = conn.common_name
         self.traffic = conn.traffic
         self._conn = conn
@@ -427,8 +410,3 @@ class Http1Request(HttpRequest):
     def resume_body(self) -> None:
         """Read again."""
         self._conn.pause_body(False)
-
-
-def _data_of(event: Any) -> bytes:
-    """Return the data of an h11.Data as bytes. Despite its annotation, it is sometimes a bytearray."""
-    return bytes(event.data)

@@ -1,14 +1,13 @@
-"""The output side of an HTTP/1.x connection. h11 frames the responses, which are queued here for the socket.
+"""The output side of an HTTP/1.x connection: responses are framed, and queued for the socket.
 
-Chunks are framed here instead, because a Raft stream sends one for every message, and h11 is slow.
+The bytes are those that h11 would write, but h11 needs more time for a response than the member needs for a get.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
-from typing import Any, Final
-
-import h11
+from typing import Final
 
 from quorate.sched.limits import Limits
 from quorate.wire.endpoint import Sender, TransportStats
@@ -17,20 +16,30 @@ from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
 
 DIRECT_BYTES: Final = 16 << 10  # this much output bypasses the queue and its budget, like the output of HTTP/2
 
+_NAME: Final = re.compile(rb"[-!#$%&'*+.^_`|~0-9a-zA-Z]+")
+_VALUE: Final = re.compile(rb"(?![ \t])[^\0\n-\r]*+(?<![ \t])")
+
+# The framing of a body whose length is not known.
+_CHUNKED: Final = -1
+_UNTIL_CLOSE: Final = -2
+
 
 class Http1Output(Sender):
     """The sending half of `Http1Connection`."""
 
     def __init__(self, limits: Limits, stats: TransportStats) -> None:
         super().__init__(limits, stats)
-        self.h11 = h11.Connection(h11.SERVER)
+        self.keep_alive = True  # another request may follow the current one
+        self.is_http10 = False  # the current request is older than HTTP/1.1
+        self.head_sent = False  # of the response to the current request
         self.draining = False
         self.upgraded = False  # the connection carries another protocol
         self.date: Callable[[], bytes] | None = None
         """Returns the value of the Date header."""
         self._direct: list[bytes] = []  # output that precedes `_out`
         self._out = PieceQueue()
-        self._chunked = False  # the body of the current response is chunked
+        self.is_head = False  # the method of the current request is HEAD
+        self._unsent = 0  # bytes that the current response still needs, or _CHUNKED or _UNTIL_CLOSE
 
     def take(self) -> bytes:
         """Return up to `output_high_bytes` of queued output."""
@@ -53,7 +62,7 @@ class Http1Output(Sender):
         """Return whether `take_output` would return any bytes."""
         return self.queued_bytes > 0
 
-    def write(self, data: bytes | None) -> None:
+    def write(self, data: bytes) -> None:
         """Queue bytes for the next write."""
         if not data or self.closed:
             return
@@ -71,47 +80,87 @@ class Http1Output(Sender):
         self.unread_bytes = self._out.size
         self.signal()
 
+    def prepare_response(self, request: HttpRequest) -> None:
+        """Record the properties of a request that decide how its response is framed."""
+        self.is_head = request.method == b"HEAD"
+        self.is_http10 = request.version < b"1.1"
+        self.keep_alive = not self.is_http10 and not request.has_token(b"connection", b"close")
+
     def send_head(self, status: int, headers: list[Field]) -> None:
-        """Send the status line and headers."""
+        """Send the status line and a handler's headers. Raises ValueError for an invalid header."""
         fields = list(headers)
         if self.date is not None:
             fields.append((b"date", self.date()))
         if self.draining:
             fields.append((b"connection", b"close"))
-        reason = STATUS_TEXTS.get(status, b"")
-        self._send(h11.Response(status_code=status, headers=fields, reason=reason))
-        has_length = status in (204, 304) or any(name.lower() == b"content-length" for name, _ in fields)
-        self._chunked = not has_length and self.h11.their_http_version == b"1.1"
+        self.write_head(status, fields)
+
+    def write_head(self, status: int, headers: list[Field]) -> None:
+        """Send the status line and headers, with those that the framing of the body needs."""
+        fields: list[Field] = []
+        length = _UNTIL_CLOSE if self.is_http10 else _CHUNKED
+        last = not self.keep_alive
+        for field in headers:
+            name = field[0].lower()
+            if name == b"content-length":
+                length = int(field[1])
+            elif name == b"connection" and field[1] == b"close":
+                self.keep_alive = False
+                if last:
+                    continue
+            fields.append(field)
+        if status in (204, 304):
+            length = 0
+        if length == _CHUNKED:
+            fields.append((b"Transfer-Encoding", b"chunked"))
+        if last:
+            fields.append((b"Connection", b"close"))
+        self.write(_encode_head(status, fields))
+        self.head_sent = True
+        self._unsent = 0 if self.is_head else length
 
     def send_body(self, chunk: bytes) -> None:
         """Send body bytes, which must not be empty."""
-        if self.upgraded:
-            self.write(chunk)
-        elif self._chunked:
+        if self._unsent == _CHUNKED:
             self.write(b"".join([b"%x\r\n" % len(chunk), chunk, b"\r\n"]))
-        else:
-            self._send(h11.Data(data=chunk))
+        elif self._count_body(len(chunk)):
+            self.write(chunk)
 
     def send_pieces(self, pieces: list[Piece]) -> None:
         """Send body bytes as one chunk, without copying them."""
-        body: Any = range(sum([len(piece.data) for piece in pieces]))  # a placeholder: h11 only needs the length
-        sender: Any = self.h11
-        for part in [body] if self.upgraded else sender.send_with_data_passthrough(h11.Data(data=body)):
-            for piece in pieces if part is body else [Piece(part)]:
-                self._put(piece)
+        size = sum([len(piece.data) for piece in pieces])
+        if size == 0 or not self._count_body(size):
+            return
+        if self._unsent == _CHUNKED:
+            pieces = [Piece(b"%x\r\n" % size), *pieces, Piece(b"\r\n")]
+        for piece in pieces:
+            self._put(piece)
+
+    def finish_body(self) -> None:
+        """Send the end of the body."""
+        if self._unsent == _CHUNKED:
+            self.write(b"0\r\n\r\n")
+        elif self._unsent > 0:
+            self._wrong_length("Too little data for declared Content-Length")
 
     def upgrade(self, headers: list[Field]) -> None:
         """Send 101 Switching Protocols."""
-        self._send(h11.InformationalResponse(status_code=101, headers=headers, reason=STATUS_TEXTS[101]))
-        self.upgraded = True
+        self.write(_encode_head(101, headers))
+        self.head_sent = self.upgraded = True
+        self._unsent = _UNTIL_CLOSE
 
-    def _send(self, event: h11.Event) -> None:
-        try:
-            self.write(self.h11.send(event))
-        except h11.LocalProtocolError as error:
-            # The handler gave a header or a length that cannot be sent.
-            self.stats.handler_errors += 1
-            self.shut(str(error))
+    def _count_body(self, size: int) -> bool:
+        """Count bytes against the declared length. If they exceed it, close the connection and return False."""
+        if self._unsent >= size:
+            self._unsent -= size
+        elif self._unsent >= 0:
+            self._wrong_length("Too much data for declared Content-Length")
+            return False
+        return True
+
+    def _wrong_length(self, text: str) -> None:
+        self.stats.handler_errors += 1
+        self.shut(text)
 
     def send_end(self) -> None:
         """Complete the reply."""
@@ -122,13 +171,22 @@ class Http1Output(Sender):
         raise NotImplementedError
 
 
+def _encode_head(status: int, headers: list[Field]) -> bytes:
+    lines = [b"HTTP/1.1 %d %b\r\n" % (status, STATUS_TEXTS.get(status, b""))]
+    for name, value in headers:
+        if _NAME.fullmatch(name) is None or _VALUE.fullmatch(value) is None:
+            raise ValueError(f"invalid response header {name!r}: {value!r}")
+        lines.append(b"%b: %b\r\n" % (name, value))
+    lines.append(b"\r\n")
+    return b"".join(lines)
+
+
 class Http1Reply(HttpReply):
     """The response to a request received over HTTP/1.x."""
 
-    def __init__(self, conn: Http1Output, request: HttpRequest) -> None:
+    def __init__(self, conn: Http1Output) -> None:
         super().__init__()
         self._conn = conn
-        self._is_head = request.method == b"HEAD"
 
     def start(self, status: int, headers: list[Field]) -> None:
         """Begin a reply."""
@@ -138,12 +196,12 @@ class Http1Reply(HttpReply):
 
     def write(self, chunk: bytes) -> None:
         """Send more of the body."""
-        if self.started and not self.ended and chunk and not self._is_head:
+        if self.started and not self.ended and chunk and not self._conn.is_head:
             self._conn.send_body(chunk)
 
     def write_pieces(self, pieces: list[Piece]) -> None:
         """Send more of the body as one chunk."""
-        if self.started and not self.ended and not self._is_head:
+        if self.started and not self.ended and not self._conn.is_head:
             self._conn.send_pieces(pieces)
 
     def upgrade(self, headers: list[Field]) -> None:

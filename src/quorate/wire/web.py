@@ -74,6 +74,13 @@ class HttpRequest:
                 return value
         return None
 
+    def has_token(self, name: bytes, token: bytes) -> bool:
+        """Return whether the comma-separated values of a header include a token. Both are given in lower case."""
+        for key, value in self.headers:
+            if key == name and token in [each.strip() for each in value.lower().split(b",")]:
+                return True
+        return False
+
     def path(self) -> bytes:
         """Return the target's path, without the scheme and host that a client sends to a proxy."""
         path = self.target.partition(b"?")[0]
