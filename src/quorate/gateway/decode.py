@@ -58,7 +58,7 @@ class WrongValueError(Exception):
         self.before = before
 
 
-class _Field:
+class FieldInfo:
     """Cached properties of a field descriptor."""
 
     def __init__(self, field: FieldDescriptor) -> None:
@@ -68,12 +68,12 @@ class _Field:
         self.kind, self.low, self.high = _KINDS[field.type]
         union = field.containing_oneof
         self.union: str = union.full_name if union is not None else ""
+        self.bit: int = 1 << (field if union is None else union.fields[0]).index  # shared by the fields of a oneof
         kind = field.enum_type
         self.numbers: dict[str, int] = {value.name: value.number for value in kind.values} if kind is not None else {}
 
 
-_FIELDS: Final[dict[str, dict[bytes, _Field]]] = {}
-"""Fields by message name, then by quoted proto or JSON name."""
+_FIELDS: Final[dict[type[Message], dict[str, FieldInfo]]] = {}
 
 
 def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
@@ -86,17 +86,14 @@ def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
         raise _unexpected(value)
     if depth > MAX_DEPTH:
         raise JsonError("proto: exceeded max recursion depth")
-    fields = _fields(cast(Descriptor, message.DESCRIPTOR))
+    fields = fields_of(message)
     seen: set[str] = set()
     inside = value.inside
     for index in range(0, len(inside), 2):
         yield
         name, given = inside[index], inside[index + 1]
-        field = fields.get(name.raw)
-        if field is None and b"\\" in name.raw:
-            field = fields.get(b'"%b"' % _text(name).encode())
+        field = fields.get(_text(name))
         if field is None:
-            yield from _skip(name)
             yield from _skip(given)
             continue
         if field.name in seen:
@@ -112,7 +109,7 @@ def fill(message: Message, value: Value, depth: int = 0) -> Iterator[None]:
 
 
 def _skip(value: Value) -> Iterator[None]:
-    """Skip an unknown field's name or value, but still validate its strings."""
+    """Skip an unknown field's value, but still validate its strings."""
     waiting = [value]
     while waiting:
         yield
@@ -123,18 +120,19 @@ def _skip(value: Value) -> Iterator[None]:
             _text(next_one)
 
 
-def _fields(kind: Descriptor) -> dict[bytes, _Field]:
-    fields = _FIELDS.get(kind.full_name)
+def fields_of(message: Message) -> dict[str, FieldInfo]:
+    """Return a message's fields by their proto and JSON names."""
+    fields = _FIELDS.get(type(message))
     if fields is None:
         fields = {}
-        for descriptor in kind.fields:
-            field = _Field(descriptor)
-            fields[b'"%b"' % field.name.encode()] = fields[b'"%b"' % field.json_name.encode()] = field
-        _FIELDS[kind.full_name] = fields
+        for descriptor in cast(Descriptor, message.DESCRIPTOR).fields:
+            field = FieldInfo(descriptor)
+            fields[field.name] = fields[field.json_name] = field
+        _FIELDS[type(message)] = fields
     return fields
 
 
-def _set_field(message: Message, field: _Field, given: Value, depth: int) -> Iterator[None]:
+def _set_field(message: Message, field: FieldInfo, given: Value, depth: int) -> Iterator[None]:
     nested = field.kind == "message"
     if field.repeated:
         if given.raw != b"[":
@@ -159,7 +157,7 @@ def _set_field(message: Message, field: _Field, given: Value, depth: int) -> Ite
             setattr(message, field.name, scalar)
 
 
-def _scalar(field: _Field, value: Value) -> Any:
+def _scalar(field: FieldInfo, value: Value) -> Any:
     """Convert a scalar for a field. Return None for an unknown enum name."""
     kind, raw = field.kind, value.raw
     found: Any = None
@@ -183,7 +181,7 @@ def _scalar(field: _Field, value: Value) -> Any:
     return found
 
 
-def _integer(field: _Field, text: bytes) -> int | None:
+def _integer(field: FieldInfo, text: bytes) -> int | None:
     """Parse an integer, which may be written like `1e3`. Return None if it is not an integer or out of range."""
     if _INTEGER.fullmatch(text):
         number = int(text)

@@ -41,7 +41,13 @@ def without_html(written: str) -> str:
 
 def to_json(message: Message) -> str:
     """Return a message as JSON. Its fields must be declared in the order of their numbers."""
-    return "{" + ",".join([f'"{field.name}":{_value(field, value)}' for field, value in message.ListFields()]) + "}"
+    members: list[str] = []
+    for field, value in message.ListFields():
+        writer = _WRITERS.get(field)
+        if writer is None:
+            writer = _WRITERS[field] = _FieldWriter(field)
+        members.append(writer.member(value))
+    return f"{{{','.join(members)}}}"
 
 
 def pieces(kind: type[Message], data: bytes, start: int = 0, end: int | None = None) -> Iterator[str]:
@@ -178,24 +184,35 @@ LISTS: Final[dict[type[Message], tuple[int, Callable[[bytes], str]]]] = {
 }
 
 
-def _value(field: FieldDescriptor, value: Any) -> str:
-    return (
-        "[" + ",".join([_one(field, element) for element in value]) + "]" if is_repeated(field) else _one(field, value)
-    )
+class _FieldWriter:
+    """Converts the values of one field. It copies the descriptor's properties, because reading those is slow."""
+
+    def __init__(self, field: FieldDescriptor) -> None:
+        self._label = f'"{field.name}":'
+        self._repeated = is_repeated(field)
+        self._nested = field.message_type is not None
+        self._quoted = field.type in _QUOTED
+        kind = field.enum_type
+        self._names: dict[int, str] = {} if kind is None else {each.number: f'"{each.name}"' for each in kind.values}
+
+    def member(self, value: Any) -> str:
+        """Return the field's name and value. Recursion is bounded, because protobuf parses at most 100 levels."""
+        if self._repeated:
+            return f"{self._label}[{','.join([self._one(element) for element in value[:]])}]"
+        return self._label + self._one(value)
+
+    def _one(self, value: Any) -> str:
+        if self._nested:
+            return to_json(value)
+        if self._quoted:
+            return f'"{value}"'
+        if isinstance(value, bytes):
+            return _bytes(value)
+        if isinstance(value, str):
+            return text(value)
+        if isinstance(value, bool):
+            return "true" if value else "false"
+        return self._names.get(value) or str(value)
 
 
-def _one(field: FieldDescriptor, value: Any) -> str:
-    if field.message_type is not None:
-        return to_json(value)
-    if field.type == FieldDescriptor.TYPE_BYTES:
-        return _bytes(value)
-    if field.type in _QUOTED:
-        return f'"{value}"'
-    if field.type == FieldDescriptor.TYPE_STRING:
-        return text(value)
-    if field.type == FieldDescriptor.TYPE_BOOL:
-        return "true" if value else "false"
-    if field.enum_type is not None:
-        named = field.enum_type.values_by_number.get(value)
-        return f'"{named.name}"' if named is not None else str(value)
-    return str(value)
+_WRITERS: Final[dict[FieldDescriptor, _FieldWriter]] = {}

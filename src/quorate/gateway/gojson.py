@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Generator
-from dataclasses import dataclass
 from typing import Final, TypeAlias, cast
 
 from quorate.base.gotext import quote
@@ -32,7 +31,6 @@ _TOO_MANY: Final = "request is too large: more than {} JSON names and values; th
 SPACE: Final = b" \t\r\n"
 
 
-@dataclass(eq=False, slots=True)
 class Value:
     """A JSON value and its offset in the input.
 
@@ -40,9 +38,12 @@ class Value:
     bracket, and `inside` has the elements, or alternating names and values.
     """
 
-    raw: bytes
-    at: int
-    inside: list[Value]
+    __slots__ = ("at", "inside", "raw")
+
+    def __init__(self, raw: bytes, at: int, inside: list[Value]) -> None:
+        self.raw = raw
+        self.at = at
+        self.inside = inside
 
 
 NOTHING: Final[list[Value]] = []

@@ -9,9 +9,11 @@ Source: grpc-gateway 2.29, runtime/mux.go, and the generated api/etcdserverpb/gw
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 from urllib.parse import unquote
+
+from google.protobuf.message import Message
 
 from quorate import errors
 from quorate.errors import RpcError
@@ -21,6 +23,7 @@ from quorate.gateway.decode import WrongValueError
 from quorate.gateway.gojson import MAX_VALUES, VALUE_BYTES, VALUES_PER_TXN_OP, Decoder, JsonError, NeedMoreError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
+from quorate.gateway.plain import read_plain
 from quorate.gateway.routes import ROUTES, Route
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budgets
@@ -61,7 +64,7 @@ class Gateway:
         self._router = router
         self._loop = loop
         self.scheduler = loop.scheduler
-        self._max_message_bytes = max_message_bytes
+        self.max_message_bytes = max_message_bytes
         self.body_bytes = max_message_bytes * BODY_FACTOR
         self.max_values = max(MAX_VALUES, max_txn_ops * VALUES_PER_TXN_OP)
         self.reserve_bytes = max_message_bytes + RESERVE_BYTES  # a call may hold this much of an exhausted budget
@@ -127,25 +130,6 @@ class Gateway:
             call.timer = self._loop.later(timeout_ns, call.guarded(call.expired))
         _Reading(self, route, call, request, streamed)
 
-    def read_message(self, route: Route, decoder: Decoder) -> Generator[int, None, bytes | None]:
-        """Return the next request as protobuf, or None if there is none. Yields MORE after each small unit of work.
-
-        Raises RpcError, and the exceptions of `Decoder.value`.
-        """
-        value = decoder.value()
-        if value is None:
-            return None
-        message = route.request()
-        try:
-            for _ in decode.fill(message, value):
-                yield MORE
-        except WrongValueError as error:
-            raise JsonError(f"proto: {error.before}({decoder.place(error.value)}): {error.text}") from None
-        encoded = message.SerializeToString()
-        if len(encoded) > self._max_message_bytes:
-            raise grpc.too_large(len(encoded), self._max_message_bytes)
-        return encoded
-
 
 class _Reading(Job):
     """A job that parses requests from a body and passes them to the call, in time slices.
@@ -165,7 +149,9 @@ class _Reading(Job):
         self._decoder = Decoder(max_values=gateway.max_values)
         self._charged = 0  # to the budget for requests
         self._begun = False
-        self._work = self._read()
+        self._released = False
+        self._message: Message | None = None  # the request that is being converted,
+        self._filling: Iterator[None] | None = None  # and the rest of that work
         self._waits = False  # queued in the scheduler
         self._paused = False
         call.on_over = self._release
@@ -185,12 +171,15 @@ class _Reading(Job):
 
     def _release(self) -> None:
         """Stop reading, release the buffers and break the reference cycles."""
+        self._call.on_over = None
         self._request.on_body = None
         self._request.on_body_end = None
         self._rest = bytearray()
         self._decoder.close()
         self._charge()
-        self._work = iter(())
+        self._released = True
+        self._message = None
+        self._filling = None
         self._pause(False)
 
     def _charge(self) -> None:
@@ -226,55 +215,84 @@ class _Reading(Job):
         """Continue reading for about STEP_NS."""
         clock = self._gateway.clock
         end_ns = clock() + STEP_NS
-        for state in self._work:
-            if state == DONE:
-                break
+        while not self._released and self._advance() == MORE:
             if clock() >= end_ns:
                 return MORE
         self._waits = False
         self._pause(False)
         return DONE
 
-    def _read(self) -> Iterator[int]:
-        """Read the requests. Yields MORE after each small unit of work, and DONE when it needs more input."""
-        call = self._call
-        while not call.ended:
-            try:
-                message = yield from self._next()
-            except RpcError as error:
-                if self._route.reads_stream:
-                    self._begin()
-                call.abort(error)
-                break
-            if not self._route.reads_stream:
-                self._begin_with(message or b"")
-                break
-            self._begin()
-            if message is None:
-                call.half_close()
-                break
-            call.take(message)
-            yield MORE
-        self._release()
+    def _advance(self) -> int:
+        """Do a small unit of work. Return DONE if it needs more input, or if no request follows."""
+        try:
+            return self._parse() if self._filling is None else self._fill(self._filling)
+        except JsonError as invalid:
+            if self._route.reads_stream:
+                return self._deliver(None)
+            return self._abort(RpcError(errors.INVALID_ARGUMENT, str(invalid)))
 
-    def _next(self) -> Generator[int, None, bytes | None]:
-        """Return the next request, None when there is none. Raises RpcError."""
-        while True:
-            try:
-                return (yield from self._gateway.read_message(self._route, self._decoder))
-            except NeedMoreError:
-                yield self._feed()
-            except JsonError as error:
-                if self._route.reads_stream:
-                    return None
-                raise RpcError(errors.INVALID_ARGUMENT, str(error)) from None
+    def _parse(self) -> int:
+        """Continue to parse the next request. Raises JsonError."""
+        decoder = self._decoder
+        if decoder.waiting_bytes() == 0:
+            decoder.close()  # frees the text of the previous request
+            if not self._rest:
+                return self._deliver(None) if self._whole else self._feed()
+            message = read_plain(self._route.request, self._rest)
+            if message is not None:
+                self._rest.clear()
+                return self._deliver(message)
+        try:
+            value = decoder.value()
+        except NeedMoreError:
+            return self._feed()
+        if value is None:
+            return self._deliver(None)
+        self._message = self._route.request()
+        self._filling = decode.fill(self._message, value)
+        return MORE
+
+    def _fill(self, filling: Iterator[None]) -> int:
+        """Convert one more value of the parsed request. Raises JsonError."""
+        try:
+            for _ in filling:
+                return MORE
+        except WrongValueError as error:
+            raise JsonError(f"proto: {error.before}({self._decoder.place(error.value)}): {error.text}") from None
+        message = self._message
+        self._message = None
+        self._filling = None
+        return self._deliver(message)
+
+    def _deliver(self, message: Message | None) -> int:
+        """Pass a request to the call. None means that the body has no more requests."""
+        encoded = b"" if message is None else message.SerializeToString()
+        if len(encoded) > self._gateway.max_message_bytes:
+            return self._abort(grpc.too_large(len(encoded), self._gateway.max_message_bytes))
+        if self._route.reads_stream:
+            self._begin()
+            if message is not None:
+                self._call.take(encoded)
+                return MORE
+            self._call.half_close()
+        else:
+            self._begin_with(encoded)
+        self._release()
+        return DONE
+
+    def _abort(self, error: RpcError) -> int:
+        if self._route.reads_stream:
+            self._begin()
+        self._call.abort(error)
+        self._release()
+        return DONE
 
     def _feed(self) -> int:
-        """Feed the decoder the next chunk of input. Return DONE if it must wait for more. Raises RpcError."""
+        """Feed the decoder the next chunk of input. Return DONE if it must wait for more, or has ended the call."""
         decoder, budget = self._decoder, self._gateway.stats.requests
         self._charge()
         if budget.exhausted() and self._exceeds_reserve():
-            raise budget.reject()
+            return self._abort(budget.reject())
         if self._rest:
             decoder.feed(self._rest[:PIECE_BYTES])
             del self._rest[:PIECE_BYTES]
@@ -283,7 +301,7 @@ class _Reading(Job):
         else:
             waiting, limit = decoder.waiting_bytes(), self._gateway.body_bytes
             if waiting > limit:
-                raise grpc.too_large(waiting, limit)
+                return self._abort(grpc.too_large(waiting, limit))
             return DONE
         return MORE
 

@@ -27,17 +27,11 @@ _UNPRINTABLE: Final = re.compile(rb"[^ -~]")
 _BASE64: Final = re.compile(rb"[A-Za-z0-9+/]*+")
 
 
-def tokens_of(request: HttpRequest, name: bytes) -> list[bytes]:
-    """Return the comma-separated values of a header, in lower case."""
-    values = b",".join([value for key, value in request.headers if key == name])
-    return [token.strip() for token in values.lower().split(b",")]
-
-
 def is_websocket(request: HttpRequest) -> bool:
     """Return whether a request asks for an upgrade to a WebSocket."""
-    if request.version == b"2" or request.header(b"upgrade") is None:
+    if request.version == b"2":
         return False
-    return b"websocket" in tokens_of(request, b"upgrade") and b"upgrade" in tokens_of(request, b"connection")
+    return request.has_token(b"upgrade", b"websocket") and request.has_token(b"connection", b"upgrade")
 
 
 def metadata_of(request: HttpRequest) -> dict[bytes, bytes]:

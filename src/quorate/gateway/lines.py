@@ -135,7 +135,9 @@ def _translation(kind: type[Message], data: bytes, allocation: Allocation) -> It
             start = fields.end
             yield None
     texts.append(_fields(kind, data[start:]))
-    yield Piece(b",".join([text[len(_EVENTS) : -1] if kind is WatchResponse else text for text in texts]), allocation)
+    if kind is WatchResponse:
+        texts = [text.removeprefix(_EVENTS)[:-1] for text in texts]
+    yield Piece(b",".join(texts), allocation)
 
 
 def split(kind: type[Message], message: bytes) -> tuple[bytes, bytes]:

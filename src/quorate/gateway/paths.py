@@ -19,6 +19,8 @@ def path_of(request: HttpRequest) -> str:
 
 def clean(path: str) -> str:
     """Return the canonical path, without empty, `.` or `..` segments."""
+    if path.startswith("/") and "//" not in path and "/." not in path:
+        return path
     cleaned = posixpath.normpath("/" + path.lstrip("/"))
     return cleaned + "/" if path.endswith("/") and cleaned != "/" else cleaned
 

@@ -15,7 +15,6 @@ from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason, Opcode
 from wsproto.utilities import generate_accept_token
 
-from quorate.gateway.head import tokens_of
 from quorate.interfaces import Loop, Timer
 from quorate.sched.limits import BACKLOG_BYTES, WEBSOCKET_CLOSE_NS
 from quorate.wire.pieces import Piece
@@ -28,11 +27,7 @@ _KEY: Final = re.compile(rb"[A-Za-z0-9+/]{22}==")  # 16 bytes in base64
 def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
     """Complete the handshake and return the tunnel, or refuse the request and return None."""
     key = request.header(b"sec-websocket-key") or b""
-    if (
-        request.method != b"GET"
-        or not _KEY.fullmatch(key)
-        or _VERSION not in tokens_of(request, b"sec-websocket-version")
-    ):
+    if request.method != b"GET" or not _KEY.fullmatch(key) or not request.has_token(b"sec-websocket-version", _VERSION):
         status = 400 if request.method == b"GET" else 405
         reply.error(status, STATUS_TEXTS[status].decode(), [(b"Sec-Websocket-Version", _VERSION)])
         return None
