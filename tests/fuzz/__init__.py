@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from tests.fuzz.target import Target
 
 CORPUS = Path(__file__).parent / "corpus"
-MODULES = ("wire_targets", "peer_targets", "disk_targets")
+MODULES = ("wire_targets", "gateway_targets", "peer_targets", "disk_targets")
 
 
 def load() -> dict[str, Target]:
