@@ -1,4 +1,4 @@
-"""Encodes logins, reads and writes without protobuf, which takes longer to import than `etcdctl get` takes to run."""
+"""Encodes logins, reads, writes and the alarm list without protobuf, whose import takes longer than `etcdctl get`."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ AUTHENTICATE_RESPONSE: Final = {"header": HEADER, "token": b""}
 RANGE_RESPONSE: Final = {"header": HEADER, "kvs": [_PAIR], "more": False, "count": 0}
 PUT_RESPONSE: Final = {"header": HEADER, "prev_kv": _PAIR}
 DELETE_RANGE_RESPONSE: Final = {"header": HEADER, "deleted": 0, "prev_kvs": [_PAIR]}
+ALARM_RESPONSE: Final = {"header": HEADER, "alarms": [{"memberID": 0, "alarm": 0}]}
 
 
 class Request:
@@ -91,5 +92,6 @@ AUTHENTICATE: Final = _method(
     "/etcdserverpb.Auth/Authenticate", lambda data: _decode(AUTHENTICATE_RESPONSE, data).token, read=True
 )
 RANGE: Final = _method("/etcdserverpb.KV/Range", _range, read=True)
+ALARM_LIST: Final = _method("/etcdserverpb.Maintenance/Alarm", lambda data: _decode(ALARM_RESPONSE, data), read=True)
 PUT: Final = _method("/etcdserverpb.KV/Put", lambda data: _decode(PUT_RESPONSE, data))
 DELETE_RANGE: Final = _method("/etcdserverpb.KV/DeleteRange", lambda data: _decode(DELETE_RANGE_RESPONSE, data))

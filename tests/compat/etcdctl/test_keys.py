@@ -204,8 +204,10 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 """
 
 
-@pytest.mark.parametrize("args", [["put", "a", "b"], ["get", "a"], ["del", "a"], ["put", "a", "b", "-w", "json"]])
-def test_put_get_and_del_import_no_slow_modules(clients: ClientComparison, args: list[str]) -> None:
+@pytest.mark.parametrize(
+    "args", [["put", "a", "b"], ["get", "a"], ["del", "a"], ["put", "a", "b", "-w", "json"], ["endpoint", "health"]]
+)
+def test_put_get_del_and_health_import_no_slow_modules(clients: ClientComparison, args: list[str]) -> None:
     """Scripts run these commands hundreds of times, and imports take longer than the request."""
     env = {**os.environ, "PYTHONPATH": quorate_path()}
     for setup in clients.setups:

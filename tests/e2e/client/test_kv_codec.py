@@ -42,6 +42,7 @@ def test_protobuf_decodes_every_encoded_request_field(message: type[Message], na
     [
         (kv_codec.RANGE, pb.RangeResponse(kvs=[_PAIR, kv_pb2.KeyValue(key=b"b")], more=True, count=7)),
         (kv_codec.RANGE, pb.RangeResponse(kvs=[_PAIR] * 1000)),  # large enough that the codec falls back to protobuf
+        (kv_codec.ALARM_LIST, pb.AlarmResponse(alarms=[{"memberID": 7, "alarm": pb.NOSPACE}, {"alarm": pb.CORRUPT}])),
         (kv_codec.PUT, pb.PutResponse()),
         (kv_codec.PUT, pb.PutResponse(prev_kv=_PAIR)),
         (kv_codec.DELETE_RANGE, pb.DeleteRangeResponse(deleted=1, prev_kvs=[_PAIR])),

@@ -4,8 +4,8 @@ Reading order:
 - `commands` and `flags` (the declarations), `main`, `context` (the flags, arguments and cluster that a command gets).
 - `connect`, `session` and `session_watch` (the blocking connection), `access` (the asyncio client).
 - `printers` (output formats), `hints` (advice after an error).
-- The commands: `kv`, `txn`, `watch`, `lease`, `lock`, `member`, `endpoint`, `maintenance`, `auth`, `snapshot`,
-  `offline`, `mirror` and `check`; `timespec` (`get --at`); `v2` (ETCDCTL_API=2).
+- The commands: `kv`, `txn`, `watch`, `lease`, `lock`, `member`, `endpoint`, `health`, `maintenance`, `auth`,
+  `snapshot`, `offline`, `mirror` and `check`; `timespec` (`get --at`); `v2` (ETCDCTL_API=2).
 
 Modules are imported late, because imports take most of the time of `etcdctl get`. To add a command, declare it in
 `commands` and write a function that takes the context.

@@ -107,7 +107,7 @@ _ENDPOINT = group(
             "endpoint:hashkv",
             [number("rev", "maximum revision to hash (default: latest revision)")],
         ),
-        Command("health", "Checks the healthiness of endpoints specified in `--endpoints` flag", "endpoint:health"),
+        Command("health", "Checks the healthiness of endpoints specified in `--endpoints` flag", "health:health"),
         Command(
             "status",
             "Prints out the status of endpoints specified in `--endpoints` flag",

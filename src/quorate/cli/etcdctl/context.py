@@ -62,6 +62,18 @@ class Context(BaseContext):
             ]
         return self._endpoints
 
+    def selected_endpoints(self) -> list[str]:
+        """Return the endpoints to query: the given ones, or with --cluster all client URLs of the members."""
+        self.prepare()
+        if not self.on("cluster"):
+            return self.endpoints()
+        from quorate.client import methods
+        from quorate.proto import rpc_pb2 as pb
+
+        failure = "failed to fetch endpoints from etcd cluster member list: {}"
+        answer = self.call(methods.MEMBER_LIST, pb.MemberListRequest(linearizable=True), wrap=failure)
+        return [url for member in answer.members for url in member.clientURLs]
+
     @property
     def command_timeout_s(self) -> float:
         """The timeout for calls that have one."""

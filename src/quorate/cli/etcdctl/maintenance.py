@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.etcdctl.endpoint import ask_each, selected_endpoints
+from quorate.cli.etcdctl.endpoint import ask_each
 from quorate.cli.framework.program import ERROR, ExitError, bad_args
 from quorate.client import methods
 from quorate.proto import rpc_pb2 as pb
@@ -34,7 +34,7 @@ def defrag(context: Context) -> None:
         defrag_offline(context)
         return
     failures = 0
-    endpoints = selected_endpoints(context)
+    endpoints = context.selected_endpoints()
     for endpoint, _, error, took in ask_each(context, endpoints, methods.DEFRAGMENT, pb.DefragmentRequest()):
         if error is None:
             context.print(f"Finished defragmenting etcd member[{endpoint}]. took {took}\n")

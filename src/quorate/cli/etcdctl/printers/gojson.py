@@ -66,7 +66,7 @@ def _time_to_live(answer: Any) -> Any:
 
 
 def _health(found: Any) -> Any:
-    fields = [each._asdict() for each in found]
+    fields = [vars(each) for each in found]
     return [{name: each[name] for name in each if name != "error" or each[name]} for each in fields]
 
 
