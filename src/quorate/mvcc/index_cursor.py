@@ -14,7 +14,6 @@ from quorate.errors import COMPACTED, FUTURE_REV
 from quorate.mvcc.pins import Pin
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.mvcc.record import key_value_fields, without_value
-from quorate.mvcc.revision import revision_key
 from quorate.mvcc.select import Best
 from quorate.mvcc.store import Store
 from quorate.sched.thresholds import thresholds
@@ -81,10 +80,20 @@ class IndexCursor:
         rows = min(limit, self.prefetcher.window)
         return self.prefetcher.attempt(lambda: self._read(rows, bare, part), lambda: self._upcoming(rows)) or []
 
+    def get(self, key: bytes) -> list[bytes]:
+        """Return the record of any one key, or no record if the key does not exist. This may move the cursor."""
+        self.check()
+        # After a stall, only a completed `step` resets the prefetcher.
+        record = self._store.cache.get(key) if self._is_present() and not self.prefetcher.stalls else None
+        if record is None:
+            self.go_to(key, b"")
+            return self.step(1)
+        self.work += 1 + len(record) // BYTES_A_RECORD
+        return [record]
+
     def _upcoming(self, limit: int) -> list[bytes]:
         most = thresholds().range_prefetch_records
-        found = self._index.part_at(self.at, self._end, self.rev, min(limit, most), most * _KEYS_A_RECORD)[0]
-        return [revision_key(main, sub) for _, main, sub in found]
+        return self._index.part_at(self.at, self._end, self.rev, min(limit, most), most * _KEYS_A_RECORD)[0]
 
     def _read(self, limit: int, bare: bool, part: int) -> list[bytes]:
         store = self._store

@@ -28,11 +28,11 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from mypy_extensions import mypyc_attr
+from mypy_extensions import mypyc_attr, u64
 
 from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.key_map import KeyMap
-from quorate.mvcc.revision import revision_key, tombstone_key
+from quorate.mvcc.revision import revision_key, sub_of, tombstone_key
 from quorate.mvcc.sorted_keys import SortedKeys
 from quorate.mvcc.superseded import Superseded
 from quorate.mvcc.untracked import untracked
@@ -46,7 +46,7 @@ _SIZE: Final = 16
 
 def _number(packed: bytearray, at: int) -> int:
     """Return the little-endian u64 at an offset. Compiled, this allocates nothing, unlike `Struct.unpack_from`."""
-    number = 0
+    number: u64 = 0
     for place in range(at + 7, at - 1, -1):
         number = number << 8 | packed[place]
     return number
@@ -352,15 +352,13 @@ class KeyIndex:
         result.append((entry.main, entry.sub, entry.dead))
         return result
 
-    def page_at(self, start: bytes, end: bytes, rev: int, limit: int) -> list[tuple[bytes, int, int]]:
-        """Return (key, main, sub) of the first `limit` keys of [start, end) that exist at `rev`; 0 means all."""
+    def page_at(self, start: bytes, end: bytes, rev: int, limit: int) -> list[bytes]:
+        """Return the bucket keys of the first `limit` records that [start, end) has at `rev`; 0 means all."""
         return self.part_at(start, end, rev, limit, _ALL)[0]
 
-    def part_at(
-        self, start: bytes, end: bytes, rev: int, limit: int, looks: int
-    ) -> tuple[list[tuple[bytes, int, int]], bytes]:
+    def part_at(self, start: bytes, end: bytes, rev: int, limit: int, looks: int) -> tuple[list[bytes], bytes]:
         """Like `page_at`, but stop after about `looks` keys. Also return the key to resume at, b"" at the end."""
-        found: list[tuple[bytes, int, int]] = []
+        found: list[bytes] = []
         step_max = thresholds().index_walk_keys
         step = min(limit, step_max) if limit > 0 else step_max
         while looks > 0:
@@ -369,7 +367,7 @@ class KeyIndex:
             for key in keys:
                 main, sub = self.at(key, rev)
                 if main:
-                    found.append((key, main, sub))
+                    found.append(revision_key(main, sub))
                     if len(found) == limit:
                         return found, key + b"\x00"
             if len(keys) < step:
@@ -415,9 +413,8 @@ class KeyIndex:
         found, rest = self.part_at(start, b"", rev, 1, limit)
         if not found:
             return False, b"" if not start and self.quick_count_at(b"", b"", rev) == 0 else rest
-        key, _, sub = found[0]
-        entry = self.entries[key]
-        if isinstance(entry, int) or not entry.deleted_by(rev, sub):
+        entry = self.entries[rest[:-1]]  # the scan resumes directly after the key that it has found
+        if isinstance(entry, int) or not entry.deleted_by(rev, sub_of(found[0])):
             return True, b""
         return False, rest
 

@@ -143,10 +143,7 @@ class StoreReader:
 
         The keys must have existed at `rev`, which must not be compacted.
         """
-        found: list[tuple[bytes, int, int]] = []
-        for key in keys:
-            main, sub = self.index.at(key, rev)
-            found.append((key, main, sub))
+        found = self.revisions_at(keys, rev)
         return self._within_a_page(len(found), lambda first, last: self._records(found[first:last]))
 
     def some_records(self, keys: list[bytes], keep: bool = False) -> list[bytes]:
@@ -155,7 +152,11 @@ class StoreReader:
 
     def revisions_at(self, keys: list[bytes], rev: int) -> list[bytes]:
         """Return the keys in the bucket `key` of the records that `keys` have at `rev`."""
-        return [revision_key(*self.index.at(key, rev)) for key in keys]
+        revisions: list[bytes] = []
+        for key in keys:
+            main, sub = self.index.at(key, rev)
+            revisions.append(revision_key(main, sub))
+        return revisions
 
     def record_at(self, key: bytes, rev: int) -> bytes | None:
         """Return the key's record at `rev`, or None if the key did not exist or compaction may have deleted it."""
@@ -219,42 +220,42 @@ class StoreReader:
         cache = self.cache
         index = self.index
         records: list[bytes] = []
-        missing: list[tuple[bytes, int]] = []
+        missing: list[int] = []  # positions in `records`
+        revisions: list[bytes] = []
         size = 0
         for place, key in enumerate(keys):
             record = cache.get(key)
             if record is None:
                 main, sub = index.current(key)
-                missing.append((revision_key(main, sub), place))
+                missing.append(place)
+                revisions.append(revision_key(main, sub))
                 record = b""
             size += len(record)
             records.append(record)
         self.read_bytes += size
-        self._read(missing, records)
-        if keep:
-            for _, place in missing:
-                if len(records[place]) <= thresholds().cached_record_bytes:
-                    cache.add(keys[place], records[place])
+        if missing:
+            for number, stored in enumerate(self._records(revisions)):
+                place = missing[number]
+                records[place] = stored
+                if keep and len(stored) <= thresholds().cached_record_bytes:
+                    cache.add(keys[place], stored)
         return records
 
-    def _records(self, found: list[tuple[bytes, int, int]]) -> list[bytes]:
-        """Read the records of indexed puts, given as (key, main, sub). This skips the cache, which would rarely hit."""
-        records = [b""] * len(found)
-        self._read([(revision_key(main, sub), place) for place, (_, main, sub) in enumerate(found)], records)
-        return records
-
-    def _read(self, missing: list[tuple[bytes, int]], records: list[bytes]) -> None:
-        """Read the records for `missing`, a list of (revision, position), into those positions of `records`."""
-        if not missing:
-            return
-        missing.sort()  # adjacent revisions share pages
-        stored = self.backend.get_many(KEY, [revision for revision, _ in missing], self.residency)
-        for number, (revision, place) in enumerate(missing):
+    def _records(self, revisions: list[bytes]) -> list[bytes]:
+        """Read the records of indexed puts from the backend, given their bucket keys."""
+        records = [b""] * len(revisions)
+        places = list(range(len(revisions)))
+        if len(places) > 1:
+            places.sort(key=revisions.__getitem__)  # adjacent revisions share pages
+        stored = self.backend.get_many(KEY, [revisions[place] for place in places], self.residency)
+        for number, place in enumerate(places):
             record = stored[number]
             if record is None:
-                raise LocalDamageError("db", -1, f"revision {revision.hex()} is in the index but not in the key bucket")
+                revision = revisions[place].hex()
+                raise LocalDamageError("db", -1, f"revision {revision} is in the index but not in the key bucket")
             records[place] = record
             self.read_bytes += len(record)
+        return records
 
     def _record(self, key: bytes, main: int, sub: int) -> bytes:
         """Return the record of a put that the index knows."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from librt.strings import read_u64_be
+from librt.strings import BytesWriter, read_u64_be, write_u64_be
 
 from quorate.errors import LocalDamageError
 
@@ -32,7 +32,11 @@ def revision_key(main: int, sub: int) -> bytes:
     """Return the bucket key of the put at (main, sub)."""
     if sub == 0:
         return main.to_bytes(8, "big") + _SUB_ZERO
-    return main.to_bytes(8, "big") + b"_" + sub.to_bytes(8, "big")
+    key = BytesWriter()
+    write_u64_be(key, main)
+    key.append(_SEPARATOR)
+    write_u64_be(key, sub)
+    return key.getvalue()
 
 
 def tombstone_key(main: int, sub: int) -> bytes:

@@ -184,7 +184,7 @@ def test_key_counts_at_old_revisions_match_a_full_scan(
         assert index.count_at(start, end, rev) == counts[rev]
         whole = index.page_at(start, end, rev, 0)
         assert len(whole) == counts[rev]
-        in_parts: list[tuple[bytes, int, int]] = []
+        in_parts: list[bytes] = []
         count, at = 0, start
         while at:
             part, at = index.part_at(at, end, rev, *key_count_log)

@@ -44,7 +44,7 @@ import struct
 from typing import Final
 
 from librt.strings import read_u32_le, read_u64_be, read_u64_le
-from mypy_extensions import mypyc_attr
+from mypy_extensions import i64, mypyc_attr
 
 from quorate.errors import LocalDamageError
 from quorate.sched.thresholds import thresholds
@@ -233,7 +233,7 @@ class Pages:
             keys.append(page[start:end])
         return keys
 
-    def _branch_key(self, page: bytes, base: int, index: int) -> tuple[int, int]:
+    def _branch_key(self, page: bytes, base: int, index: i64) -> tuple[i64, i64]:
         at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
         start = at + int(read_u32_le(page, at))
         end = start + int(read_u32_le(page, at + 4))
@@ -243,17 +243,12 @@ class Pages:
 
     def child_index(self, page: bytes, base: int, key: bytes) -> int:
         """Return which child of a branch page covers the key: the last one whose key is not above it, or the first."""
-        low = 0
-        high = count_of(page)
+        low: i64 = 0
+        high: i64 = count_of(page)
         while low < high:
             middle = (low + high) >> 1
             start, end = self._branch_key(page, base, middle)
-            # The first eight bytes nearly always decide between revisions, and comparing them allocates nothing.
-            if end - start >= 8 and len(key) >= 8 and read_u64_be(page, start) != read_u64_be(key, 0):
-                covered = read_u64_be(page, start) < read_u64_be(key, 0)
-            else:
-                covered = page[start:end] <= key
-            if covered:
+            if _compare(page, start, end, key) <= 0:
                 low = middle + 1
             else:
                 high = middle
@@ -300,7 +295,7 @@ class Leaf:
     def span(self, index: int) -> tuple[int, int, int]:
         """Return the start of an element's key, the start of its value, and its end, within the page."""
         head = self.head
-        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
+        at: i64 = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
         start = at + int(read_u32_le(head, at + 4))
         middle = start + int(read_u32_le(head, at + 8))
         end = middle + int(read_u32_le(head, at + 12))
@@ -330,16 +325,27 @@ class Leaf:
             return self.head[start:end]
         return self.pages.view[self.base + start : self.base + end]
 
+    def compare(self, index: int, key: bytes) -> int:
+        """Return a negative number if an element's key is below `key`, 0 if they are equal, or a positive number."""
+        start, middle, _ = self.span(index)
+        if middle <= len(self.head):
+            return _compare(self.head, start, middle, key)
+        return _compare(self.read(start, middle), 0, middle - start, key)
+
+    def copy_reaches(self, key: bytes) -> bool:
+        """Return whether `head` is a copy of the whole page, and its last key is not below `key`."""
+        return len(self.head) == self.size and self.count > 0 and self.compare(self.count - 1, key) >= 0
+
     def search(self, key: bytes) -> tuple[int, bool]:
         """Return the position of the first element whose key is not below `key`, and whether it has that key."""
         low = 0
         high = self.count
         while low < high:
             middle = (low + high - 1) >> 1  # rounded down, because the first key is usually in `head`
-            found = self.key(middle)
-            if found == key:
+            order = self.compare(middle, key)
+            if order == 0:
                 return middle, True
-            if found < key:
+            if order < 0:
                 low = middle + 1
             else:
                 high = middle
@@ -349,6 +355,26 @@ class Leaf:
         """Prepare to read most elements. If they are small, one copy of the page costs less than a slice for each."""
         if len(self.head) < self.size <= self.count << 10:
             self.head = self.pages.read(self.base, self.base + self.size)
+
+
+def _compare(page: bytes, start: i64, end: i64, key: bytes) -> i64:
+    """Return -1, 0 or 1 if `page[start:end]` is below, equal to or above `key`.
+
+    Compiled, this allocates nothing for keys of at least eight bytes, such as revisions.
+    """
+    size: i64 = len(key)
+    last = (size if size < end - start else end - start) - 8  # where the last word that both have begins
+    if last < 0:
+        found = page[start:end]
+        return 0 if found == key else -1 if found < key else 1
+    at: i64 = 0
+    while True:
+        left, right = read_u64_be(page, start + at), read_u64_be(key, at)
+        if left != right:
+            return -1 if left < right else 1
+        if at == last:
+            return 0 if end - start == size else -1 if end - start < size else 1
+        at = at + 8 if at + 8 < last else last
 
 
 def is_branch(page: bytes) -> bool:

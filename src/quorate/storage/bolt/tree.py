@@ -67,11 +67,12 @@ class Tree:
         index = 0
         for key in keys:
             index += 1
-            if leaf is not None and index < leaf.count and leaf.key(index) == key:
+            if leaf is not None and index < leaf.count and leaf.compare(index, key) == 0:
                 leaf.prefetch()
                 found = True
             else:
-                leaf = self._leaf_of(key, residency)
+                if leaf is None or not leaf.copy_reaches(key):
+                    leaf = self._leaf_of(key, residency)
                 index, found = leaf.search(key)
             values.append(leaf.value(index) if found and not leaf.flags(index) & BUCKET_FLAG else None)
         return values
@@ -161,9 +162,11 @@ class Tree:
         base = 0
         for _ in range(MAX_DEPTH):
             size = pages.page_size
-            if residency is not None and pgid not in pages.branches and not residency.has(pgid * size, size):
+            page = pages.branches.get(pgid)
+            if page is None and residency is not None and not residency.has(pgid * size, size):
                 raise NotResidentError(key)
-            page = pages.cached_head(pgid)
+            if page is None or pgid >= pages.high_water:
+                page = pages.cached_head(pgid)
             if not is_branch(page):
                 leaf = pages.leaf(page, pgid)
                 if residency is not None and leaf.size > size and not residency.has(leaf.base, leaf.size):

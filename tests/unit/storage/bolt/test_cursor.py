@@ -32,11 +32,12 @@ def drain(cursor: Cursor) -> Part:
 
 
 def random_key(rng: random.Random) -> bytes:
-    """Return a random key of 3 to 11 bytes.
+    """Return a random key of 3 to 19 bytes.
 
-    Lengths around 8 matter, because a lookup compares the first eight bytes of the keys before the rest.
+    Lengths around 8 and 16 matter, because a lookup compares eight bytes at a time.
     """
-    return rng.choice([b"", b"\x00" * 7, b"\xff" * 6, b"\x80common_"]) + bytes(rng.choices(b"\x00ab\x7f\x80\xff", k=3))
+    prefix = rng.choice([b"", b"\x00" * 7, b"\xff" * 6, b"\x80common_", b"\x00" * 5, b"\x00" * 14, b"\x00" * 16])
+    return prefix + bytes(rng.choices(b"\x00ab\x7f\x80\xff", k=3))
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -61,6 +62,8 @@ def test_lookups_and_cursors_match_a_model_while_pages_are_reused(seed: int) -> 
         assert tree is not None
         keys = sorted({*model, b"a nested bucket", *(random_key(rng) for _ in range(50))})
         assert tree.get_many(keys) == [tree.get(key) for key in keys] == [model.get(key) for key in keys]
+        scattered = sorted(rng.choices(keys, k=40))
+        assert tree.get_many(scattered) == [model.get(key) for key in scattered]
         for _ in range(10):
             low, high, limit = rng.choice([b"", *keys]), rng.choice([b"", *keys]), rng.choice([1, 7, 1000])
             rows, rest = drain(TreeCursor(tree, low, high, limit))
