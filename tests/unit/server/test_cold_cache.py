@@ -152,6 +152,9 @@ SCANS = {
     "page of the past": lambda node: node.range(b"k1", b"l", revision=PUTS // 2, limit=50),
     "sorted range": lambda node: node.range(b"k", b"l", sort_order=RangeRequest.DESCEND),
     "transaction": lambda node: node.txn(TxnRequest(success=[RequestOp(request_range=ALL)] * 2)),
+    "gets in a transaction": lambda node: node.txn(
+        TxnRequest(success=[RequestOp(request_range=RangeRequest(key=b"k%03d" % (n % 40))) for n in range(60)])
+    ),
     "oldest keys": lambda node: node.range(b"k", b"l", sort_target=RangeRequest.MOD, sort_order=1, limit=50),
     "compare": lambda node: node.read_txn(TxnRequest(compare=[NONE_EMPTY])),
     "compare before a put": lambda node: node.txn(TxnRequest(compare=[NONE_EMPTY], success=[PUT])),

@@ -14,6 +14,7 @@ from typing import Final, cast
 from quorate.base.protowire import varint
 from quorate.errors import RpcError, is_fatal
 from quorate.interfaces import Callback, Completion
+from quorate.mvcc.index_cursor import IndexCursor
 from quorate.mvcc.prefetcher import Prefetcher
 from quorate.proto.rpc_pb2 import RangeRequest, TxnRequest
 from quorate.sched.limits import CLIENT_SLICE_NS
@@ -23,13 +24,20 @@ from quorate.server.apply.applier import Applier
 from quorate.server.consensus.raft_loop import RaftLoop
 from quorate.server.consensus.read_index import Read
 from quorate.server.kv.authorizer import Authorizer
-from quorate.server.kv.key_read import KeyRead
+from quorate.server.kv.key_read import KeyRead, scan_range
 from quorate.server.kv.range_scan import Position, RangeScan
 from quorate.server.kv.ranges import run_get
 from quorate.server.kv.txn import Check, Planning, is_serializable
 from quorate.server.read.responses import Response, Responses
 from quorate.server.shared.components import ServerComponents
-from quorate.server.shared.encode import Headers, kvs_fields, kvs_length, range_end_fields, revision_header
+from quorate.server.shared.encode import (
+    Headers,
+    kvs_fields,
+    kvs_length,
+    range_end_fields,
+    range_fields,
+    revision_header,
+)
 from quorate.server.shared.entry import RANGE
 from quorate.wire.rpc import ServerCall
 
@@ -308,27 +316,33 @@ class _TxnJob(Response):
         self._reads = reads
         self._check = check
         self._planning: Planning | None = Planning(reads.store, request, False)
-        self._scans: deque[RangeScan] = deque()
-        self._fields: list[bytes] = []  # of the current range
+        self._ranges: deque[RangeScan | KeyRead] = deque()  # not read completely yet
+        self._cursor = IndexCursor(reads.store, b"", b"", 0)  # serves each KeyRead, which needs no scan of its own
+        self._range_header = revision_header(self._cursor.rev)
+        self._fields: list[bytes] = []  # of the current scan
 
     def prefetcher(self) -> Prefetcher | None:
         if self._planning is not None:
             return self._planning.prefetcher()
-        return self._scans[0].prefetcher if self._scans else None
+        return self._reader(self._ranges[0]).prefetcher if self._ranges else None
+
+    def _reader(self, read: RangeScan | KeyRead) -> RangeScan | IndexCursor:
+        return read if isinstance(read, RangeScan) else self._cursor
 
     def pause(self) -> None:
         if self._planning is not None:
             self._planning.pause()
-        for scan in self._scans:
-            scan.pause()
+        for read in self._ranges:
+            self._reader(read).pause()
 
     def close(self) -> None:
         super().close()
         if self._planning is not None:
             self._planning.close()
-        for scan in self._scans:
-            scan.close()
-        self._scans.clear()
+        self._cursor.close()
+        for read in self._ranges:
+            self._reader(read).close()
+        self._ranges.clear()
         self._fields = []
 
     def gather(self) -> bool:
@@ -336,19 +350,14 @@ class _TxnJob(Response):
         if not self.plan():
             return False
         rows = 0
-        while self._scans:
-            scan = self._scans[0]
-            if not scan.finished:
-                before = scan.work()
-                records = scan.step()
-                rows += max(len(records), scan.work() - before) + 1
-                fields = kvs_fields(records)
-                self.charge(len(fields) + scan.grown(self.shared.memory.pool is not None))
-                self._fields.append(fields)
-            if scan.finished:
-                self._end_range(scan)
-            if rows >= self._reads.part_rows or self.needed > self.portion or scan.prefetcher.stalls:
-                return not self._scans
+        while self._ranges:
+            read = self._ranges[0]
+            rows += 1 + (self._step_scan(read) if isinstance(read, RangeScan) else self._step_get(read))
+            if rows >= self._reads.part_rows or self.needed > self.portion or self._reader(read).prefetcher.stalls:
+                break
+        if self._ranges:
+            return False
+        self._cursor.close()  # a client that reads the response slowly must not delay a compaction
         return True
 
     def plan(self) -> bool:
@@ -363,7 +372,13 @@ class _TxnJob(Response):
         if self._check.step(steps, reads.part_rows):
             return False
         for op in steps.ops:
-            self._scans.append(RangeScan(reads.store, op.request_range, reads.part_rows, planning.rev))
+            request = op.request_range
+            get = scan_range(request.SerializeToString())  # faster than reading each field
+            if get is None:
+                self._ranges.append(RangeScan(reads.store, request, reads.part_rows, planning.rev))
+            else:
+                reads.store.counts.ranges += 1
+                self._ranges.append(get)
         self.add(reads.headers.header(planning.rev) + (b"\x10\x01" if steps.succeeded[0] else b""))
         planning.close()
         self._planning = None
@@ -371,15 +386,37 @@ class _TxnJob(Response):
             self.pause()
         return True
 
-    def _end_range(self, scan: RangeScan) -> None:
-        """Append a range's response to the transaction's, as two nested length-prefixed messages."""
-        self._scans.popleft()
-        scan.close()
-        self.release(scan.held)
-        parts = [revision_header(scan.rev), *self._fields, range_end_fields(scan.more, scan.count)]
-        self._fields = []
-        inner = sum(map(len, parts))
-        head = b"\n" + varint(inner)
-        self.add(b"\x1a" + varint(len(head) + inner) + head)
+    def _step_get(self, get: KeyRead) -> int:
+        """Read one key, unless the read stalls. Return the work, in units of one record read."""
+        cursor = self._cursor
+        before = cursor.work
+        records = cursor.get(get.key)
+        if not cursor.prefetcher.stalls:
+            self.charge(kvs_length(records))
+            self._end_range([range_fields(records, False, len(records))])
+        return cursor.work - before
+
+    def _step_scan(self, scan: RangeScan) -> int:
+        """Read a chunk of a range. Return the work, in units of one record read."""
+        before = scan.work()
+        records = scan.step()
+        fields = kvs_fields(records)
+        self.charge(len(fields) + scan.grown(self.shared.memory.pool is not None))
+        self._fields.append(fields)
+        if scan.finished:
+            scan.close()
+            self.release(scan.held)
+            self._end_range([*self._fields, range_end_fields(scan.more, scan.count)])
+            self._fields = []
+        return max(len(records), scan.work() - before)
+
+    def _end_range(self, parts: list[bytes]) -> None:
+        """Append the first range's response to the transaction's, as two nested length-prefixed messages."""
+        self._ranges.popleft()
+        size = len(self._range_header)
+        for part in parts:
+            size += len(part)
+        length = varint(size)
+        self.add(b"\x1a%b\n%b%b" % (varint(1 + len(length) + size), length, self._range_header))
         for part in parts:
             self.add(part)
