@@ -28,7 +28,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Final
 
-from mypy_extensions import mypyc_attr, u64
+from mypy_extensions import mypyc_attr
 
 from quorate.mvcc.key_count_log import KeyCountLog
 from quorate.mvcc.key_map import KeyMap
@@ -46,7 +46,7 @@ _SIZE: Final = 16
 
 def _number(packed: bytearray, at: int) -> int:
     """Return the little-endian u64 at an offset. Compiled, this allocates nothing, unlike `Struct.unpack_from`."""
-    number: u64 = 0
+    number = 0
     for place in range(at + 7, at - 1, -1):
         number = number << 8 | packed[place]
     return number

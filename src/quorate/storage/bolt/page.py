@@ -44,7 +44,7 @@ import struct
 from typing import Final
 
 from librt.strings import read_u32_le, read_u64_be, read_u64_le
-from mypy_extensions import i64, mypyc_attr
+from mypy_extensions import mypyc_attr
 
 from quorate.errors import LocalDamageError
 from quorate.sched.thresholds import thresholds
@@ -233,7 +233,7 @@ class Pages:
             keys.append(page[start:end])
         return keys
 
-    def _branch_key(self, page: bytes, base: int, index: i64) -> tuple[i64, i64]:
+    def _branch_key(self, page: bytes, base: int, index: int) -> tuple[int, int]:
         at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
         start = at + int(read_u32_le(page, at))
         end = start + int(read_u32_le(page, at + 4))
@@ -243,8 +243,8 @@ class Pages:
 
     def child_index(self, page: bytes, base: int, key: bytes) -> int:
         """Return which child of a branch page covers the key: the last one whose key is not above it, or the first."""
-        low: i64 = 0
-        high: i64 = count_of(page)
+        low = 0
+        high = count_of(page)
         while low < high:
             middle = (low + high) >> 1
             start, end = self._branch_key(page, base, middle)
@@ -295,7 +295,7 @@ class Leaf:
     def span(self, index: int) -> tuple[int, int, int]:
         """Return the start of an element's key, the start of its value, and its end, within the page."""
         head = self.head
-        at: i64 = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
+        at = PAGE_HEADER_SIZE + ELEMENT_SIZE * index
         start = at + int(read_u32_le(head, at + 4))
         middle = start + int(read_u32_le(head, at + 8))
         end = middle + int(read_u32_le(head, at + 12))
@@ -357,24 +357,24 @@ class Leaf:
             self.head = self.pages.read(self.base, self.base + self.size)
 
 
-def _compare(page: bytes, start: i64, end: i64, key: bytes) -> i64:
+def _compare(page: bytes, start: int, end: int, key: bytes) -> int:
     """Return -1, 0 or 1 if `page[start:end]` is below, equal to or above `key`.
 
     Compiled, this allocates nothing for keys of at least eight bytes, such as revisions.
     """
-    size: i64 = len(key)
-    last = (size if size < end - start else end - start) - 8  # where the last word that both have begins
+    size = len(key)
+    last = min(size, end - start) - 8  # where the last word that both have begins
     if last < 0:
         found = page[start:end]
         return 0 if found == key else -1 if found < key else 1
-    at: i64 = 0
+    at = 0
     while True:
         left, right = read_u64_be(page, start + at), read_u64_be(key, at)
         if left != right:
             return -1 if left < right else 1
         if at == last:
             return 0 if end - start == size else -1 if end - start < size else 1
-        at = at + 8 if at + 8 < last else last
+        at = min(at + 8, last)
 
 
 def is_branch(page: bytes) -> bool:
