@@ -29,6 +29,6 @@ AGREEMENT: Final = (
         "replaced-keys-count-as-kept",
         "HashKV differs from etcd's after a transaction has deleted all keys and put them again.",
         Suite("tests/compat/storage/test_mvcc.py -k deletes_all_keys"),
-        (Edit("mvcc/key_index.py", "isinstance(entry, int) or not entry.deleted_by(rev, sub)", "True"),),
+        (Edit("mvcc/key_index.py", "isinstance(entry, int) or not entry.deleted_by(rev, sub_of(found[0]))", "True"),),
     ),
 )
