@@ -248,7 +248,12 @@ class Pages:
         while low < high:
             middle = (low + high) >> 1
             start, end = self._branch_key(page, base, middle)
-            if _compare(page, start, end, key) <= 0:
+            # The first eight bytes nearly always decide between revisions, and comparing them here saves a call.
+            if end - start >= 8 and len(key) >= 8 and read_u64_be(page, start) != read_u64_be(key, 0):
+                covered = read_u64_be(page, start) < read_u64_be(key, 0)
+            else:
+                covered = _compare(page, start, end, key) <= 0
+            if covered:
                 low = middle + 1
             else:
                 high = middle
