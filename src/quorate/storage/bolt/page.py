@@ -333,9 +333,10 @@ class Leaf:
     def compare(self, index: int, key: bytes) -> int:
         """Return a negative number if an element's key is below `key`, 0 if they are equal, or a positive number."""
         start, middle, _ = self.span(index)
-        if middle <= len(self.head):
+        if len(self.head) == self.size:
             return _compare(self.head, start, middle, key)
-        return _compare(self.read(start, middle), 0, middle - start, key)
+        found = self.read(start, middle)
+        return 0 if found == key else -1 if found < key else 1
 
     def copy_reaches(self, key: bytes) -> bool:
         """Return whether `head` is a copy of the whole page, and its last key is not below `key`."""
