@@ -99,10 +99,11 @@ def parse_arguments() -> argparse.Namespace:
         help="sizes of `growth` (default: %(default)s)")  # fmt: skip
     add("--growth-rounds", type=positive, default=1, metavar="N", help="rounds of `growth` (default: 1)")
     add("--default-etcd", action="store_true", help="run etcd without --listen-client-http-urls, as kubeadm does")
+    add("--backups", action="store_true", help="run Quorate with --backup-url; has only the throughput rows")
     add("--json", type=Path, metavar="FILE", help="write all samples to this file, after each row")
     args = parser.parse_intermixed_args()
     try:
-        args.rows = rows.select(args.rows)
+        args.rows = rows.select(args.rows, rows.LOAD_ROWS if args.backups else rows.ALL_ROWS)
     except ValueError as error:
         parser.error(str(error))
     if args.keys and args.keys < rows.CREATE_IN_FLIGHT:
@@ -114,7 +115,7 @@ def parse_arguments() -> argparse.Namespace:
 
 def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     """Measure the selected rows, and return whether all succeeded. A failure ends only its own group of rows."""
-    options = rows.Options(args.rounds, args.scale, args.keys, args.growth_keys, args.growth_rounds)
+    options = rows.Options(args.rounds, args.scale, args.keys, args.growth_keys, args.growth_rounds, args.backups)
     about = {
         **describe_machine(),
         "quorate": " ".join(quorate_command()),
@@ -125,6 +126,8 @@ def run(args: argparse.Namespace, testbed: Testbed) -> bool:
     results, terminal, succeeded = Results(about), Terminal(), True
     print(f"Running on {about['cores']} cores of {about['cpu']}.")
     print(f"Quorate is {about['quorate']}, on {about['python']}.")
+    if args.backups:
+        print("It backs up to a directory, and its CPU time includes the backup agents.")
     print(f"It is compared with {about['etcd']}.")
     print("A cell is the median (min-max) of the rounds. A ratio above 1 favors Quorate.")
     for group in rows.groups(args.rows):

@@ -18,6 +18,7 @@ from typing import Any
 
 import psutil
 
+from bench.kubernetes import backups
 from bench.kubernetes.results import Sample
 from bench.settings import tuned
 from tests.e2e.tls.certs import Authority
@@ -33,6 +34,7 @@ FLAGS = ("--snapshot-count=10000", "--watch-progress-notify-interval=5s", f"--qu
 START_TIMEOUT_S = 600
 IDLE_WINDOW_S = 0.15  # longer than the interval between two commits of the database
 IDLE_CPU_SHARE = 0.02
+IDLE_CPU_SHARE_WITH_BACKUPS = 0.07  # of a member and its agent
 IDLE_TIMEOUT_S = 15
 
 
@@ -136,9 +138,9 @@ class Generator:
             return dict(json.loads(line))
         raise BenchmarkError(f"the load generator exited with status {self.process.wait()}")
 
-    def prepare(self, workload: str, endpoint: str, in_flight: int = 1, count: int = 1, **more: int) -> None:
+    def prepare(self, workload: str, endpoint: str, in_flight: int = 1, count: int = 1, **more: int) -> dict[str, Any]:
         """Prepare a workload. The message "start" then runs it."""
-        self.send({"workload": workload, "endpoint": endpoint, "in_flight": in_flight, "count": count, **more})
+        return self.send({"workload": workload, "endpoint": endpoint, "in_flight": in_flight, "count": count, **more})
 
     def run(self, workload: str, endpoint: str, in_flight: int, count: int, **more: int) -> dict[str, Any]:
         """Prepare and run a workload, and return the generator's figures."""
@@ -172,8 +174,8 @@ class Testbed:
         return Generator([*self.command, f"-pods={pods}"])
 
     @contextlib.contextmanager
-    def cluster(self, kind: str, size: int, *flags: str) -> Iterator[list[Member]]:
-        """Run a cluster, and yield its members with the leader first."""
+    def cluster(self, kind: str, size: int, *flags: str, with_backups: bool = False) -> Iterator[list[Member]]:
+        """Run a cluster, and yield its members with the leader first. Only Quorate can have backups."""
         # A long election timeout keeps a busy machine from changing the leader.
         timing = ["--election-timeout=5000"] if size > 1 else []
         cluster = TlsCluster([kind] * size, self.authority, self.pair, self.pair, [*FLAGS, *timing, *flags])
@@ -181,13 +183,25 @@ class Testbed:
             for member in cluster.members:
                 if kind == "quorate" or not self.default_etcd:
                     tuned(member)
-            yield start_all(cluster.members)
+            if with_backups and kind == "quorate":
+                backups.enable(cluster.members)
+            members = start_all(cluster.members)
+            if backups.is_enabled(members):  # the agents' start must not overlap a measurement
+                wait_for_backup(members, {"revision": 1})
+                until(lambda: not backups.faults(members), why=lambda: backups.faults(members))
+                wait_until_idle(members)
+            yield members
 
 
 def start_all(members: Sequence[Member]) -> list[Member]:
     """Start the members, and return them with the leader first."""
     for member in members:
         member.start(wait=False)
+    return wait_for_leader(members)
+
+
+def wait_for_leader(members: Sequence[Member]) -> list[Member]:
+    """Wait until the members are healthy, and return them with the leader first."""
     for member in members:
         member.wait_healthy(START_TIMEOUT_S)
     until(lambda: any(map(is_leader, members)), why="the cluster has no leader")
@@ -204,19 +218,52 @@ def pid_of(member: Member) -> int:
     return member.process.pid
 
 
+def children_of(pid: int) -> list[int]:
+    """Return the children of a process's main thread. Unlike psutil, this does not scan all processes."""
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def tree_cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process and its descendants, including those that have exited."""
+    process = psutil.Process(pid)
+    while True:  # if a child exits meanwhile, its time moves to the parent
+        children, times = children_of(pid), process.cpu_times()
+        # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat has a resolution of only 10 ms.
+        seconds: float = time.clock_gettime((~pid << 3) | 2) + times.children_user + times.children_system
+        with contextlib.suppress(psutil.NoSuchProcess, OSError):
+            return seconds + sum(map(tree_cpu_seconds, children))
+
+
 def cpu_seconds(members: Sequence[Member]) -> float:
-    """Return the CPU time of all threads of the members."""
-    # This is the clock that clock_getcpuclockid(3) returns. /proc/PID/stat has a resolution of only 10 ms.
-    return sum(time.clock_gettime((~pid_of(member) << 3) | 2) for member in members)
+    """Return the CPU time of the members, with that of their backup agents and test restores."""
+    return sum(tree_cpu_seconds(pid_of(member)) for member in members)
+
+
+def main_thread_seconds(member: Member) -> float:
+    """Return the CPU time of the thread that runs Quorate's event loop."""
+    return int(Path(f"/proc/{pid_of(member)}/schedstat").read_text().split()[0]) / 1e9
+
+
+def wait_for_backup(members: Sequence[Member], reply: Sample) -> None:
+    """If the members have backups, wait until the revision in a generator's reply is archived."""
+    if backups.is_enabled(members) and not backups.reaches(members, reply["revision"]):
+        raise BenchmarkError(f"the backup did not reach revision {reply['revision']}:\n{members[0].log_tail()}")
+
+
+def check_backup(members: Sequence[Member]) -> None:
+    """If the members have backups, raise BenchmarkError unless those have run without a fault."""
+    if backups.is_enabled(members) and (faults := backups.faults(members)):
+        raise BenchmarkError(f"the backup did not keep running: {'; '.join(faults)}\n{members[0].log_tail()}")
 
 
 def wait_until_idle(members: Sequence[Member]) -> None:
     """Wait until the members have finished their background work, such as commits and compactions."""
+    share = IDLE_CPU_SHARE_WITH_BACKUPS if backups.is_enabled(members) else IDLE_CPU_SHARE
     deadline = time.monotonic() + IDLE_TIMEOUT_S
     while time.monotonic() < deadline:
         before = cpu_seconds(members)
         time.sleep(IDLE_WINDOW_S)
-        if cpu_seconds(members) - before < IDLE_WINDOW_S * IDLE_CPU_SHARE * len(members):
+        if cpu_seconds(members) - before < IDLE_WINDOW_S * share * len(members):
             return
 
 
@@ -232,16 +279,27 @@ def measure(
 ) -> Sample:
     """Run a workload with the client connected to the member `via`.
 
-    The CPU time is that of all members, and includes the work that remains after the last response.
+    The CPU time is that of all members and their agents, and includes the work that remains after the last response.
     """
-    generator.prepare(workload, via.endpoint, in_flight, count, **more)
-    wait_until_idle(members)
-    before = cpu_seconds(members)
+
+    def settled_times(reply: Sample) -> list[list[float]]:
+        wait_for_backup(members, reply)
+        wait_until_idle(members)
+        return [[cpu_seconds([member]) for member in members], [main_thread_seconds(member) for member in members]]
+
+    more["with_revision"] = backups.is_enabled(members)
+    before = settled_times(generator.prepare(workload, via.endpoint, in_flight, count, **more))
     figures = generator.send("start")
-    wait_until_idle(members)
+    member_us, thread_us = (
+        [(end - start) * 1e6 / figures["operations"] for start, end in zip(*times, strict=True)]
+        for times in zip(before, settled_times(figures), strict=True)
+    )
+    check_backup(members)
     return {
         "rate": figures["operations"] / figures["seconds"],
-        "cpu_us": (cpu_seconds(members) - before) * 1e6 / figures["operations"],
+        "cpu_us": sum(member_us),
+        "busiest_member_us": max(member_us),
+        "busiest_main_thread_us": max(thread_us),
         **figures,
         **memory_of(via),
     }

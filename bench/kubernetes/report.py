@@ -8,15 +8,15 @@ from pathlib import Path
 from bench.kubernetes import plot, tables
 from bench.kubernetes.results import Results
 
-BEGIN, END = "<!-- BEGIN kubernetes -->", "<!-- END kubernetes -->"
-
 
 def update_page(page: Path, results: Results) -> None:
-    """Replace the page's main table. Raises OSError or ValueError."""
-    before, _, rest = page.read_text(encoding="utf-8").partition(BEGIN)
-    if END not in rest:
-        raise ValueError(f"the page has no section between {BEGIN} and {END}")
-    page.write_text(f"{before}{BEGIN}\n\n{tables.summary(results)}\n\n{rest[rest.index(END) :]}", encoding="utf-8")
+    """Replace the page's main table, or its table with backups. Raises OSError or ValueError."""
+    section = "kubernetes-backups" if results.has_backups else "kubernetes"
+    begin, end = f"<!-- BEGIN {section} -->", f"<!-- END {section} -->"
+    before, _, rest = page.read_text(encoding="utf-8").partition(begin)
+    if end not in rest:
+        raise ValueError(f"the page has no section between {begin} and {end}")
+    page.write_text(f"{before}{begin}\n\n{tables.summary(results)}\n\n{rest[rest.index(end) :]}", encoding="utf-8")
 
 
 def main() -> None:
@@ -24,7 +24,7 @@ def main() -> None:
     parser.add_argument("files", nargs="+", type=Path, metavar="JSON", help="a later file's rows replace earlier ones")
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot, such as docs/pictures/kubernetes.svg")
     parser.add_argument(
-        "--page", type=Path, metavar="FILE", help="replace the main table, as in docs/concepts/performance.md"
+        "--page", type=Path, metavar="FILE", help="replace the run's table, as in docs/concepts/performance.md"
     )
     args = parser.parse_args()
     try:

@@ -93,6 +93,14 @@ class Row:
             [quorate / upstream if metric == "rate" else upstream / quorate for quorate, upstream in pairs]
         )
 
+    def break_even_cores(self) -> Spread | None:
+        """Summarize the cores for each member above which etcd's peak rate is higher, if etcd scales perfectly.
+
+        Quorate's rate ends where its busiest event loop fills a core, and etcd's where its busiest member fills all.
+        """
+        loops, members = self.values("quorate", "busiest_main_thread_us"), self.values("upstream", "busiest_member_us")
+        return Spread.of([member / loop for loop, member in zip(loops, members, strict=False)])
+
 
 @dataclass
 class Results:
@@ -100,6 +108,11 @@ class Results:
 
     about: dict[str, Any] = field(default_factory=dict)
     rows: dict[str, Row] = field(default_factory=dict)
+
+    @property
+    def has_backups(self) -> bool:
+        """Whether Quorate ran with backups."""
+        return bool(self.about.get("options", {}).get("backups"))
 
     def of_kind(self, kind: str) -> list[Row]:
         """Return the rows of one kind, in the order of the run."""
@@ -122,6 +135,8 @@ class Results:
         for path in paths:
             saved = json.loads(path.read_text())
             results.about = results.about or saved["about"]
+            if cls(saved["about"]).has_backups != results.has_backups:
+                raise ValueError(f"cannot merge {path}: only some of the files were measured with --backups")
             results.rows.update({row["name"]: Row(**row) for row in saved["rows"]})
         return results
 

@@ -36,6 +36,7 @@ class Options:
     keys: int | None
     growth_keys: list[int]
     growth_rounds: int
+    backups: bool
 
     def scaled(self, count: int) -> int:
         """Apply --scale to a number of operations."""
@@ -123,19 +124,20 @@ ONE_MEMBER = (
     Load("single", "put", 64, 15_000),
     Load("single", "put", 1_000, 15_000),
 )
+LOAD_ROWS = tuple(load.name for load in THREE_MEMBERS + ONE_MEMBER if isinstance(load, Load))
 MAIN_ROWS = ("floor", *(load.name for load in THREE_MEMBERS + ONE_MEMBER), "memory")
 ALL_ROWS = (*MAIN_ROWS, "start", "growth")
 
 
-def select(patterns: Collection[str]) -> list[str]:
+def select(patterns: Collection[str], known: Collection[str] = ALL_ROWS) -> list[str]:
     """Return the rows that contain a pattern as whole parts of their name. Raises ValueError if a pattern has none."""
     selected: set[str] = set()
     for pattern in patterns:
-        matches = MAIN_ROWS if pattern == "main" else [name for name in ALL_ROWS if f"/{pattern}/" in f"/{name}/"]
+        matches = MAIN_ROWS if pattern == "main" else [name for name in known if f"/{pattern}/" in f"/{name}/"]
         if not matches:
             raise ValueError(f"no row matches {pattern!r}; --help lists the rows")
         selected.update(matches)
-    return [name for name in ALL_ROWS if name in selected or not patterns]
+    return [name for name in known if name in selected or not patterns]
 
 
 def order(round_number: int) -> list[str]:
@@ -167,7 +169,10 @@ def pod_workloads(size: int, loads: list[Load | Delay], testbed: Testbed, option
     """Fill a cluster of each server with pods, and let the two take turns at each load."""
     pods = options.keys or PODS[size]
     with ExitStack() as stack:
-        clusters = {server: stack.enter_context(testbed.cluster(server, size)) for server in SERVERS}
+        clusters = {
+            server: stack.enter_context(testbed.cluster(server, size, with_backups=options.backups))
+            for server in SERVERS
+        }
         generators = {server: stack.enter_context(testbed.generator(pods)) for server in SERVERS}
 
         def run(load: Load | Delay, counts: list[int]) -> Row:

@@ -97,8 +97,11 @@ def summary(results: Results) -> str:
 
 
 def markdown(results: Results) -> str:
-    """Return the ratios and the medians of each kind of row, and then the figures in which etcd is better."""
+    """Return the ratios and the medians of each kind of row, and then where etcd is better."""
     tables = [table for kind in METRICS if (rows := results.of_kind(kind)) for table in _markdown_tables(kind, rows)]
+    if cores := [(row.title, spread) for row in results.of_kind("load") if (spread := row.break_even_cores())]:
+        lines = (f"| {title} | {format_spread(spread)} |" for title, spread in cores)
+        tables.append("\n".join(["| Load | Cores above which etcd overtakes (calculated) |", "|---|--:|", *lines]))
     if losses := list(_losses(results)):
         tables.append("\n".join(["| Where etcd wins | Ratio |", "|---|---|", *losses]))
     return "\n\n".join(tables)

@@ -35,6 +35,8 @@ type request struct {
 	Keys     int    `json:"keys"`  // bulk, insert and verify: the number of distinct keys
 	Path     string `json:"path"`  // echo: the file to append to, or empty for no disk access; disk and pause: the socket
 
+	WithRevision bool `json:"with_revision"` // both replies include the cluster's revision
+
 	WriteEndpoint string `json:"write_endpoint"` // event and progress: the watch is on Endpoint, and the writes go here
 
 	Rate           int    `json:"rate"`             // endure: the most requests per second, or 0 for no limit
@@ -168,7 +170,7 @@ func main() {
 		case "echo":
 			serveEcho(secure, r, record)
 		case "round-trip":
-			measure(roundTrips(secure, r, record), r)
+			measure(roundTrips(secure, r, record), r, func(figures) {})
 		case "event":
 			measureDelay(store.session(ctx, r), awaitEvent)
 		case "progress":
@@ -178,13 +180,18 @@ func main() {
 			if !known {
 				fail("unknown workload %q", r.Workload)
 			}
-			measure(prepare(store.session(ctx, r)), r)
+			s := store.session(ctx, r)
+			measure(prepare(s), r, s.addRevision)
 		}
 	}
 }
 
-func measure(j job, r request) {
-	reply(figures{})
+func measure(j job, r request, annotate func(figures)) {
+	prepared := figures{}
+	annotate(prepared)
+	reply(prepared)
 	await("start")
-	reply(j.run(r.InFlight))
+	result := j.run(r.InFlight)
+	annotate(result)
+	reply(result)
 }

@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,8 @@ type store struct {
 	compacted int64
 	unique    atomic.Int64
 	clients   map[string][]*clientv3.Client // by endpoint
+
+	httpClients []*http.Client // by worker
 }
 
 func newStore(secure *tls.Config, pods int, size sizes) *store {
@@ -103,6 +106,12 @@ func (s *store) session(ctx context.Context, r request) *session {
 func (s *session) client(worker int) *clientv3.Client { return s.pool[worker%connections] }
 
 func (s *session) revision() int64 { return currentRevision(s.client(0)) }
+
+func (s *session) addRevision(f figures) {
+	if s.WithRevision {
+		f["revision"] = s.revision()
+	}
+}
 
 // ownPod returns a random pod that no other worker uses.
 func (s *session) ownPod(worker int) int {

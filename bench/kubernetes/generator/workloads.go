@@ -22,6 +22,7 @@ const (
 var workloads = map[string]func(*session) job{
 	"create": create, "update": update, "get": get, "put": put, "list": list, "mixed": mixed, "fanout": fanOut,
 	"compact": compact, "keepalive": keepAlive, "bulk": bulk, "insert": insert, "verify": verify,
+	"json-get": jsonGet, "json-put": jsonPut, "login": login,
 }
 
 // watched makes one pod write in each call, and ends when a watcher with prev_kv has received them all.

@@ -4,9 +4,11 @@ import platform
 import sys
 from pathlib import Path
 
-from bench.kubernetes.report import BEGIN, END, update_page
+from bench.kubernetes.report import update_page
 from bench.kubernetes.results import Results, Row, cpu_model, describe_python
 from tests.support.oracle import ROOT
+
+BEGIN, END = "<!-- BEGIN kubernetes -->", "<!-- END kubernetes -->"
 
 
 def test_report_replaces_only_the_main_table_and_names_the_cpu_and_the_interpreter(tmp_path: Path) -> None:

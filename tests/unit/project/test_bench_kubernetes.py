@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.kubernetes import plot, rows, tables
+from bench.kubernetes import plot, report, rows, tables
 from bench.kubernetes.results import METRICS, Results, Row, Spread, format_number
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -72,6 +72,23 @@ def test_later_file_replaces_rows(results: Results, tmp_path: Path) -> None:
         results.rows["floor/tls"], repeated, results.rows["pause/9"]
     ]  # fmt: skip
     assert sorted(tmp_path.iterdir()) == [first, second]
+
+
+def test_results_with_backups_have_their_own_table(results: Results, tmp_path: Path) -> None:
+    page, plain, with_backups = (tmp_path / name for name in ("page.md", "plain.json", "backups.json"))
+    start = "<!-- BEGIN kubernetes -->kept<!-- END kubernetes --><!-- BEGIN kubernetes-backups -->"
+    page.write_text(f"{start}<!-- END kubernetes-backups -->")
+    results.save(plain)
+    Results({"options": {"backups": True}}, results.rows).save(with_backups)
+    report.update_page(page, Results.load([with_backups]))
+    assert page.read_text().startswith(f"{start}\n\nMedians of 3 rounds")
+    with pytest.raises(ValueError, match="only some of the files were measured with --backups"):
+        Results.load([plain, with_backups])
+
+
+def test_cores_are_etcds_busiest_member_divided_by_quorates_busiest_event_loop() -> None:
+    row = make_row("put", "load", "put", busiest_member_us=([150], [350]), busiest_main_thread_us=([100], [20]))
+    assert "(calculated) |\n|---|--:|\n| put | 3.50 |" in tables.markdown(Results({}, {"put": row}))
 
 
 def test_terminal_table_is_aligned_within_120_columns() -> None:
