@@ -5,25 +5,57 @@ from __future__ import annotations
 import argparse
 import os
 import sys
+import textwrap
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import NamedTuple
 from unittest import mock
 
 from bench.kubernetes import rows
 from bench.kubernetes.__main__ import factor, positive
 from bench.kubernetes.processes import BenchmarkError
 from bench.kubernetes.results import describe_python
+from bench.verdict import ROUNDS_MAX
 
 
-def argument_parser(name: str, description: str | None, rounds: int, scale: float) -> argparse.ArgumentParser:
-    """Return a parser for a benchmark, with OLD, and with these defaults for --rounds and --scale."""
+class Setup(NamedTuple):
+    """A cluster, and the rows that run on it in this order."""
+
+    size: int
+    loads: Sequence[rows.Load]
+    pods: bool = False
+    backups: bool = False
+
+
+SETUPS = (
+    Setup(1, [rows.Load("backup", "put", 64, 15_000)], backups=True),
+    # The login comes last, because it enables authentication.
+    Setup(
+        1,
+        [
+            rows.Load("client", "json-get", 16, 2_000),
+            rows.Load("client", "json-put", 16, 2_000),
+            rows.Load("client", "login", 1, 2_000),
+        ],
+    ),
+    Setup(1, rows.ONE_MEMBER, pods=True),
+    Setup(3, [load for load in rows.THREE_MEMBERS if isinstance(load, rows.Load)], pods=True),
+)
+ROWS = [load.name for setup in SETUPS for load in setup.loads]
+
+
+def argument_parser(name: str, description: str | None, scale: float) -> argparse.ArgumentParser:
+    """Return a parser for a benchmark, with OLD, --rounds, and this default for --scale."""
     parser = argparse.ArgumentParser(
-        prog=f"python -m bench.{name}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog=f"python -m bench.{name}",
+        description=description,
+        epilog=textwrap.fill(f"rows: {' '.join(ROWS)}", 120, subsequent_indent="  "),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
     add("old", metavar="OLD", help="the etcd command of the first build")
-    add("--rounds", type=positive, default=rounds, metavar="N", help=f"rounds of each row (default: {rounds})")
+    add("--rounds", type=positive, default=ROUNDS_MAX, metavar="N", help="most rounds of a row (default: %(default)s)")
     add("--scale", type=factor, default=scale, help=f"multiplies the number of operations (default: {scale:g})")
     return parser
 
@@ -41,15 +73,11 @@ def etcd_command(text: str) -> Path:
     return etcd
 
 
-def select_loads(patterns: Sequence[str]) -> dict[int, list[rows.Load]]:
-    """Return the throughput rows that match, by the size of their cluster. Raises ValueError if there are none."""
-    names, selected = rows.select(patterns), {}
-    for size, group in ((3, rows.THREE_MEMBERS), (1, rows.ONE_MEMBER)):
-        if loads := [load for load in group if load.name in names and isinstance(load, rows.Load)]:
-            selected[size] = loads
-    if not selected:
-        raise ValueError("select at least one throughput row; `python -m bench.kubernetes --help` lists them")
-    return selected
+def select_setups(patterns: Sequence[str]) -> list[Setup]:
+    """Return the setups with only the rows that match. Raises ValueError if a pattern has no row."""
+    names = rows.select(patterns, ROWS)
+    setups = (setup._replace(loads=[load for load in setup.loads if load.name in names]) for setup in SETUPS)
+    return [setup for setup in setups if setup.loads]
 
 
 def common_python(old: Path, new: Path) -> str:

@@ -3,35 +3,37 @@
     python -m bench.instructions OLD/.venv/bin/etcd NEW/.venv/bin/etcd [ROW ...]
     python -m bench.instructions .venv/bin/etcd --audit put     # one build, without and with --audit-log
 
-The rows are the throughput rows of `python -m bench.kubernetes`. A cell is the instructions of all members for one
-operation: the lowest round, and how far the highest was above it. Needs Linux, Go, valgrind and libfaketime (Debian:
-valgrind, faketime). bench/README.md has the method and its limits.
+A cell is the instructions of all members and backup agents for one operation, in the median round. A row gets rounds
+until the confidence interval of its ratio excludes the limit. Needs Linux, Go, and Debian's packages valgrind,
+faketime, gcc and pkg-config. bench/README.md has the method and its limits.
 """
 
 from __future__ import annotations
 
 import argparse
-import re
-import shutil
-import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.builds import argument_parser, common_python, etcd_command, select_loads, using
-from bench.kubernetes import rows
-from bench.kubernetes.processes import IDLE_WINDOW_S, BenchmarkError, Testbed, exit_status, pid_of, start_all, workspace
+from bench.builds import Setup, argument_parser, common_python, etcd_command, select_setups, using
+from bench.comparison import HEADER, Comparison, order
+from bench.counter import InstructionCounter, output_of
+from bench.kubernetes import backups, processes, rows
+from bench.kubernetes.processes import BenchmarkError, Generator, Testbed, exit_status, workspace
 from tests.support.oracle import Member
 from tests.support.waiting import until
 
 LIMIT = 1.05
-SLOWDOWN = 30  # of a program under callgrind, and therefore of the members' clocks
+SLOWDOWN = 10  # of a program under the counter, and therefore of the members' clocks
 PODS = 2_000
 KEEPALIVE_FACTOR = 10  # a renewal is so cheap that background work would decide a short round
-ELECTION_FLAG = "--election-timeout=500"  # the shortest; a member's half second lasts 15 s
+ELECTION_FLAG = "--election-timeout=1000"
+NOT_COUNTED = "--trace-children-skip-by-arg=*.maintenance"  # a backup agent's test restores
+LEADER_CHANGES = "etcd_server_leader_changes_seen_total"
 
 
 class Build(NamedTuple):
@@ -41,103 +43,114 @@ class Build(NamedTuple):
     audit: bool = False
 
 
-@contextmanager
-def under_callgrind(testbed: Testbed, build: Build, size: int) -> Iterator[list[Member]]:
-    """Run a cluster under callgrind, with slow clocks, and yield its members with the leader first."""
-    library = subprocess.check_output(["faketime", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
-    with (
-        using(build.etcd),
-        testbed.cluster("quorate", size, ELECTION_FLAG) as members,  # with slow clocks, forming it would take minutes
-    ):
-        for member in reversed(members):
-            member.stop()
-            member.env |= {"LD_PRELOAD": library, "FAKETIME": f"+0 x{1 / SLOWDOWN}", "PYTHONHASHSEED": "0"}
-            member.launcher = ["valgrind", "--tool=callgrind", "--instr-atstart=no"]
-            member.launcher += [f"--callgrind-out-file={member.owned}/counts", str(build.etcd.with_name("python"))]
-            if build.audit:
-                member.env["ETCD_AUDIT_LOG"] = f"{member.owned}/audit.log"
-        yield start_all(members)
+def restart_counted(members: list[Member], build: Build, setup: Setup, counter: InstructionCounter) -> None:
+    """Restart the members under the counter and with slow clocks, and do not wait for them."""
+    library = output_of("faketime", "-f", "+0", "printenv", "LD_PRELOAD")
+    for member in reversed(members):
+        member.stop()
+    if setup.backups:
+        backups.enable(members)
+    for member in members:
+        member.env |= {"LD_PRELOAD": library, "FAKETIME": f"+0 x{1 / SLOWDOWN}", "PYTHONHASHSEED": "0"}
+        member.launcher = [*counter.launcher, NOT_COUNTED, str(build.etcd.with_name("python"))]
+        if build.audit:
+            member.env["ETCD_AUDIT_LOG"] = f"{member.owned}/audit.log"
+        member.start(wait=False)
 
 
-def control(members: Sequence[Member], option: str) -> None:
-    command = ["callgrind_control", option, *(str(pid_of(member)) for member in members)]
-    subprocess.run(command, check=True, capture_output=True)
+def wait_for_restart(member: Member) -> None:
+    """Wait for the member's log, because health checks would pile up during its slow start."""
 
+    def is_ready() -> bool:
+        processes.pid_of(member)  # fails if the member has exited
+        return member.log().count("ready to serve client requests") > 1
 
-def take_count(member: Member) -> int:
-    """Return the instructions in a member's dump, and delete the dump."""
-
-    def total() -> re.Match[str] | None:
-        dumps = "".join(path.read_text() for path in Path(member.owned).glob("counts.*"))
-        return re.search(r"^totals: ([1-9]\d*)\n", dumps, re.MULTILINE)
-
-    found = until(total, 60, f"callgrind counted no instructions of member {member.name}")
-    for path in Path(member.owned).glob("counts.*"):
-        path.unlink()
-    return int(found[1])
+    until(is_ready, processes.START_TIMEOUT_S, member.log_tail)
 
 
 def wait_for_commit() -> None:
-    time.sleep(IDLE_WINDOW_S * SLOWDOWN)
+    time.sleep(processes.IDLE_WINDOW_S * SLOWDOWN)
 
 
-def count(
-    testbed: Testbed, build: Build, size: int, loads: list[rows.Load], args: argparse.Namespace
-) -> Iterator[list[float]]:
-    """Yield each load's instructions per operation, by round."""
-    with under_callgrind(testbed, build, size) as members, testbed.generator(PODS) as generator:
-        changes = members[0].metric("etcd_server_leader_changes_seen_total")
-        generator.run("create", members[0].endpoint, rows.CREATE_IN_FLIGHT, PODS)
+class CountedCluster:
+    """The members of one build, which are starting under the counter, and their load generator."""
+
+    def __init__(self, members: list[Member], generator: Generator, counter: InstructionCounter) -> None:
+        self._members = members
+        self._generator = generator
+        self._counter = counter
+        self._leader_changes = 0.0
+
+    def set_up(self, setup: Setup) -> None:
+        """Wait for the start, and create the pods."""
+        for member in self._members:
+            wait_for_restart(member)
+        self._members = processes.wait_for_leader(self._members)
+        self._leader_changes = self._members[0].metric(LEADER_CHANGES)
+        if setup.pods:
+            self._generator.run("create", self._members[0].endpoint, rows.CREATE_IN_FLIGHT, PODS)
         wait_for_commit()
-        control(members, "--instr=on")
-        for load in loads:
-            counts = []
-            scale = args.scale * (KEEPALIVE_FACTOR if load.workload == "keepalive" else 1)
-            for _ in range(args.rounds):
-                operations = max(1, round(load.count * scale))
-                generator.prepare(load.workload, load.via(members).endpoint, load.in_flight, operations)
-                if load.workload == "compact":  # its preparation writes the history
-                    wait_for_commit()
-                control(members, "--zero")
-                operations = generator.send("start")["operations"]
-                wait_for_commit()
-                control(members, "--dump")
-                counts.append(sum(map(take_count, members)) / operations)
-            if members[0].metric("etcd_server_leader_changes_seen_total") != changes:
-                raise BenchmarkError(f"the leader changed during {load.name}; repeat the row on a quiet machine")
-            yield counts
+
+    def _instructions(self) -> int:
+        members = [processes.pid_of(member) for member in self._members]
+        return sum(self._counter.read(pid) for member in members for pid in (member, *processes.children_of(member)))
+
+    def run(self, load: rows.Load, scale: float) -> Callable[[], float]:
+        """Run a round. Return a function that waits for the remaining work, and returns an operation's instructions."""
+        members = self._members
+        count = max(1, round(load.count * scale * (KEEPALIVE_FACTOR if load.workload == "keepalive" else 1)))
+        prepared = self._generator.prepare(
+            load.workload, load.via(members).endpoint, load.in_flight, count, with_revision=backups.is_enabled(members)
+        )
+        processes.wait_for_backup(members, prepared)
+        if load.workload == "compact":  # its preparation writes the history
+            wait_for_commit()
+        before = self._instructions()
+        figures = self._generator.send("start")
+
+        def finish() -> float:
+            wait_for_commit()
+            processes.wait_for_backup(members, figures)
+            return (self._instructions() - before) / int(figures["operations"])
+
+        return finish
+
+    def check(self, load: rows.Load) -> None:
+        """Raise BenchmarkError if a row's counts are invalid."""
+        processes.check_backup(self._members)
+        if self._members[0].metric(LEADER_CHANGES) != self._leader_changes:
+            raise BenchmarkError(f"the leader changed during {load.name}; repeat the row on a quiet machine")
 
 
-def report(name: str, old: list[float], new: list[float]) -> bool:
-    """Print a row, and return whether the new build is within the limit."""
-    ratio = min(new) / min(old)  # background work and small batches only add instructions
-    cells = "".join(f"{min(counts):,.0f} (+{max(counts) / min(counts) - 1:.1%})".rjust(24) for counts in (old, new))
-    print(f"{name:21}{cells}{ratio:8.3f}{'' if ratio <= LIMIT else '  above the limit'}", flush=True)
-    return ratio <= LIMIT
-
-
-def compare(old: Build, new: Build, args: argparse.Namespace) -> bool:
+def compare(builds: dict[str, Build], args: argparse.Namespace) -> bool:
     """Measure the selected rows, and return whether all are within the limit."""
-    if missing := [tool for tool in ("valgrind", "callgrind_control", "faketime") if not shutil.which(tool)]:
-        raise BenchmarkError(f"cannot find {', '.join(missing)}; on Debian, install valgrind and faketime")
-    python = common_python(old.etcd, new.etcd)
-    print(f"Instructions per operation, on {python}.\n{'':21}{'old':>24}{'new':>24}{'ratio':>8}", flush=True)
-    failed = []
-    with workspace() as folder:
-        testbed = Testbed(folder, (1024, 4096), 256)
-        for size, loads in args.loads.items():
-            before = list(count(testbed, old, size, loads, args))
-            after = count(testbed, new, size, loads, args)
-            failed += [
-                load.name for load, *both in zip(loads, before, after, strict=True) if not report(load.name, *both)
-            ]
-    if failed:
-        print(f"over {LIMIT - 1:.0%} more instructions: {' '.join(failed)}", file=sys.stderr)
-    return not failed
+    python = common_python(builds["old"].etcd, builds["new"].etcd)
+    print(f"Instructions per operation, on {python}.\n{HEADER}", flush=True)
+    comparison = Comparison(LIMIT, args.rounds)
+    with ThreadPoolExecutor() as pool, workspace() as folder:
+        counter, testbed = InstructionCounter(folder), Testbed(folder, (1024, 4096), 256)
+        for setup in args.setups:
+            with ExitStack() as stack:
+                clusters = {}
+                for name, build in builds.items():
+                    with using(build.etcd):  # with slow clocks, forming a cluster would take long
+                        members = stack.enter_context(testbed.cluster("quorate", setup.size, ELECTION_FLAG))
+                        restart_counted(members, build, setup, counter)
+                    clusters[name] = CountedCluster(members, stack.enter_context(testbed.generator(PODS)), counter)
+                list(pool.map(CountedCluster.set_up, clusters.values(), [setup] * 2))
+                for load in setup.loads:
+                    for number in range(args.rounds):
+                        if comparison.needs_round(load.name):
+                            # The second build runs its load while the first one waits for its commit.
+                            counts = {name: pool.submit(clusters[name].run(load, args.scale)) for name in order(number)}
+                            comparison.add(load.name, counts["old"].result(), counts["new"].result())
+                    for cluster in clusters.values():
+                        cluster.check(load)
+    return comparison.conclude(f"over {LIMIT - 1:.0%} more instructions")
 
 
 def main() -> int:
-    parser = argument_parser("instructions", __doc__, rounds=3, scale=0.1)
+    parser = argument_parser("instructions", __doc__, scale=0.1)
     add = parser.add_argument
     add("more", nargs="*", metavar="NEW ROW", help="that of the second build, and rows or parts of their names")
     add("--audit", action="store_true", help="compare OLD with itself with an audit log; takes no NEW")
@@ -147,10 +160,10 @@ def main() -> int:
     try:
         old = Build(etcd_command(args.old))
         new = Build(old.etcd, audit=True) if args.audit else Build(etcd_command(args.more.pop(0)))
-        args.loads = select_loads(args.more)
+        args.setups = select_setups(args.more)
     except ValueError as error:
         parser.error(str(error))
-    return exit_status(lambda: compare(old, new, args), BenchmarkError)
+    return exit_status(lambda: compare({"old": old, "new": new}, args), BenchmarkError)
 
 
 if __name__ == "__main__":

@@ -2,8 +2,9 @@
 
     python -m bench.rates OLD/.venv/bin/etcd NEW/.venv/bin/etcd [ROW ...]
 
-Unlike instruction counts, rates include page faults, system calls and waiting. The rows are the throughput rows of
-`python -m bench.kubernetes`. Each list is also measured cold, after the database has been evicted from the page cache.
+Unlike instruction counts, rates include page faults, system calls and waiting. Each list is also measured cold, after
+the database has been evicted from the page cache. The row with backups is in puts per second of CPU time of the member
+and its agent. A row gets rounds until the confidence interval of its ratio excludes the limit.
 Needs Linux, Go, an idle machine, and a TMPDIR on a disk. bench/README.md has the method.
 """
 
@@ -12,16 +13,24 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections import defaultdict
-from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-from statistics import median
+from typing import NamedTuple
 
-from bench.builds import argument_parser, common_python, etcd_command, select_loads, using
-from bench.kubernetes import rows
+from bench.builds import Setup, argument_parser, common_python, etcd_command, select_setups, using
+from bench.comparison import HEADER, Comparison, order
+from bench.kubernetes import backups, rows
 from bench.kubernetes.__main__ import positive
-from bench.kubernetes.processes import BenchmarkError, Testbed, exit_status, is_leader, workspace
+from bench.kubernetes.processes import (
+    BenchmarkError,
+    Generator,
+    Testbed,
+    exit_status,
+    is_leader,
+    wait_until_idle,
+    workspace,
+)
 from tests.support.oracle import Member
 
 LIMIT = 0.8
@@ -34,62 +43,84 @@ def evict(member: Member) -> None:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
+class Step(NamedTuple):
+    """A row's load in one round."""
+
+    load: rows.Load
+    operations: int
+    cold: bool = False
+
+    @property
+    def name(self) -> str:
+        """The row's name in the output."""
+        return f"{self.load.name} cold" if self.cold else self.load.name
+
+    def run(self, generator: Generator, members: list[Member]) -> None:
+        """Run the load without measuring it."""
+        generator.run(self.load.workload, self.load.via(members).endpoint, self.load.in_flight, self.operations)
+
+    def rate(self, generator: Generator, members: list[Member]) -> float:
+        """Measure the load. With backups, a second is one of CPU time, because a spare core would hide the agent."""
+        if self.cold:
+            evict(self.load.via(members))
+        sample = self.load.sample(generator, members, self.operations)
+        return float(1e6 / sample["cpu_us"] if backups.is_enabled(members) else sample["rate"])
+
+
+def next_steps(setup: Setup, comparison: Comparison, args: argparse.Namespace) -> list[Step]:
+    """Return the steps up to the last one without a verdict. A row's rate depends on what earlier rows have left."""
+    # The cold lists come first, because a page that a member has read is mapped, and cannot be evicted.
+    steps = [Step(load, args.keys, cold=True) for load in setup.loads if load.workload == "list"]
+    steps += [Step(load, max(1, round(load.count * args.scale))) for load in setup.loads]
+    while steps and not comparison.needs_round(steps[-1].name):
+        steps.pop()
+    return steps
+
+
 def run_round(
-    testbed: Testbed, builds: dict[str, Path], size: int, args: argparse.Namespace
-) -> Iterator[tuple[str, str, float]]:
-    """Fill a new cluster of each build, and let them take turns at each row. Yield the row, the build and its rate."""
-    loads = args.loads[size]
-    with ExitStack() as stack:
-        clusters = {}
+    testbed: Testbed, builds: dict[str, Path], setup: Setup, steps: list[Step], comparison: Comparison, keys: int
+) -> None:
+    """Start a new cluster of each build, and let them take turns at each step. Unmeasured steps run on both at once."""
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        clusters, generators = {}, {}
         for build, etcd in builds.items():
             with using(etcd):
-                members = stack.enter_context(testbed.cluster("quorate", size))
-            generator = stack.enter_context(testbed.generator(args.keys))
-            rows.Load("leader", "create", rows.CREATE_IN_FLIGHT, args.keys).sample(generator, members, args.keys)
-            clusters[build] = generator, members
-        # The cold lists come first, because a page that a member has read is mapped, and cannot be evicted.
-        for load in (load for load in loads if load.workload == "list"):
-            for build, (generator, members) in clusters.items():
-                evict(load.via(members))
-                yield f"{load.name} cold", build, load.sample(generator, members, args.keys)["rate"]
-        for load in loads:
-            for build, cluster in clusters.items():
-                yield load.name, build, load.sample(*cluster, max(1, round(load.count * args.scale)))["rate"]
-        if not all(is_leader(members[0]) for _, members in clusters.values()):
+                clusters[build] = stack.enter_context(
+                    testbed.cluster("quorate", setup.size, with_backups=setup.backups)
+                )
+            generators[build] = stack.enter_context(testbed.generator(keys))
+
+        def run_on_both(step: Step) -> None:
+            list(pool.map(step.run, generators.values(), clusters.values()))
+            list(pool.map(wait_until_idle, clusters.values()))
+
+        if setup.pods:
+            run_on_both(Step(rows.Load("leader", "create", rows.CREATE_IN_FLIGHT, keys), keys))
+        for step in steps:
+            if comparison.needs_round(step.name):
+                comparison.add(step.name, **{build: step.rate(generators[build], clusters[build]) for build in builds})
+            else:
+                run_on_both(step)
+        if not all(is_leader(members[0]) for members in clusters.values()):
             raise BenchmarkError("the leader changed during a round; repeat the benchmark on a quiet machine")
-
-
-def report(name: str, old: list[float], new: list[float]) -> bool:
-    """Print a row, and return whether the median of the rounds' ratios is within the limit."""
-    ratios = [after / before for before, after in zip(old, new, strict=True)]
-    passed = median(ratios) >= LIMIT
-    cells = f"{median(old):12,.0f}{median(new):12,.0f}{median(ratios):8.2f} ({min(ratios):.2f}-{max(ratios):.2f})"
-    print(f"{name:21}{cells}{'' if passed else '  below the limit'}", flush=True)
-    return passed
 
 
 def compare(builds: dict[str, Path], args: argparse.Namespace) -> bool:
     """Measure the selected rows, and return whether all are within the limit."""
-    print(
-        f"Operations per second, on {common_python(**builds)}.\n{'':21}{'old':>12}{'new':>12}{'ratio':>8}", flush=True
-    )
-    failed = []
+    print(f"Operations per second, on {common_python(**builds)}.\n{HEADER}", flush=True)
+    comparison = Comparison(LIMIT, args.rounds)
     with workspace() as folder:
         testbed = Testbed(folder, (1024, 4096), 256)
-        for size in args.loads:
-            rates: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-            for _ in range(args.rounds):
-                for name, build, rate in run_round(testbed, builds, size, args):
-                    rates[name][build].append(rate)
-                builds = dict(reversed(builds.items()))  # the other build goes first in the next round
-            failed += [name for name, both in rates.items() if not report(name, **both)]
-    if failed:
-        print(f"under {LIMIT:.0%} of the old rate: {', '.join(failed)}", file=sys.stderr)
-    return not failed
+        for setup in args.setups:
+            for number in range(args.rounds):
+                if steps := next_steps(setup, comparison, args):
+                    ordered = {build: builds[build] for build in order(number)}
+                    run_round(testbed, ordered, setup, steps, comparison, args.keys)
+    return comparison.conclude(f"under {LIMIT:.0%} of the old rate")
 
 
 def main() -> int:
-    parser = argument_parser("rates", __doc__, rounds=5, scale=1.0)
+    parser = argument_parser("rates", __doc__, scale=1.0)
     add = parser.add_argument
     add("new", metavar="NEW", help="the etcd command of the second build")
     add("rows", nargs="*", metavar="ROW", help="rows, or parts of their names (default: all)")
@@ -99,7 +130,7 @@ def main() -> int:
         parser.error(f"--keys must be at least {rows.CREATE_IN_FLIGHT}, because concurrent updates use different keys")
     try:
         builds = {"old": etcd_command(args.old), "new": etcd_command(args.new)}
-        args.loads = select_loads(args.rows)
+        args.setups = select_setups(args.rows)
     except ValueError as error:
         parser.error(str(error))
     return exit_status(lambda: compare(builds, args), BenchmarkError)

@@ -125,7 +125,8 @@ def stages(seed: int, full_commit: str = "") -> dict[str, Stage]:
             ["guests"],
         ),
         "speed": Stage(
-            f"{MEMBER} {LOAD} bench/builds.py bench/instructions.py bench/rates.py",
+            f"{MEMBER} {LOAD} bench/builds.py bench/comparison.py bench/counter.c bench/counter.py "
+            "bench/instructions.py bench/rates.py bench/verdict.py",
             ["bench-instructions", "bench-rates"],
         ),
         "differential": Stage(

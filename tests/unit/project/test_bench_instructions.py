@@ -1,4 +1,4 @@
-"""The verdict and the arguments of `python -m bench.instructions`."""
+"""The arguments of `python -m bench.instructions`."""
 
 from __future__ import annotations
 
@@ -11,22 +11,12 @@ from bench import instructions
 
 
 @pytest.mark.parametrize(
-    ("new", "passes"), [([50, 50, 50], True), ([104, 300, 300], True), ([106, 106, 106], False)], ids=str
-)
-def test_row_fails_if_its_lowest_round_grows_by_over_5_percent(
-    new: list[float], passes: bool, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert instructions.report("put", [100, 110, 120], new) == passes
-    assert ("above the limit" in capsys.readouterr().out) != passes
-
-
-@pytest.mark.parametrize(
     ("words", "error"),
     [
         ("etcd", "name a second build"),
         ("etcd v9", "v9 is not the etcd command"),
         ("etcd etcd upd", "no row matches 'upd'"),
-        ("etcd etcd delay", "at least one throughput row"),
+        ("etcd etcd delay", "no row matches 'delay'"),
         ("etcd etcd --scale=0", "invalid"),
     ],
 )

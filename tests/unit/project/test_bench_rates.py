@@ -1,13 +1,21 @@
-"""The verdict of `python -m bench.rates`."""
+"""The rounds of `python -m bench.rates`."""
 
-import pytest
+from argparse import Namespace
 
 from bench import rates
+from bench.builds import select_setups
+from bench.comparison import Comparison
 
 
-@pytest.mark.parametrize(
-    ("new", "passes"), [([200, 400, 100], True), ([85, 20, 45], True), ([75, 150, 500], False)], ids=str
-)
-def test_row_fails_if_most_rounds_lose_over_a_fifth_of_the_rate(new, passes, capsys):
-    assert rates.report("list", [100, 200, 50], new) == passes
-    assert ("below the limit" in capsys.readouterr().out) != passes
+def test_added_round_repeats_the_rows_before_a_doubtful_one() -> None:
+    (setup,) = select_setups(["leader/put", "leader/list", "leader/mixed"])
+    comparison = Comparison(rates.LIMIT, rounds_max=1)
+
+    def steps_after(*decided: str) -> list[str]:
+        for name in decided:
+            comparison.add(name, 1, 1)
+        return [step.name for step in rates.next_steps(setup, comparison, Namespace(keys=64, scale=1))]
+
+    assert steps_after("leader/put/1", "leader/mixed/64") == ["leader/list/1 cold", "leader/put/1", "leader/list/1"]
+    assert steps_after("leader/list/1") == ["leader/list/1 cold"]
+    assert steps_after("leader/list/1 cold") == []
