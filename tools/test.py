@@ -18,7 +18,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 # These tests have only simulated clocks, so it does not matter how long they wait for a core.
-SIMULATED = ("tests/sim", *(f"tests/unit/{package}" for package in ("server", "mvcc", "raft", "wire", "lease", "auth")))
+SIMULATED_PACKAGES = ("server", "mvcc", "raft", "wire", "lease", "auth", "gateway")
+SIMULATED = ("tests/sim", *(f"tests/unit/{package}" for package in SIMULATED_PACKAGES))
 STORAGE = "tests/unit/storage"
 COMPILED = (*SIMULATED, STORAGE)
 LONG = ("-m", "long or process", *(f"--ignore={path}" for path in COMPILED))
