@@ -50,7 +50,7 @@ volumePermissions:
 resources:
   requests:
     cpu: 100m
-    memory: 128Mi
+    memory: auto  # 128Mi, or 256Mi with backup.url and without limits.memory
 
 # TLS for clients and peers. Set either existingSecret or certManager.enabled.
 tls:

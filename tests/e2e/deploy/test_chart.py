@@ -23,6 +23,24 @@ def test_chart_passes_lint_and_the_schemas_of_the_oldest_supported_kubernetes(na
         kubernetes_validate.validate(each, "1.27", strict=True)
 
 
+@pytest.mark.parametrize(
+    ("url", "resources", "memory"),
+    [
+        ("", {}, "128Mi"),
+        ("s3://b/p", {}, "256Mi"),
+        ("s3://b/p", {"limits": {"memory": "200Mi"}}, "128Mi"),
+        ("s3://b/p", {"requests": {"memory": "128Mi"}}, "128Mi"),
+        ("s3://b/p", {"requests": {"memory": None}}, None),
+        ("s3://b/p", None, None),
+    ],
+)
+def test_default_memory_request_includes_the_backup_agent(url, resources, memory):
+    values = {"backup": {"url": url}, "resources": resources, "volumePermissions": {"enabled": True}}
+    found = pod(render(json.dumps(values)))
+    containers = found["initContainers"] + found["containers"]
+    assert [each["resources"].get("requests", {}).get("memory") for each in containers] == [memory] * 2
+
+
 def test_versions_are_those_of_the_package():
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert (chart["version"], chart["appVersion"]) == (VERSION, IMAGE_TAG)

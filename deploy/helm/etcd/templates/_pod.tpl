@@ -28,6 +28,16 @@
 {{- end -}}
 {{- end -}}
 
+{{/* The member's resources. The backup agent raises the default request only without a limit, which it could exceed. */}}
+{{- define "quorate.resources" -}}
+{{- $resources := .Values.resources | default dict | deepCopy -}}
+{{- if eq (toString ($resources.requests).memory) "auto" -}}
+{{- $isLarge := and (not (empty .Values.backup.url)) (empty ($resources.limits).memory) -}}
+{{- $_ := set $resources.requests "memory" (ternary "256Mi" "128Mi" $isLarge) -}}
+{{- end -}}
+{{- toYaml $resources -}}
+{{- end -}}
+
 {{/* The init container that gives the volume to the member's user, as a YAML list. Empty if it is not wanted. */}}
 {{- define "quorate.volumePermissions" -}}
 {{- if and (include "quorate.on" (list . "volumePermissions.enabled")) (include "quorate.on" (list . "persistence.enabled")) -}}
@@ -40,7 +50,7 @@
   image: {{ include "quorate.image" . | quote }}
   imagePullPolicy: {{ .Values.image.pullPolicy }}
   command: [chown, -R, "{{ int $ids.runAsUser }}:{{ int ($ids.fsGroup | default $ids.runAsGroup) }}", /var/lib/etcd]
-  resources: {{ .Values.volumePermissions.resources | default .Values.resources | default dict | toJson }}
+  resources: {{ .Values.volumePermissions.resources | default (include "quorate.resources" . | fromYaml) | toJson }}
   securityContext:
     runAsUser: 0
     runAsNonRoot: false

@@ -95,7 +95,7 @@ spec:
             - secretRef: {name: {{ tpl . $ | quote }}}
             {{- end }}
           {{- end }}
-          resources: {{- .Values.resources | default dict | toYaml | nindent 12 }}
+          resources: {{- include "quorate.resources" . | nindent 12 }}
           {{- /* Older API servers drop the field, which Argo CD would report as a difference. */}}
           {{- if semverCompare ">=1.33.0-0" .Capabilities.KubeVersion.Version }}
           # A member reads its memory limit only when it starts.
