@@ -14,16 +14,7 @@ from quorate.proto import rpc_pb2 as pb
 from tests.compat.auth.simulated import AUTH, SimulatedMember
 from tests.support.fakes.loop import WorkLoop
 from tests.support.node import interpreted_only
-from tests.unit.api.fakes import FakeCall
-
-
-class Caller(FakeCall):
-    def __init__(self, address: str) -> None:
-        super().__init__()
-        self.address = address
-
-    def peer(self) -> str:
-        return self.address
+from tests.unit.auth.caller import Caller
 
 
 class HashQueue:

@@ -20,7 +20,7 @@ from quorate.storage.schema import AUTH_USERS
 from tests.compat.auth.simulated import AUTH, SimulatedMember, member_with_auth
 from tests.support.fakes.loop import MS, SECOND, FakeLoop
 from tests.support.node import interpreted_only
-from tests.unit.auth.test_password import Caller
+from tests.unit.auth.caller import Caller
 
 TTL_NS = 300 * SECOND
 HASH, NEW_HASH = (hash_password(each, 4, bytes(16)) for each in (b"pw", b"new"))
