@@ -18,6 +18,7 @@ _ESCAPED = re.compile(r"%[89A-Fa-f][0-9A-Fa-f]")  # a host may escape only non-A
 # Any non-ASCII character is allowed. A range of them in the class would take milliseconds to compile.
 _NOT_IN_HOST = re.compile(r"(?=[\x00-\x7f])[^A-Za-z0-9._~!$&'()*+,;=:\[\]<>\"-]")
 _USER = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _IPV6_HOST = re.compile(r"\[([0-9A-Fa-f:.]+)(%25[^%\[\]]+)?\](:[0-9]*)?")
 
@@ -93,9 +94,8 @@ def _host_error(host: str) -> str:
 def parse_url(text: str) -> Url:
     """Return the URL; raises UrlError with etcd's text."""
     text = text.strip()
-    quoted = quote(text)
-    if any(ord(char) < 32 or ord(char) == 127 for char in text):
-        raise UrlError(f"parse {quoted}: net/url: invalid control character in URL")
+    if _CONTROL.search(text):
+        raise UrlError(f"parse {quote(text)}: net/url: invalid control character in URL")
     scheme = ""
     rest = text.partition("#")[0]
     match = _SCHEME.match(text)
@@ -103,9 +103,9 @@ def parse_url(text: str) -> Url:
         scheme = match.group()[:-1].lower()
         rest = rest[match.end() :]
     elif text.startswith(":"):
-        raise UrlError(f"parse {quoted}: missing protocol scheme")
+        raise UrlError(f"parse {quote(text)}: missing protocol scheme")
     elif ":" in text.partition("/")[0]:
-        raise UrlError(f"parse {quoted}: first path segment in URL cannot contain colon")
+        raise UrlError(f"parse {quote(text)}: first path segment in URL cannot contain colon")
     if scheme not in ("http", "https", "unix", "unixs"):
         raise UrlError(f"URL scheme must be http, https, unix, or unixs: {text}")
     rest = rest.partition("?")[0]
@@ -115,7 +115,7 @@ def parse_url(text: str) -> Url:
         path = slash + path
         error = _host_error(host)
         if error:
-            raise UrlError(f"parse {quoted}: {error}")
+            raise UrlError(f"parse {quote(text)}: {error}")
         host = host.rpartition("@")[2]
     else:
         path = rest
