@@ -91,8 +91,8 @@ def test_backup_only_reads_and_adds_no_raft_entries_to_an_idle_cluster(etcd, tmp
     script, log = back_up.replace("\nquorate", "\nexec quorate"), tmp_path / "log"
 
     def polls_without_an_entry():
-        index, polls = etcd.raft_status(etcd.members[0]).raftIndex, calls(etcd)["LeaseLeases"]
-        until(lambda: calls(etcd)["LeaseLeases"] >= polls + 2)
+        index, reads = etcd.raft_status(etcd.members[0]).raftIndex, calls(etcd)["Range"]
+        until(lambda: calls(etcd)["Range"] >= reads + 3)  # a poll has one or two
         return etcd.raft_status(etcd.members[0]).raftIndex == index
 
     with calling_only(etcd, POLLS | {"Snapshot", "Watch", "HashKV", "AuthStatus"}), log.open("w") as file:
