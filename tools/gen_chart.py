@@ -24,6 +24,7 @@ def rates(page: str, row: str) -> list[int]:
 
 
 def elements(page: str) -> Iterator[str]:
+    page = page.partition("<!-- END kubernetes -->")[0]  # the table with backups has the same form
     rows = {label: rates(page, row) for row, label in ROWS.items()}
     scale = LONGEST_BAR / max(map(max, rows.values()))
     height = TOP + ROW_HEIGHT * len(rows) - 10
