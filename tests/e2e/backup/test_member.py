@@ -432,7 +432,7 @@ def test_agents_follow_a_change_of_leader_without_polling(tmp_path: Path) -> Non
             own = client.status().header.member_id
             client.move_leader(next(each.ID for each in client.members() if own != each.ID))
         wait_only_leader_uploads(cluster)
-        assert "standing by" in leader.log()
+        until(lambda: "standing by" in leader.log(), 30, leader.log_tail)
         assert "exited" not in leader.log()
 
 
