@@ -35,6 +35,7 @@ from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S, Ag
 from quorate.ops.backup.agent.standby import Standby
 from quorate.ops.backup.agent.start import Starter, Tip, prune_full_store
 from quorate.ops.backup.agent.upkeep import Upkeep
+from quorate.ops.backup.agent.waiting import wait_at_most
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import BUMP_MIN, history_names
 from quorate.ops.backup.errors import ArchiveError, FullError, RefusedError, ReplacedError
@@ -223,9 +224,7 @@ class Agent:
     async def _upload(self, writer: Writer) -> Writer:
         """Upload every second. Return the writer for another store, once the agent is admitted to it."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(1.2 * TICK_S):  # usually a poll sets the event first
-                    await writer.due.wait()
+            await wait_at_most(1.2 * TICK_S, writer.due)  # usually a poll sets the event first
             try:
                 if successor := await self._upload_once(writer):
                     return successor
@@ -325,9 +324,7 @@ class Agent:
                     self._received_s = max(self._received_s, time.monotonic())
                 if time.monotonic() > self._received_s + STALLED_S or not feed.is_connected():
                     raise EtcdError(errors.UNAVAILABLE, "the watch has stopped delivering changes")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(LOOKUP_WAIT_S):
-                    await observer.idle.wait()
+            await wait_at_most(LOOKUP_WAIT_S, observer.idle)
             observer.release()
             writer.notify()
             writer.due.set()

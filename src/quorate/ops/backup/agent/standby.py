@@ -11,7 +11,6 @@ import asyncio
 import random
 import time
 from collections import Counter
-from contextlib import suppress
 from typing import Final
 
 from quorate.client.aio import Client
@@ -21,6 +20,7 @@ from quorate.interfaces import Log
 from quorate.ops.backup.agent.continuity import addresses_of
 from quorate.ops.backup.agent.settings import CALLER, STALE_S, START, TICK_S
 from quorate.ops.backup.agent.upkeep import Report
+from quorate.ops.backup.agent.waiting import wait_at_most
 from quorate.ops.backup.agent.writer import Writer
 from quorate.ops.backup.catalog import history_names, read_tip
 from quorate.ops.backup.errors import ArchiveError
@@ -81,9 +81,7 @@ class Standby:
                 await self._wait_for_leader_change(read_at_s - time.monotonic() if cluster_id else RETRY_S)
 
     async def _wait_for_leader_change(self, timeout_s: float) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self.leader_changed.wait()
+        await wait_at_most(timeout_s, self.leader_changed)
         self.leader_changed.clear()
 
     def _read_tip(self, cluster_id: int, address: str) -> None:
