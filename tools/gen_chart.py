@@ -1,39 +1,112 @@
-"""Draw the chart of the manual's home page from the main table of docs/concepts/performance.md."""
+"""Write the headline figures of bench/results.md into the home page's chart, the README and the performance page."""
 
 import re
-from collections.abc import Iterator
+import textwrap
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from generated import update
 
 from bench.kubernetes.plot import STYLE
 
-DOCS = Path(__file__).resolve().parent.parent / "docs"
-ROWS = {
-    "update, 64 in flight": "Updates, 64 in flight",
-    "mixed, 64 in flight": "Mixed requests, 64 in flight",
-    "get, 1 in flight": "Linearizable gets, one in flight",
+ROOT = Path(__file__).resolve().parent.parent
+FOLLOWER_UPDATES = "3 members via follower, update, 64 in flight"
+LABELS = {
+    "3 members, update, 64 in flight": "Updates, 64 in flight",
+    FOLLOWER_UPDATES: "Updates via a follower, 64 in flight",
+    "3 members, mixed, 64 in flight": "Mixed requests, 64 in flight",
+    "3 members via follower, mixed, 64 in flight": "Mixed requests via a follower, 64 in flight",
+    "3 members, update, 1 in flight": "Updates, one in flight",
+    "3 members, get, 1 in flight": "Linearizable gets, one in flight",
 }
+CHART_ROWS = ("3 members, update, 64 in flight", "3 members, mixed, 64 in flight", "3 members, get, 1 in flight")
+LEADER_CHANGES = ("Rolling restart with SIGTERM", "The leader is killed", "The leader hangs")
+NODES, HEARTBEAT_S = 5_000, 10  # Kubernetes' supported maximum, and the kubelet's default
+TEXT_WIDTH = 120
 WIDTH, LEFT, LONGEST_BAR, TOP, ROW_HEIGHT = 440, 76, 300, 76, 66  # narrow enough for a phone
 
 
-def rates(page: str, row: str) -> list[int]:
+def split(page: str, name: str) -> tuple[str, str, str]:
+    """Return the text before, between and after the two markers of a section."""
+    found = re.fullmatch(rf"(.*<!-- BEGIN {name} -->)(.*)(<!-- END {name} -->.*)", page, re.DOTALL)
+    if not found:
+        raise SystemExit(f"a page lacks <!-- BEGIN {name} --> or <!-- END {name} -->")
+    return found[1], found[2], found[3]
+
+
+def cells(table: str, row: str) -> list[str]:
+    """Return the cells that follow a row's title."""
+    found = re.search(rf"^\| {re.escape(row)} \| (.*) \|$", table, re.MULTILINE)
+    if not found:
+        raise SystemExit(f'a table of bench/results.md lacks the row "{row}"; measure it as bench/README.md describes')
+    return found[1].split(" | ")
+
+
+def rates(table: str, row: str) -> list[int]:
     """Return Quorate's and etcd's requests per second."""
-    (found,) = re.findall(rf"^\| 3 members, {row} \| ([\d,]+) / ([\d,]+) \|", page, re.MULTILINE)
-    return [int(rate.replace(",", "")) for rate in found]
+    return [round(float(rate.replace(",", ""))) for rate in cells(table, row)[0].split(" / ")]
 
 
-def elements(page: str) -> Iterator[str]:
-    page = page.partition("<!-- END kubernetes -->")[0]  # the table with backups has the same form
-    rows = {label: rates(page, row) for row, label in ROWS.items()}
+def factors(table: str, rows: Iterable[str]) -> str:
+    """Return the range of Quorate's rate divided by etcd's, so that a reader can check it against the rates."""
+    values = [quorate / etcd for quorate, etcd in (rates(table, row) for row in rows)]
+    low, high = f"{min(values):.1f}", f"{max(values):.1f}"
+    return low if low == high else f"{low} to {high}"
+
+
+def cores(table: str) -> int:
+    (count,) = re.findall(r"^Medians of .* rounds, on (\d+) cores", table, re.MULTILINE)
+    return int(count)
+
+
+def throughput(table: str) -> Iterator[str]:
+    many, one = (factors(table, (row for row in LABELS if f", {count} in flight" in row)) for count in (64, 1))
+    yield from textwrap.wrap(
+        f"On the Kubernetes requests below, Quorate has {many} times the throughput of a tuned etcd 3.7.4 with 64 "
+        f"in flight, and {one} times with one. Three members and their clients share {cores(table)} cores, and backups "
+        "are off.",
+        TEXT_WIDTH,
+    )
+    yield from ("", "| Requests per second | Quorate | etcd | p99 ms, Quorate / etcd |", "|---|--:|--:|--:|")
+    for row, label in LABELS.items():
+        quorate, etcd = rates(table, row)
+        yield f"| {label} | {quorate:,} | {etcd:,} | {cells(table, row)[3]} |"
+
+
+def backups(table: str) -> list[str]:
+    many, one = (factors(table, [f"3 members via follower, update, {count} in flight"]) for count in (64, 1))
+    return textwrap.wrap(
+        f"With continuous backup, updates via a follower reach {many} times the throughput of an etcd without backups "
+        f"with 64 in flight, and {one} times with one.",
+        TEXT_WIDTH,
+    )
+
+
+def heartbeats(table: str) -> list[str]:
+    needed, measured = NODES // HEARTBEAT_S, rates(table, FOLLOWER_UPDATES)[0]
+    return textwrap.wrap(
+        f"By calculation, Kubernetes' maximum of {NODES:,} nodes sends {needed} heartbeats per second, one per node "
+        f"every {HEARTBEAT_S} s. That is {needed / measured:.0%} of the measured rate of updates via a follower.",
+        TEXT_WIDTH,
+    )
+
+
+def leader_changes(results: str) -> Iterator[str]:
+    yield from ("| Failed requests of 32 workers, and the longest wait | Quorate | etcd |", "|---|--:|--:|")
+    for row in LEADER_CHANGES:
+        quorate, _, etcd = (cell.replace(", ", " failed, ") for cell in cells(results, row))
+        yield f"| {row} | {quorate} | {etcd} |"
+
+
+def chart(table: str) -> Iterator[str]:
+    rows = {LABELS[row]: rates(table, row) for row in CHART_ROWS}
     scale = LONGEST_BAR / max(map(max, rows.values()))
     height = TOP + ROW_HEIGHT * len(rows) - 10
-    (cores,) = re.findall(r"^Medians of \d+ rounds, on (\d+) cores", page, re.MULTILINE)
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}">'
     yield f"<style>{STYLE}</style>"
     yield '<rect width="100%" height="100%" rx="6" class="page grid"/>'
     yield '<text x="16" y="28" class="bold title">Requests per second</text>'
-    yield f'<text x="16" y="48" class="note">Kubernetes\' workload, 3 members on {cores} shared cores</text>'
+    yield f'<text x="16" y="48" class="note">Kubernetes\' workload, 3 members on {cores(table)} shared cores</text>'
     for number, (label, pair) in enumerate(rows.items()):
         y = TOP + number * ROW_HEIGHT
         yield f'<text x="16" y="{y}" class="bold">{label}</text>'
@@ -45,5 +118,28 @@ def elements(page: str) -> Iterator[str]:
     yield "</svg>\n"
 
 
+def filled(path: Path, sections: dict[str, list[str]]) -> str:
+    """Return a page with new lines in these sections."""
+    page = path.read_text(encoding="utf-8")
+    for name, lines in sections.items():
+        before, _, after = split(page, name)
+        page = "\n".join([before, "", *lines, "", after])
+    return page
+
+
+def main() -> None:
+    results = (ROOT / "bench/results.md").read_text(encoding="utf-8")
+    plain, with_backups = (split(results, name)[1] for name in ("kubernetes", "kubernetes-backups"))
+    shared = {"throughput": list(throughput(plain)), "leader-changes": list(leader_changes(results))}
+    readme, page = ROOT / "README.md", ROOT / "docs/concepts/performance.md"
+    update(
+        {
+            ROOT / "docs/pictures/throughput.svg": "\n".join(chart(plain)),
+            readme: filled(readme, shared),
+            page: filled(page, {**shared, "backups": backups(with_backups), "heartbeats": heartbeats(plain)}),
+        }
+    )
+
+
 if __name__ == "__main__":
-    update({DOCS / "pictures/throughput.svg": "\n".join(elements((DOCS / "concepts/performance.md").read_text()))})
+    main()

@@ -8,7 +8,7 @@ from quorate import errors
 from tests.support.oracle import ROOT
 from tools.build_site import navigation
 
-PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md"), ROOT / "bench/README.md"])
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("deploy/*.md"), *ROOT.glob("bench/*.md")])
 SECTIONS = navigation((ROOT / "docs/README.md").read_text())
 
 

@@ -1,19 +1,21 @@
-"""Tests that the benchmark's report generator can update the main table of docs/concepts/performance.md."""
+"""Tests that a new measurement reaches bench/results.md, and from there the README, the manual and its chart."""
 
 import platform
+import re
+import shutil
 import sys
 from pathlib import Path
 
 from bench.kubernetes.report import update_page
 from bench.kubernetes.results import Results, Row, cpu_model, describe_python
-from tests.support.oracle import ROOT
+from tests.support.oracle import ROOT, run
 
 BEGIN, END = "<!-- BEGIN kubernetes -->", "<!-- END kubernetes -->"
 
 
 def test_report_replaces_only_the_main_table_and_names_the_cpu_and_the_interpreter(tmp_path: Path) -> None:
-    original = (ROOT / "docs/concepts/performance.md").read_text()
-    page = tmp_path / "performance.md"
+    original = (ROOT / "bench/results.md").read_text()
+    page = tmp_path / "results.md"
     page.write_text(original)
     samples = {
         "quorate": [{"rate": rate, "cpu_us": 10, "p99_ms": 1, "rss_mb": 100} for rate in (200, 600)],
@@ -27,3 +29,28 @@ def test_report_replaces_only_the_main_table_and_names_the_cpu_and_the_interpret
     assert page.read_text().endswith(
         f"--:|\n| put | 400 / 200 | 2.00 (1.00-3.00) | 2.50 | 1.00 / 2.00 | 100 / 300 |\n\n{END}{after}"
     )
+
+
+def test_headline_figures_follow_new_measurements(tmp_path: Path) -> None:
+    outputs = ("README.md", "docs/concepts/performance.md", "docs/pictures/throughput.svg")
+    for name in (*outputs, "bench/results.md", "tools/gen_chart.py", "tools/generated.py"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    tables = tmp_path / "bench/results.md"
+    titles = re.findall(r"^\| (3 members.*?) \|", tables.read_text(), re.MULTILINE)
+    for backups, rate in ((False, 7000), (True, 4000)):
+        results = Results({"cores": 8, "cpu": "a CPU", "options": {"backups": backups}})
+        for title in titles:
+            samples = {"quorate": [{"rate": rate if "64" in title else 500}], "upstream": [{"rate": 1000}]}
+            results.rows[title] = Row(title, "load", title, samples)
+        update_page(tables, results)
+
+    done = run(sys.executable, str(tmp_path / "tools/gen_chart.py"), env={"PYTHONPATH": "src:."}, cwd=ROOT)
+    assert done.returncode == 0, done.stderr
+    readme, page, chart = ((tmp_path / name).read_text().replace("\n", " ") for name in outputs)
+    for text in ("has 7.0 times", "and 0.5 times", "share 8 cores", "| Updates, 64 in flight | 7,000 | 1,000 |"):
+        assert text in readme
+        assert text in page
+    assert "reach 4.0 times" in page
+    assert "is 7% of the measured rate" in page
+    assert ">7,000<" in chart

@@ -12,7 +12,7 @@ def adapted(*lines):
     return list(adapted_lines("\n".join(lines), str.upper))
 
 
-def test_the_home_pages_chart_shows_the_current_measurements():
+def test_the_chart_and_the_headline_figures_show_the_current_measurements():
     done = run(sys.executable, "tools/gen_chart.py", "--check", env={"PYTHONPATH": "src:."}, cwd=ROOT)
     assert done.returncode == 0, done.stderr
 
