@@ -1,1 +1,1 @@
-"""The benchmarks. README.md describes their methods, and docs/concepts/performance.md has the results."""
+"""The benchmarks. README.md describes their methods, and bench/results.md has the results."""

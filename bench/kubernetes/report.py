@@ -1,4 +1,4 @@
-"""Print the JSON of `python -m bench.kubernetes` as Markdown tables, and update the performance page and its plot."""
+"""Print the JSON of `python -m bench.kubernetes` as Markdown tables, and update bench/results.md and its plot."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.kubernetes.report", description=__doc__)
     parser.add_argument("files", nargs="+", type=Path, metavar="JSON", help="a later file's rows replace earlier ones")
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot, such as docs/pictures/kubernetes.svg")
-    parser.add_argument(
-        "--page", type=Path, metavar="FILE", help="replace the run's table, as in docs/concepts/performance.md"
-    )
+    parser.add_argument("--page", type=Path, metavar="FILE", help="replace the run's table, as in bench/results.md")
     args = parser.parse_args()
     try:
         results = Results.load(args.files)

@@ -78,7 +78,7 @@ def _losses(results: Results) -> Iterator[str]:
 
 
 def summary(results: Results) -> str:
-    """Return the load and delay tables of docs/concepts/performance.md. Raises ValueError if there is no load row."""
+    """Return the load and delay tables of bench/results.md. Raises ValueError if there is no load row."""
     rows = results.of_kind("load")
     if not rows:
         raise ValueError("the results have no throughput row")
