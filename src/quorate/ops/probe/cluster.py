@@ -16,6 +16,7 @@ from quorate.errors import (
     AUTH_NOT_ENABLED,
     AUTH_OLD_REVISION,
     NOT_READY,
+    NOT_SUPPORTED_FOR_LEARNER,
     UNAVAILABLE,
     WAITING,
 )
@@ -54,7 +55,9 @@ async def fetch_state(access: Access, *, compare: bool = True) -> ClusterState:
     async with Clients(access) as clients:
         state = await _find(clients)
         voters = [each for each in state.answering() if not each.status.isLearner]
-        requests = [measure(access, each) for each in [*state.answering(), *state.others]]
+        # A learner rejects every login, but its metrics show whether it lags.
+        learners = [each for each in state.members if NOT_SUPPORTED_FOR_LEARNER.text in each.error]
+        requests = [measure(access, each) for each in [*state.answering(), *state.others, *learners]]
         requests += [_read_serving_state(access, each) for each in state.waiting()]
         requests += [_probe_ports(access, state, each, compare) for each in state.members]
         requests += [_ask_for_foreign(clients, each) for each in state.answering()]
