@@ -61,12 +61,34 @@ def test_member_that_is_still_connecting_is_not_shown_as_a_problem() -> None:
 
 
 def test_main_member_columns_fit_into_80_characters() -> None:
-    moment = Moment(1e9, (reading(1), reading(2), reading(3)))
+    moment = Moment(1e9, (reading(1), reading(2, quorate_version="0.3.0"), reading(3)))
     lines = texts(frame.members(moment, 80))
-    assert " ".join(lines[0].split()) == "MEMBER ROLE LAG REQ/S FSYNC COMMIT SIZE USED QUOTA MEM WATCH"
-    assert " ".join(lines[2].split()) == "etcd-2 leader 0 12k 3.4ms 12ms 2.3G 1.2G 27% 1.2G 12k"
+    assert " ".join(lines[0].split()) == "MEMBER ROLE SERVER LAG REQ/S P99 FSYNC COMMIT SIZE USED QUOTA MEM WATCH"
+    assert " ".join(lines[2].split()) == "etcd-2 leader Quorate 0 12k 23ms 3.4ms 12ms 2.3G 1.2G 27% 1.2G 12k"
     assert max(width(line) for line in lines) <= 80
     assert "ENDPOINT" in texts(frame.members(moment, 160))[0]
+
+
+@pytest.mark.parametrize("length", [6, 12, 40])
+def test_long_names_do_not_displace_the_server_or_the_p99(length: int) -> None:
+    member = reading(1, name="n" * length, quorate_version="0.3.0", request_p99_s=0.123)
+    _, row = texts(frame.members(Moment(1e9, (member,)), 80))
+    assert {"Quorate", "123ms"} <= set(row.split())
+    assert row.split()[0] == cut(member.name, 12)
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({"quorate_version": "0.3.0"}, ["Quorate", "0.3.0"]),
+        ({"quorate_version": ""}, ["etcd", "3.7.4"]),
+        ({"quorate_version": None}, ["-", "3.7.4"]),
+        ({"quorate_version": "0.3.0", "proxy": True}, ["-", "3.7.4"]),
+    ],
+)
+def test_server_and_version_tell_quorate_from_etcd(fields: dict[str, object], shown: list[str]) -> None:
+    _, row = texts(frame.members(Moment(1e9, (reading(1, **fields),)), 120))
+    assert row.split()[2:4] == shown
 
 
 def test_grpc_proxy_is_not_shown_as_a_learner() -> None:
@@ -205,6 +227,7 @@ def test_top_reacts_to_key_presses_resizing_and_a_member_failure(kind: str) -> N
             terminal.type("p")
             terminal.until(lambda: "no recent writes" in terminal.text)
             terminal.until(lambda: [line.split()[-1:] for line in terminal.lines[4:7]].count(["1"]))  # its watch
+            terminal.until(lambda: terminal.lines[4].split()[2:3] == ["Quorate" if kind == "quorate" else "etcd"])
             made.puts(leader, ["/registry/pods/a/b", "x\x1b[2Jy"])
             terminal.until(lambda: "/registry/pods/" in terminal.text and "x.[2Jy" in terminal.text)
             terminal.type("c")

@@ -18,6 +18,7 @@ from quorate.ops.probe.recorder import Election, Moment
 from quorate.ops.probe.sampler import Reading
 
 GAP = 2
+NARROW_COLUMNS = 100  # on a narrower terminal, the member table has gaps of one cell
 NAME_CELLS = (6, 24)
 LABEL_CELLS = 18
 CHART_ROWS = 4
@@ -56,6 +57,7 @@ class Column(NamedTuple):
     title: str
     rank: int
     cell: Callable[[Moment, Reading], Span]
+    left: bool = False  # the alignment
 
 
 def _limit(value: float | None, text: str, warning: float, error: float = math.inf) -> Span:
@@ -71,28 +73,40 @@ def _role(moment: Moment, member: Reading) -> Span:
     return ("leader", GREEN) if member == moment.leader else ("follower", PLAIN)
 
 
+def _server(_: Moment, member: Reading) -> Span:
+    """Quorate's status has etcd's version, so only the member's own metrics tell the two apart."""
+    if member.proxy or member.quorate_version is None:
+        return "-", PLAIN
+    return "Quorate" if member.quorate_version else "etcd", PLAIN
+
+
+def _version(_: Moment, member: Reading) -> Span:
+    return member.version if member.proxy else member.quorate_version or member.version, PLAIN
+
+
 def _full(_: Moment, member: Reading) -> Span:
     share = member.size / member.quota if member.quota else None
     return _limit(share, "-" if share is None else f"{share:.0%}", QUOTA_WARNING, QUOTA_ERROR)
 
 
 COLUMNS = (
-    Column("ROLE", 0, _role),
+    Column("ROLE", 0, _role, left=True),
+    Column("SERVER", 2, _server, left=True),
+    Column("VERSION", 7, _version, left=True),
     Column("LAG", 1, lambda moment, each: _limit(moment.lag(each), short_count(moment.lag(each)), LAG_ENTRIES)),
     Column("REQ/S", 1, lambda _, each: (short_count(each.requests_s), PLAIN)),
-    Column("P50", 7, lambda _, each: (short_time(each.request_p50_s), PLAIN)),
-    Column("P99", 3, lambda _, each: (short_time(each.request_p99_s), PLAIN)),
+    Column("P50", 8, lambda _, each: (short_time(each.request_p50_s), PLAIN)),
+    Column("P99", 1, lambda _, each: (short_time(each.request_p99_s), PLAIN)),
     Column("FSYNC", 1, lambda _, each: _limit(each.sync_p99_s, short_time(each.sync_p99_s), SYNC_S)),
     Column("COMMIT", 1, lambda _, each: _limit(each.commit_p99_s, short_time(each.commit_p99_s), COMMIT_S)),
     Column("SIZE", 1, lambda _, each: (short_count(each.size), PLAIN)),
-    Column("USED", 2, lambda _, each: (short_count(each.in_use), PLAIN)),
+    Column("USED", 3, lambda _, each: (short_count(each.in_use), PLAIN)),
     Column("QUOTA", 1, _full),
     Column("MEM", 2, lambda _, each: (short_count(each.memory), PLAIN)),
     Column("CPU", 5, lambda _, each: ("-" if each.cores is None else f"{each.cores:.0%}", PLAIN)),
     Column("WATCH", 2, lambda _, each: (short_count(each.watchers), PLAIN)),
     Column("READ", 6, lambda _, each: (short_time(each.read_s), PLAIN)),
-    Column("VERSION", 8, lambda _, each: (each.version, PLAIN)),
-    Column("ENDPOINT", 9, lambda _, each: (each.endpoint.rpartition("//")[2], PLAIN)),
+    Column("ENDPOINT", 9, lambda _, each: (each.endpoint.rpartition("//")[2], PLAIN), left=True),
 )
 
 
@@ -107,6 +121,7 @@ def members(moment: Moment, columns: int) -> list[Line]:
     """Return the member table: a header and one line per member."""
     called = names(moment)
     first = min(max(width(each) for each in ["MEMBER", *called]), NAME_CELLS[1])
+    gap = 1 if columns < NARROW_COLUMNS else GAP
     chosen = list(COLUMNS)
     cells = {each.title: [each.cell(moment, member) for member in moment.members] for each in chosen}
     shown = [number for number, member in enumerate(moment.members) if not member.error]
@@ -114,7 +129,7 @@ def members(moment: Moment, columns: int) -> list[Line]:
         title: max(width(text) for text in [title, *[spans[number][0] for number in shown]])
         for title, spans in cells.items()
     }
-    while (missing := first + sum(widths[each.title] + GAP for each in chosen) - columns) > 0:
+    while (missing := first + sum(widths[each.title] + gap for each in chosen) - columns) > 0:
         highest = max(each.rank for each in chosen)
         spare = first - NAME_CELLS[0]
         if highest <= 2 and spare > 0:
@@ -127,7 +142,7 @@ def members(moment: Moment, columns: int) -> list[Line]:
     def row(name: Span, spans: list[Span]) -> Line:
         line = [_aligned(name, first, left=True)]
         for column, span in zip(chosen, spans, strict=True):
-            line += [(" " * GAP, PLAIN), _aligned(span, widths[column.title], left=column.rank in (0, 9))]
+            line += [(" " * gap, PLAIN), _aligned(span, widths[column.title], column.left)]
         return line
 
     lines = [row(("MEMBER", DIM), [(each.title, DIM) for each in chosen])]

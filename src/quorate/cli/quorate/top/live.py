@@ -28,6 +28,7 @@ from quorate.ops.probe.scrape import scrape
 VIEWS = {"g": "graphs", "p": "prefixes", "c": "calls", "s": "slow", "e": "elections", "?": "help"}
 
 HELP = """\
+SERVER   Quorate or etcd; - if the member's metrics cannot be read
 LAG      Raft entries that this member has yet to apply, compared with others
 REQ/S    client requests per second, including stream messages
 P50 P99  median and p99 request latency
