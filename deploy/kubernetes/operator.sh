@@ -2,7 +2,7 @@
 # Variables and functions for the procedures in docs/, on a node that runs one member as a static pod.
 # Load it as root with `. /etc/etcd/operator.sh`. docs/deploy/static-pods.md says how to install it.
 
-# Edit this line to list all members. kubeadm's manifests list only some, so it cannot be read from there.
+# Edit this line to list all voters. kubeadm's manifests list only some, so it cannot be read from there.
 INITIAL_CLUSTER=master1=https://192.0.2.1:2380,master2=https://192.0.2.2:2380,master3=https://192.0.2.3:2380
 
 MANIFESTS=/etc/kubernetes/manifests
@@ -154,6 +154,24 @@ wait_member() {
         kubectl --kubeconfig=/etc/kubernetes/admin.conf --server="https://$API_SERVER" --request-timeout=5s \
         get --raw=/readyz || return
     echo "$NAME is ready"
+}
+
+# Fails unless every voter is healthy. `etcdctl endpoint health --cluster` would fail on any learner, such as a standby.
+# The voters come from the member list, because INITIAL_CLUSTER may be out of date.
+check_voters() {
+    local members id name urls learner voters=
+    members=$(ETCDCTL_WRITE_OUT=simple etcdctl member list) || return
+    while IFS='|' read -r id _ name _ urls learner; do
+        if [ "$learner" = true ]; then
+            echo "${name:-$id} is a learner, and is not checked"
+        elif [ -z "$urls" ]; then
+            echo "voter ${name:-$id} has never started; start it or remove it" >&2
+            return 1
+        else
+            voters+=,$urls
+        fi
+    done <<<"${members//, /|}"
+    ETCDCTL_ENDPOINTS=${voters#,} etcdctl endpoint health
 }
 
 # Restarts the member with another image. The old process has exited when this returns, so wait_member tests the new one.

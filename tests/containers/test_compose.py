@@ -37,7 +37,8 @@ def start() -> None:
 
 
 def recreate() -> None:
-    sh(*commands("Change a setting or the image", "deploy/containers.md"))
+    (script,) = commands("Change a setting or the image", "deploy/containers.md")
+    assert healthy(sh(f"exec 2>&1\n{script}")) == [f"https://{member}:2379" for member in MEMBERS]
 
 
 def assert_keys(*keys: str) -> None:

@@ -139,12 +139,8 @@ def _quorum_effect(spare: int) -> str:
 def members_unknown(state: ClusterState) -> Found:
     """Members that may be running but did not respond, or only learners did, which do not serve the member list."""
     failed = [each for each in state.members if each.error and not each.down]
-    # `member_certificate` and `learners` report the others. A learner rejects every login.
-    silent = [
-        each.label_with_endpoint
-        for each in failed
-        if not (each.has_expired() or NOT_SUPPORTED_FOR_LEARNER.text in each.error)
-    ]
+    # `member_certificate` reports an expired member. A learner rejects every login, so `lagging` uses its metrics.
+    silent = [each.label_with_endpoint for each in failed if not each.has_expired() and _applied_index(each) is None]
     silent += [f"member {each.ID:x}" for each in state.unlisted()]
     if silent:
         text = (
@@ -262,12 +258,21 @@ def leader_changes(state: ClusterState) -> Found:
             return
 
 
+def _applied_index(member: MemberState) -> int | None:
+    """Return a member's applied index, if it is known. A learner that rejects the login has it only in its metrics."""
+    if not member.error:
+        return member.status.raftAppliedIndex
+    if NOT_SUPPORTED_FOR_LEARNER.text in member.error and member.metrics and member.metrics.has(APPLIED_INDEX):
+        return int(member.metrics.value(APPLIED_INDEX))
+    return None
+
+
 def lagging(state: ClusterState) -> Found:
     """Members whose applied index is far behind."""
     last = max([member.status.raftIndex for member in state.answering()], default=0)
-    for member in state.answering():
-        behind = last - member.status.raftAppliedIndex
-        if behind > thresholds.LAG_ENTRIES:
+    for member in state.members:
+        applied = _applied_index(member)
+        if applied is not None and (behind := last - applied) > thresholds.LAG_ENTRIES:
             text = f"{member.label} is {behind} entries behind in applying the Raft log"
             yield WARNING, text, "Check its disk, its CPU and its network link to the leader."
 
@@ -342,7 +347,7 @@ def _promotion(state: ClusterState, learner: pb.Member) -> str:
         if member.id == learner.ID and lag <= min(last // 10, thresholds.LAG_ENTRIES):
             return promote
     if any(NOT_SUPPORTED_FOR_LEARNER.text in each.error for each in state.members if each.id == learner.ID):
-        # With authentication enabled, a learner rejects logins, so its progress cannot be read.
+        # With authentication enabled, a learner rejects logins, so its status cannot be read.
         return f"{promote} The command waits until the learner has caught up."
     return "Check that it responds and has caught up with the leader before you promote it."
 

@@ -9,7 +9,7 @@ import re
 import shutil
 import sys
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
@@ -27,6 +27,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.doctor import finding as found
 from quorate.ops.doctor.backup import is_encrypted, list_archive, own_history
 from quorate.ops.doctor.checks import CHECKS, run_checks
+from quorate.ops.doctor.ignore import run_ignoring
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
 
 EXIT_ERRORS = 2  # exit status for errors, or if no endpoint responds
 MAX_WIDTH = 100  # of wrapped text
-# Words that an operator may try with --explain, and the check to suggest for each.
+# Words that an operator may try with --explain or --ignore, and the check to suggest for each.
 TOPICS = {
     "quorum-loss": "members-down",
     "quorum": "members-down",
@@ -52,6 +53,7 @@ TOPICS = {
     "disk-full": "volume-space",
     "fsync": "slow-sync",
     "defrag": "fragmented",
+    "standby": "learners",
 }
 
 
@@ -73,6 +75,9 @@ def run(context: Context) -> None:
     """Check the cluster. The exit status is 0 without findings, 1 for warnings, and 2 for errors."""
     context.expect(0, "doctor accepts no arguments; use --endpoints URL or --explain CHECK")
     wants_json = simple_or_json(context)
+    accepted = [each.strip() for each in context.strings("ignore") if each.strip()]
+    for name in accepted:
+        _require_check(name, " in --ignore")
     if check := context.text("explain"):
         context.print(explain(check, wants_json))
         return
@@ -83,10 +88,10 @@ def run(context: Context) -> None:
     except EtcdError as error:
         text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(access, error)}"
         raise ExitError(EXIT_ERRORS, text) from None
-    findings = run_checks(state)
+    findings, ignored = run_ignoring(state, accepted)
     if context.text("bundle"):
         pack(context.text("bundle"), _without_keys(state))
-    context.print(as_json(state, findings) if wants_json else as_text(state, findings))
+    context.print(as_json(state, findings, ignored) if wants_json else as_text(state, findings, ignored))
     if findings:
         raise ExitError(EXIT_ERRORS if findings[0].severity == found.ERROR else ERROR)
 
@@ -120,13 +125,18 @@ def _hint(access: Access, error: EtcdError) -> str:
     )
 
 
-def explain(check: str, wants_json: bool) -> str:
-    """Return the runbook for a check. Raises ExitError if there is no such check."""
+def _require_check(check: str, where: str = "") -> None:
+    """Raise ExitError, with a list of all checks, if there is no such check."""
     if check not in RUNBOOKS:
         nearest = get_close_matches(check.lower()[:100], [*RUNBOOKS, *TOPICS], 1, 0.5)
         suggestion = f'; did you mean "{TOPICS.get(nearest[0], nearest[0])}"?' if nearest else ""
         listing = "\n".join([f"  {name:23}{runbook.summary}" for name, runbook in sorted(RUNBOOKS.items())])
-        raise bad_args(f'unknown check "{clean(check)}"{suggestion}\n\nAvailable checks:\n{listing}')
+        raise bad_args(f'unknown check "{clean(check)}"{where}{suggestion}\n\nAvailable checks:\n{listing}')
+
+
+def explain(check: str, wants_json: bool) -> str:
+    """Return the runbook for a check. Raises ExitError if there is no such check."""
+    _require_check(check)
     if wants_json:
         return json.dumps(runbook_text.as_dict(check, RUNBOOKS[check])) + "\n"
     return runbook_text.as_text(check, RUNBOOKS[check], _width(), lambda title: paint(title, BOLD, sys.stdout))
@@ -162,13 +172,14 @@ def _backup_line(state: ClusterState) -> str:
     return f"backup: {'encrypted' if encrypted else 'not encrypted'}\n"
 
 
-def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
+def as_text(state: ClusterState, findings: list[found.Finding], ignored: Sequence[found.Finding] = ()) -> str:
     lines = []
     for finding in findings:
         color = RED if finding.severity == found.ERROR else YELLOW
         title = paint(finding.severity, color, sys.stdout), paint(finding.check, BOLD, sys.stdout)
         fields = {"Problem:": clean(finding.text), "Fix:": finding.advice, "Runbook:": finding.runbook}
         lines += [": ".join(title) + "\n", *[_field(*each) + "\n" for each in fields.items()], "\n"]
+    lines += [f"ignored: {each.check} ({each.severity}): {clean(each.text)}\n" for each in ignored]
     lines += [f"not checked: {each}\n" for each in state.not_checked()]
     if any(refuses_clients(each) for _, each in states(state)):
         lines.append(_grouped("states", states(state)))
@@ -182,12 +193,15 @@ def as_text(state: ClusterState, findings: list[found.Finding]) -> str:
     seen = f"{len(state.members)} {'member' if state.listed() else 'endpoint'}{'s' * (len(state.members) != 1)}"
     if not outcome:
         outcome = "incomplete; see what was not checked above" if state.not_checked() else "no problems found"
+    if ignored:
+        outcome += f" ({len(ignored)} ignored)"
     lines.append(f"{seen}, {len(CHECKS)} checks: {outcome}\n")
     return "".join(lines)
 
 
-def as_json(state: ClusterState, findings: list[found.Finding]) -> str:
+def as_json(state: ClusterState, findings: list[found.Finding], ignored: Sequence[found.Finding] = ()) -> str:
     report = {"members": len(state.members), "checks": len(CHECKS), "findings": [asdict(each) for each in findings]}
+    report["ignored"] = [asdict(each) for each in ignored]
     running = [{"member": name, "version": version} for name, version in versions(state)]
     serving = [{"member": name, "state": each} for name, each in states(state)]
     facts = {"versions": running, "states": serving, "backup_encrypted": is_encrypted(state)}

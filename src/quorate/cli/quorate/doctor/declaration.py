@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate._typing import Iterable
 from quorate.cli.framework.command import Command
-from quorate.cli.framework.flags import text
+from quorate.cli.framework.flags import strings, text
 
 
 def _check_names() -> Iterable[str]:
@@ -23,6 +23,9 @@ DOCTOR = Command(
         text("explain", "print the runbook for this check, without contacting a cluster").replace(
             completions=_check_names
         ),
+        strings("ignore", "accept the findings of these checks: list them briefly, and do not count them").replace(
+            completions=_check_names
+        ),
     ],
     long="Check a cluster's consensus, versions, space, disks, network, certificates and unauthenticated ports, and "
     "suggest a fix for each problem. One reachable endpoint is enough to find the other members. No data is changed."
@@ -33,6 +36,9 @@ quorate doctor --endpoints=192.0.2.1:2379
 
 # Read the runbook for a finding
 quorate doctor --explain quota
+
+# Check a cluster that has a standby learner
+quorate doctor --ignore=learners
 
 # Collect data for a bug report
 quorate doctor --bundle=report.tar.gz""",

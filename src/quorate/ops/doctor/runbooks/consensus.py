@@ -389,7 +389,9 @@ RUNBOOKS = {
               $ quorate top
         """,
         fix="""
-            - If the learner is a standby in another region, leave it as it is.
+            - If the learner is a standby in another region, leave it as it is, and ignore this check. Doctor still
+              reports a learner that is down or lags.
+              $ quorate doctor --ignore=learners
             - Start any voter that is down. A promotion can raise the quorum size.
             - If the cluster has one voter, promote the learner only if a third member will follow. Two voters tolerate
               no failure.
@@ -412,9 +414,9 @@ RUNBOOKS = {
               $ etcdctl snapshot save backup.db
             - If a member runs etcd 3.5, upgrade it to the latest 3.5 release before you move to a later minor version.
             - Finish the upgrade or downgrade one member at a time. Install the new version, restart the member, and
-              wait until all members are healthy.
+              wait until all voters are healthy.
               $ systemctl restart etcd
-              $ etcdctl endpoint health --cluster
+              $ ETCDCTL_ENDPOINTS=VOTER_URLS etcdctl endpoint health
         """,
     ),
     "old-version": runbook(
@@ -435,9 +437,9 @@ RUNBOOKS = {
             - Check that doctor does not report `corrupt`, then take a backup.
               $ etcdctl snapshot save backup.db
             - Upgrade to the latest patch release of the current minor version, then one minor version at a time.
-              Restart one member at a time, and wait until all members are healthy.
+              Restart one member at a time, and wait until all voters are healthy.
               $ systemctl restart etcd
-              $ etcdctl endpoint health --cluster
+              $ ETCDCTL_ENDPOINTS=VOTER_URLS etcdctl endpoint health
         """,
     ),
     "downgrade-open": runbook(

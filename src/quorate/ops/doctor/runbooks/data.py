@@ -32,7 +32,7 @@ RUNBOOKS = {
             - List the alarms, and compare the hashes of all voters. Hashes are comparable only at the same revision, so
               stop the clients first.
               $ etcdctl alarm list
-              $ etcdctl endpoint hashkv --cluster -w table
+              $ ETCDCTL_ENDPOINTS=VOTER_URLS etcdctl endpoint hashkv -w table
             - If doctor names a user or role, read it from each member. To compare all users and roles, follow steps 3
               to 5 of "Resolve diverged data", which change nothing.
               $ ETCDCTL_ENDPOINTS=MEMBER_URL etcdctl user get USER

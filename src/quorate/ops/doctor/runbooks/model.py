@@ -13,7 +13,8 @@ CONVENTIONS = (
     "The commands assume members `etcd1` to `etcd3`, the systemd unit and user `etcd`, the data directory "
     "`/var/lib/etcd`, settings in `/etc/etcd/etcd.conf`, and metrics at `127.0.0.1:2381`. Adapt them to your cluster. "
     "Set `ETCDCTL_ENDPOINTS` to one running member, and for TLS set `ETCDCTL_CACERT`, `ETCDCTL_CERT` and "
-    "`ETCDCTL_KEY`. To stop a Kubernetes static pod, move its manifest out of `/etc/kubernetes/manifests`."
+    "`ETCDCTL_KEY`. `VOTER_URLS` stands for the client URLs of all voters, separated by commas. "
+    "To stop a Kubernetes static pod, move its manifest out of `/etc/kubernetes/manifests`."
 )
 
 
