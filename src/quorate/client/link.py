@@ -100,7 +100,7 @@ class Link(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._paused = False
-        self._flush()
+        self._wants_write(self.http)  # a flush may close the transport, which asyncio would then do twice
 
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_S, self._tick)
