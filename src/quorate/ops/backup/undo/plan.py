@@ -7,7 +7,7 @@ expire, and it may be the lock or the registration of a client that is gone. On 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from quorate.client.aio import Client
@@ -55,8 +55,8 @@ class Plan:
         """Delete the temporary file."""
         self._steps.close()
 
-    async def fill(self, client: Client, earlier: Sorter[OldKey], progress: Progress) -> None:
-        """Compare the earlier keys with the cluster's. Raises EtcdError and ArchiveError."""
+    async def fill(self, client: Client, earlier: Iterable[OldKey], progress: Progress) -> None:
+        """Compare the earlier keys, in ascending order, with the cluster's. Raises EtcdError and ArchiveError."""
         header = (await client.range(self.scope.probe, count_only=True)).header
         self.cluster_id, self.revision = header.cluster_id, header.revision
         olds = iter(earlier)
@@ -71,7 +71,7 @@ class Plan:
                     await self._compare(client, old, pair)
                     old = next(olds, None)
                 else:
-                    self._add(Step(key, DELETE, pair.mod_revision), 0)
+                    self._delete(pair)
         while old is not None:
             await self._compare(client, old, None)
             old = next(olds, None)
@@ -115,6 +115,9 @@ class Plan:
         key, value, lease, created = old
         action, seen = (RECREATE, 0) if now is None else (RESET, now.mod_revision)
         self._add(Step(key, action, seen, value, lease, needs_lease), created)
+
+    def _delete(self, now: KeyValue) -> None:
+        self._add(Step(now.key, DELETE, now.mod_revision), 0)
 
     def _add(self, step: Step, created: int) -> None:
         """Add a step. The order matters if the plan needs several transactions.

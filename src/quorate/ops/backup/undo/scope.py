@@ -6,6 +6,7 @@ level: ROOT/GROUP/RESOURCE/NAMESPACE/NAME, where GROUP contains a dot or is "ser
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import Final
@@ -17,6 +18,7 @@ from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import KeyValue
 
 PAGE_KEYS_MAX: Final = 1000
+CONCURRENT_READS: Final = 64  # of single keys
 READ_TIMEOUT_S: Final = 60.0
 
 Progress = Callable[[str, int, int], None]
@@ -25,14 +27,15 @@ Progress = Callable[[str, int, int], None]
 
 @dataclass(frozen=True)
 class Scope:
-    """The keys under `prefixes`, and those of the Kubernetes `namespaces`. `root` ends with a slash."""
+    """Either single `keys`, or those under `prefixes` and in the Kubernetes `namespaces`. `root` ends with a slash."""
 
     prefixes: tuple[bytes, ...] = ()
     namespaces: tuple[bytes, ...] = ()
     root: bytes = b"/registry/"
+    keys: frozenset[bytes] = frozenset()
 
     def __contains__(self, key: bytes) -> bool:
-        if key.startswith(self.prefixes) or self.is_namespace(key):
+        if key in self.keys or key.startswith(self.prefixes) or self.is_namespace(key):
             return True
         resource = self.resource_of(key) if self.namespaces else b""
         namespace, slash, _ = key[len(resource) :].partition(b"/")
@@ -41,7 +44,7 @@ class Scope:
     @property
     def probe(self) -> bytes:
         """A key that a user who may read the scope may read too."""
-        return (self.prefixes[0] or b"\0") if self.prefixes else self.root
+        return (self.prefixes[0] or b"\0") if self.prefixes else min(self.keys, default=self.root)
 
     @property
     def namespace_keys(self) -> list[bytes]:
@@ -62,15 +65,31 @@ class Scope:
 
 
 class Scan:
-    """Reads a scope at one revision. With `follow`, it continues at the current revision if that one is compacted."""
+    """Reads a scope at one revision. With `follow`, it may read later revisions, so a compaction does not stop it."""
 
     def __init__(self, client: Client, scope: Scope, revision: int, follow: bool = False) -> None:
         self._client = client
         self._scope = scope
         self._pager = Pager([], revision, follow, most=PAGE_KEYS_MAX)
+        self._keys_revision = 0 if follow else revision
 
-    async def pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
+    def pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
         """Iterate over the keys in ascending order. Raises EtcdError."""
+        return self._key_pages(stage, progress) if self._scope.keys else self._prefix_pages(stage, progress)
+
+    async def _key_pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
+        """Read each key by itself, because the keys between them may be many, or forbidden to the user."""
+        keys = sorted(self._scope.keys)
+        total = sum(map(len, keys))
+        for at in range(0, len(keys), CONCURRENT_READS):
+            reads = [
+                self._client.range(key, revision=self._keys_revision, timeout_s=READ_TIMEOUT_S)
+                for key in keys[at : at + CONCURRENT_READS]
+            ]
+            yield [pair for response in await asyncio.gather(*reads) for pair in response.kvs]
+            progress(stage, total * (at + len(reads)) // len(keys), total)
+
+    async def _prefix_pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
         pager = self._pager
         pager.rest = [span(prefix, None, prefix=True) for prefix in await self._prefixes()]
         total = sum([(await self._range(start, end, count_only=True)).count for start, end in pager.rest])

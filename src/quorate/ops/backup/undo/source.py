@@ -16,7 +16,7 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.backup.objects import SECOND_US, show_time
 from quorate.ops.backup.replay import state_at
 from quorate.ops.backup.scratch import Scratch
-from quorate.ops.backup.target import Point, Target, choose_history, locate
+from quorate.ops.backup.target import Point, Target, choose_history, later_writes, locate
 from quorate.ops.backup.undo.scope import Progress, Scan, Scope
 from quorate.ops.backup.undo.sorter import Sorter
 from quorate.ops.keys.history import last_deletion, oldest_revision
@@ -117,6 +117,10 @@ class Source:
                 "archive with --from URL, or use --revision (`quorate history --prefix` lists the revisions)"
             ) from None
         self.origin.revision, self.origin.time_us = found.revision, int(found.at * SECOND_US)
+        if self._target.end_us > time_us:
+            with suppress(UnknownTimeError):
+                end = await revision_at(self._client, self._target.end_us / SECOND_US)
+                self.origin.warnings += later_writes(found.revision, end.revision)
 
     async def _find_deletion(self, key: bytes) -> Point | None:
         """Set the revision before a key's last deletion. Return its point if it was found in the archive."""

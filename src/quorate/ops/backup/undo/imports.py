@@ -1,0 +1,61 @@
+"""The plans that import keys from a file, and that undo such an import. Both read only the file's keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quorate.client.aio import Client
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo.plan import Plan
+from quorate.ops.backup.undo.scope import Scope
+from quorate.ops.backup.undo.source import OldKey
+from quorate.ops.keys.writer import Keys
+from quorate.proto.kv_pb2 import KeyValue
+
+
+class ImportPlan(Plan):
+    """Creates and overwrites keys. It skips a key with a lease, because a put would detach it from its owner."""
+
+    def __init__(self, values: Mapping[bytes, bytes], scratch: Scratch) -> None:
+        super().__init__(Scope(keys=frozenset(values)), scratch)
+        self.leased = Keys()
+        self.emptied = Keys()  # overwritten with an empty value
+
+    async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
+        if now is not None and now.lease:
+            self.leased.add(now.key)
+            return
+        if now is not None and now.value and not old[1]:
+            self.emptied.add(now.key)
+        await super()._compare(client, old, now)
+
+    def _delete(self, now: KeyValue) -> None:
+        raise AssertionError(f"an import must not delete {now.key!r}")
+
+
+class ImportUndoPlan(Plan):
+    """Puts back only the keys that still have their imported value.
+
+    It needs no record of what the import wrote, so it also works if that process was killed.
+    """
+
+    def __init__(self, values: Mapping[bytes, bytes], scratch: Scratch) -> None:
+        super().__init__(Scope(keys=frozenset(values)), scratch)
+        self.not_imported = Keys()  # they have changed, but not to the file's value
+        self._values = values
+
+    async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
+        key, value, lease, _ = old
+        if now is not None and ((now.value, now.lease) == (value, lease) or (not lease and self._is_imported(now))):
+            await super()._compare(client, old, now)
+        else:
+            self.not_imported.add(key)
+
+    def _delete(self, now: KeyValue) -> None:
+        if self._is_imported(now):
+            super()._delete(now)
+        else:
+            self.not_imported.add(now.key)
+
+    def _is_imported(self, now: KeyValue) -> bool:
+        return not now.lease and now.value == self._values[now.key]
