@@ -54,7 +54,7 @@ event (such as `plan`, `removed`, `added`, `settings` and `done`), `top` one per
 | `blame` | Those of the [audit log](audit-format.md#fields), with keys in base64. |
 | `maintain` | `ok`, `events` and the members' sizes. |
 | `recover` | `result` is `planned`, `recovered`, `replayed`, `not-needed` or `elsewhere`. |
-| `undo` | The plan and the result. Each list has a count and its first 100 keys, in base64. |
+| `undo`, `import` | The plan and the result. Each list has a count and its first 100 keys, in base64. |
 | `certs` | `layout`, `cas`, `members` and `warnings`. Each CA and member has `path`, `status` and `expires`. |
 | `version` | `quorate`, `etcd` and `python`. |
 

@@ -22,6 +22,7 @@ from quorate.mvcc import prefix_usage  # noqa: E402
 from quorate.mvcc.store import StoreOptions  # noqa: E402
 from quorate.ops.backup import store  # noqa: E402
 from quorate.ops.backup.agent import settings, snapshot_limit, upkeep  # noqa: E402
+from quorate.ops.keys import export  # noqa: E402
 from quorate.ops.keys.space import COUNT_TIMEOUT_S, SEARCH_BYTES, SEARCH_KEYS  # noqa: E402
 from quorate.ops.probe import auth, metrics  # noqa: E402
 from quorate.ops.repair import maintain  # noqa: E402
@@ -585,6 +586,9 @@ def commands() -> list[str]:
             part of it. A key whose prefix is longer than {LEVEL_NAME_MAX:,} bytes counts toward a shorter one.
             On a Quorate member, the search for the largest keys ends after about {SEARCH_KEYS:,} keys or
             {size(SEARCH_BYTES)}.""",
+            f"""`quorate import` accepts a file of up to {size(export.BYTES_MAX)}, which also limits a download from the
+            console. The command checks the file in memory, and needs about ten times its size if the values are
+            small.""",
             f"""`quorate slow` shows the last {slow_calls.KEPT} slow requests of each member. Under overload a member
             keeps {slow_calls.KEPT_PER_SECOND} per second, plus any that took twice as long as those. Keys are cut after
             {size(traffic.KEY_BYTES_MAX)}. For a transaction, the first range is shown, or else the first key.""",

@@ -6,6 +6,7 @@ Reading order:
 - `app` has the routes and maps exceptions to responses; `security` has the sessions and the origin checks.
 - `api` has the JSON handlers; `urls` encodes keys for them.
 - `browse` lists and searches keys, `change` writes, deletes and undoes, and `past` detects a restored cluster.
+- `download` exports a prefix for `quorate import`.
 - `health`, `members` and `autopilot` supply the Overview and Members pages; `pool` keeps a client for each member.
 - `live`, `space`, `leases`, `users`, `clients`, `audit` and `backups` each supply the page of that name.
 - `display` renders values and diffs, using `redact` to mask secrets and `escaping` to escape unsafe Unicode.

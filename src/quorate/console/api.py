@@ -20,7 +20,7 @@ from starlette.responses import JSONResponse, Response
 
 from quorate.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from quorate.client.ranges import span
-from quorate.console import audit, browse, change, clients, leases
+from quorate.console import audit, browse, change, clients, download, leases
 from quorate.console import users as accounts
 from quorate.console.backups import Backups
 from quorate.console.browse import EVERYTHING, Entry
@@ -185,6 +185,13 @@ async def raw(request: Request) -> Response:
     if not is_text(pair.value):
         raise HTTPException(415, "this value cannot be edited as plain text; use etcdctl put")
     return JSONResponse({"text": pair.value.decode(), "mod": pair.mod_revision})
+
+
+async def download_part(request: Request) -> Response:
+    """Return a part of a prefix's export, in which secrets are not masked."""
+    params = query(request)
+    position = params.get("from", b""), number(params.get("at")), number(params.get("offset"))
+    return JSONResponse(await download.read_part(client_of(request), params["in"], *position))
 
 
 async def revisions(request: Request) -> Response:

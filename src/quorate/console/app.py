@@ -67,6 +67,7 @@ READS: dict[str, Endpoint] = {
     "level": api.level,
     "search": api.search,
     "value": api.value,
+    "download": api.download_part,
     "raw": api.raw,
     "history": api.revisions,
     "changes": api.live,

@@ -133,6 +133,54 @@ def test_undo_restores_a_prefix_and_prints_a_command_that_reverts_it(member: Mem
     assert content(client) == after
 
 
+@pytest.mark.parametrize("key", ["/routes/1", "-a b"])
+def test_undo_of_one_key_leaves_longer_keys_alone(member: Member, client, key: str) -> None:
+    fill(client, [key, f"{key}0"])
+    client.delete(key)
+    fill(client, [f"{key}0", f"{key}1"], "new")
+    others = content(client)
+    output = succeeds(*undo(member, f"--before-delete={key}", "--yes"))
+    assert content(client) == {**others, key.encode(): (b"old", 0)}
+    client.put(f"{key}2", "new")
+    succeeds("undo", "--yes", *shlex.split(output.splitlines()[-1])[2:])
+    assert content(client) == {**others, f"{key}2".encode(): (b"new", 0)}
+
+
+@pytest.mark.parametrize("member", ["upstream"], indirect=True)
+def test_undo_names_the_revision_at_the_end_of_the_minute(member: Member, client) -> None:
+    revisions = [
+        fill(
+            client, ["/registry/leases/node"], json.dumps({"kind": "Lease", "spec": {"renewTime": f"2020-01-01T{at}Z"}})
+        )
+        for at in ("14:04:50", "14:05:30", "14:06:05")
+    ]
+    command = undo(member, "--prefix=/p/", "-w", "json")
+    plan = json.loads(succeeds(*command, "--to=2020-01-01T14:05Z"))
+    assert plan["revision"] == revisions[0]
+    assert plan["warnings"][0].endswith(f"replace --to with --revision={revisions[1]}")
+    assert json.loads(succeeds(*command, "--to=2020-01-01T14:05:00Z"))["warnings"] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("member", ["upstream"], indirect=True)
+def test_restore_and_undo_from_an_archive_warn_about_writes_in_the_given_second(
+    member: Member, client, tmp_path: Path
+) -> None:
+    archive = tmp_path / "archive"
+    fill(client, ["/p/1", "/p/10"])
+    with backing_up(archive, member.endpoint) as agent:
+        started_s = int(time.time())
+        until(lambda: time.time() > started_s + 1)
+        revision = fill(client, ["/p/1", "/p/10"], "new")
+        agent.wait(lambda history: history.head.revision == revision)
+    client.compact(revision)
+    seen = json.loads(succeeds("restore", archive, f"--output={tmp_path}/newest", "-w", "json"))["time"]
+    to, advice = f"--to={seen[:19]}Z", f"replace --to with --revision={revision}\n"
+    assert advice in quorate("restore", archive, to, f"--output={tmp_path}/earlier").stderr
+    assert advice in quorate(*undo(member, "/p/1", to, f"--from={archive}", "--yes")).stderr
+    assert content(client) == {b"/p/1": (b"old", 0), b"/p/10": (b"new", 0)}
+
+
 def test_undo_skips_keys_changed_during_the_prompt_and_survives_compaction(member: Member, client) -> None:
     lease = client.lease_grant(600).ID
     client.put("/p/leased", "old", lease=lease)
@@ -355,6 +403,11 @@ def test_undo_handles_spill_to_disk_concurrent_compaction_and_lost_txn_response(
         ("--prefix= --revision=1", "--prefix is empty"),
         ("--namespace= --revision=1", "invalid --namespace"),
         ("--revision=1", "needs either --prefix"),
+        ("a --prefix=a --revision=1", "accepts one key"),
+        ("a b --revision=1", "accepts one key"),
+        ("--import=a --prefix=a --revision=1", "needs either --prefix"),
+        ("a --dest-prefix=b --revision=1", "only together with --import"),
+        ("--before-delete=/registry/namespaces/shop", "empty namespace"),
         ("--prefix=a", "needs --revision N or --to TIME"),
         ("--prefix=a --to=2999-01-01T00:00:00Z", "is in the future"),
         ("--prefix=a --revision=1 --from=", "--from is empty"),

@@ -211,6 +211,9 @@ class Browser:
             "Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=scale, mobile=False
         )
 
+    def download_to(self, folder: Path) -> None:
+        self._call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+
     def dark(self, dark: bool) -> None:
         """Set whether the browser asks pages for their dark or their light colour scheme."""
         features = [{"name": "prefers-color-scheme", "value": "dark" if dark else "light"}]

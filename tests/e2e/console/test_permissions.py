@@ -13,7 +13,7 @@ import pytest
 from starlette.exceptions import HTTPException
 
 from quorate.client import Client, PermissionDeniedError, TlsOptions
-from quorate.console import api, users
+from quorate.console import api, download, users
 from quorate.console.browse import NO_END, Entry, Page, QueryStrategy, cut, joined, read_level
 from quorate.console.health import Health
 from quorate.console.live import Feeds
@@ -255,3 +255,13 @@ def test_live_feed_is_denied_after_read_permission_is_revoked(endpoint: str) -> 
         await session.close()
 
     asyncio.run(work())
+
+
+def test_download_of_a_partly_readable_prefix_is_refused(endpoint: str) -> None:
+    async def check() -> None:
+        async with Client(endpoint, user="ada", password="a") as client:
+            assert len(json.loads((await download.read_part(client, b"/team/blue/", b"", 0, 0))["text"])["kvs"]) == 1
+            with pytest.raises(PermissionDeniedError):
+                await download.read_part(client, b"/team/", b"", 0, 0)
+
+    asyncio.run(check())

@@ -142,6 +142,35 @@ def test_mirror_copies_a_key(shell):
             shell.run(f"kill -KILL {pid}")
 
 
+def test_import_copies_a_prefix_and_undo_reverts_it(shell):
+    with (
+        EmbeddedMember() as source,
+        EmbeddedMember() as destination,
+        source.client() as old,
+        destination.client() as new,
+    ):
+        old.put("/app/cache", "1")
+        old.put("/app/db", "2")
+        old.put("/app/leader", "3", lease=old.lease_grant(600).ID)
+        new.put("/app/db", "before")
+        for heading in ("Copy a prefix once", "Change the prefix", "Revert an import"):
+            script = commands(heading, "operate/mirror.md")[0].strip()
+            script = script.replace("source:2379", source.endpoint).replace("destination:2379", destination.endpoint)
+            output = shell.run(f'unset "${{!ETCDCTL_@}}"; {script} --yes')
+            assert_sample(output.replace(destination.endpoint, "destination:2379"), heading, "operate/mirror.md")
+        found = {pair.key: pair.value for pair in new.range("/", prefix=True).kvs}
+        assert found == {b"/app/db": b"before", b"/test/app/cache": b"1", b"/test/app/db": b"2"}
+
+
+def test_undo_brings_back_one_key(shell):
+    section = ("Bring back one key", "recover/undo.md")
+    with EmbeddedMember() as member, member.client() as client:
+        client.put("/routes/1", "one")
+        client.delete("/routes/1")
+        script = f'unset "${{!ETCDCTL_@}}"; ETCDCTL_ENDPOINTS={member.endpoint} {commands(*section)[0].strip()} --yes'
+        assert_sample(shell.run(script), *section)
+
+
 def test_clients_names_the_user_whose_writes_waited(lab):
     # This test is the last, because its writes would change what `quorate du` shows.
     section = ("Find a flood of writes", "operate/noisy-clients.md")

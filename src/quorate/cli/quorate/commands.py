@@ -13,6 +13,7 @@ from quorate.cli.quorate.doctor.declaration import DOCTOR
 from quorate.cli.quorate.du.declaration import DU
 from quorate.cli.quorate.flags import GLOBAL_FLAGS
 from quorate.cli.quorate.history.declaration import HISTORY
+from quorate.cli.quorate.import_.declaration import IMPORT
 from quorate.cli.quorate.maintain.declaration import MAINTAIN
 from quorate.cli.quorate.member.declaration import MEMBER
 from quorate.cli.quorate.recover.declaration import RECOVER
@@ -72,7 +73,7 @@ ROOT = Command(
     sections={
         "Inspect a cluster:": ("doctor", "top", "clients", "slow", "du", "history", "blame", "console"),
         "Maintain and repair:": ("maintain", "member", "recover"),
-        "Back up and restore:": ("backup", "restore", "undo"),
+        "Back up and restore:": ("backup", "restore", "undo", "import"),
         "Set up and test a cluster:": ("certs", "benchmark"),
         "Run Quorate's etcd programs:": ("server", "ctl", "utl"),
         "Other commands:": ("version", "completion", "help"),
@@ -91,6 +92,7 @@ ROOT = Command(
         BACKUP,
         RESTORE,
         UNDO,
+        IMPORT,
         BLAME,
         Passthrough("certs", "Create or renew TLS certificates for a cluster", "quorate certs", "certs.command"),
         Passthrough("benchmark", "Measure throughput and latency", "quorate benchmark", "benchmark.subcommand"),

@@ -165,11 +165,14 @@ class KeyValue extends HTMLElement {
 				"div.row",
 				h("a.button", { href: link("space", { in: this.level }) }, "Show space usage"),
 				h("a.button", { href: link("live", { in: this.level }) }, "Watch changes"),
+				found.count > 0 && h("button", { click: () => download(this.level) }, "Download"),
 				session.write && h("button", { click: () => create(this.level) }, "New key"),
 			),
 		);
 	}
 }
+
+const download = async (level) => (await import("./download.js")).download(level);
 
 const when = (time) => new Date(time * 1000).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 

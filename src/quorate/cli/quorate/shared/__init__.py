@@ -2,5 +2,5 @@
 
 Reading order: `declarations` (flags and help texts), `hints` (printable keys and command lines), `interrupt` (stop
 signals), `archive` (for `backup`, `restore` and `undo`), `repair` (for `maintain` and `member`), `reports` (for
-`clients` and `slow`).
+`clients` and `slow`), and `plans`, `plan_text` and `export_file` (for `undo` and `import`).
 """

@@ -77,11 +77,11 @@ def target_of(context: Context) -> Target:
         if not context.text("before-delete"):
             raise bad_args("--before-delete needs a key")
         return Target(before_delete=encode(context.text("before-delete")), history=history)
-    return Target(time_us=_time_of(context.text("to")) if given else None, history=history)
-
-
-def _time_of(text: str) -> int:
-    return from_datetime(parse_time_flag("to", text, datetime.now().astimezone(), exact=True))
+    if not given:
+        return Target(history=history)
+    now = datetime.now().astimezone()
+    start_us, end_us = (from_datetime(parse_time_flag("to", context.text("to"), now, exact)) for exact in (True, False))
+    return Target(time_us=start_us, history=history, end_us=end_us)
 
 
 def source_of(context: Context) -> str:

@@ -3,33 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import math
 import re
-import signal
-import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, nullcontext
 from typing import Final
 
-from quorate import errors
 from quorate.base.gotext import encode
+from quorate.base.shell import shell_word
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
-from quorate.cli.framework.confirm import confirm
-from quorate.cli.framework.process import STOP_SIGNALS
-from quorate.cli.framework.program import ERROR, ExitError, bad_args
-from quorate.cli.framework.terminal import clean
-from quorate.cli.quorate.shared.archive import ProgressLine, explained, opened, source_of, target_of, warn
-from quorate.cli.quorate.shared.hints import plural, undo_command
-from quorate.cli.quorate.shared.interrupt import cancel_on_stop_signals
-from quorate.cli.quorate.undo.text import as_json, plan_text, result_text
-from quorate.client.errors import DeadlineError, EtcdError
+from quorate.cli.framework.program import bad_args
+from quorate.cli.quorate.shared.archive import explained, opened, source_of, target_of
+from quorate.cli.quorate.shared.export_file import PREFIX_FLAGS, file_error, load_export
+from quorate.cli.quorate.shared.hints import command_line, undo_command
+from quorate.cli.quorate.shared.plans import confirm_and_write, requests
+from quorate.cli.quorate.undo.text import undo_report
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.objects import now_us, show_time
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.target import Target
-from quorate.ops.backup.undo.apply import Applier
+from quorate.ops.backup.undo.imports import ImportUndoPlan
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Progress, Scope
 from quorate.ops.backup.undo.source import Origin, Source
@@ -45,42 +38,69 @@ _OWNERS_WARNING: Final = (
 
 def run(context: Context) -> None:
     """Put keys back as they were."""
-    context.expect(0, "undo accepts no arguments; use --prefix PREFIX, and --from URL for an archive")
-    scope, target, wants_json = _scope_of(context), _target_of(context), simple_or_json(context)
+    scope, target = _scope_of(context), _target_of(context)
+    simple_or_json(context)
     _check_flags(context)
-    if target.before_delete and scope.is_namespace(target.before_delete):
+    if target.before_delete and _is_namespace(context, scope, target.before_delete):
         raise bad_args(
             "Kubernetes deletes a namespace's own key last, so --before-delete would bring back an empty namespace; "
-            "`quorate history KEY` shows when the deletion began; give the revision before that with --revision"
+            "`quorate history KEY` shows when the deletion began; give the revision before that with --revision, "
+            "and select the objects with --namespace"
         )
-    access, scratch = access_of(context), Scratch(context.text("work-dir"))
-    with closing(Plan(scope, scratch, math.ceil(context.seconds("lease-ttl")))) as plan:
-        url = source_of(context)
-        with explained(), opened(context, url) if url else nullcontext() as archive, _requests(access) as progress:
+    scratch = Scratch(context.text("work-dir"))
+    with closing(_empty_plan(context, scope, scratch)) as plan:
+        access, url = access_of(context), source_of(context)
+        with (
+            explained(),
+            opened(context, url) if url else nullcontext() as archive,
+            requests(context, access) as progress,
+        ):
             origin = asyncio.run(_plan(access, plan, target, archive, scratch, progress))
         if scope.namespaces and plan.actions[RECREATE].count:
             origin.warnings.append(_OWNERS_WARNING)
-        if not wants_json:
-            context.print(plan_text(plan, origin))
-        for text in origin.warnings:
-            warn(text)
-        if context.on("dry-run") or not plan.count:
-            if wants_json:
-                context.print(json.dumps(as_json(plan, origin, None, "")) + "\n")
-            elif plan.count:
-                context.print("Dry run: nothing was changed.\n")
-            return
-        if not context.on("yes"):
-            confirm((plan_text(plan, origin) if wants_json else "") + f"Change {plural(plan.count, 'key')}?")
-        _apply(context, access, plan, origin, wants_json)
+        report = undo_report(plan, origin)
+        confirm_and_write(context, access, plan, report, lambda revision: _revert_command(context, origin, revision))
+
+
+def _empty_plan(context: Context, scope: Scope, scratch: Scratch) -> Plan:
+    if "import" not in context.changed:
+        return Plan(scope, scratch, math.ceil(context.seconds("lease-ttl")))
+    values = load_export(context, context.text("import")).values
+    if not values:
+        raise file_error(context.text("import"), "the file has no key that an import could have written")
+    return ImportUndoPlan(values, scratch)
+
+
+def _key_of(context: Context) -> str:
+    """Return the single key that is selected, or ""."""
+    has_selection = context.on("all-keys") or any(name in context.changed for name in ("prefix", "namespace", "import"))
+    if len(context.args) > (0 if has_selection else 1):
+        raise bad_args(
+            "undo accepts one key as an argument, and none with --prefix, --namespace, --import or --all-keys; "
+            "for an archive, use --from URL"
+        )
+    if has_selection:
+        return ""
+    return context.args[0] if context.args else context.text("before-delete")
+
+
+def _is_namespace(context: Context, scope: Scope, key: bytes) -> bool:
+    """Return whether a key is a Kubernetes namespace that the user probably expects to get back with its objects."""
+    is_implied = bool(scope.keys) and not context.args
+    return key.startswith(scope.root + b"namespaces/") if is_implied else scope.is_namespace(key)
 
 
 def _scope_of(context: Context) -> Scope:
+    """Return the selected keys. The scope is empty with --import, whose file selects them."""
+    if key := _key_of(context):
+        return Scope(keys=frozenset([encode(key)]))
     prefixes, namespaces = context.strings("prefix"), context.strings("namespace")
     if "" in prefixes:
         raise bad_args("--prefix is empty; to undo the whole keyspace, use --all-keys")
-    if bool(prefixes or namespaces) == context.on("all-keys"):
-        raise bad_args("undo needs either --prefix PREFIX or --namespace NAME, or else --all-keys")
+    if bool(prefixes or namespaces) + context.on("all-keys") + ("import" in context.changed) != 1:
+        raise bad_args(
+            "undo needs either --prefix PREFIX or --namespace NAME, or else one of KEY, --import FILE and --all-keys"
+        )
     if invalid := [name for name in namespaces if not _NAMESPACE.fullmatch(name)]:
         raise bad_args(f"invalid --namespace {invalid[0]!r}: expected the name of a Kubernetes namespace")
     if context.on("all-keys"):
@@ -104,30 +124,11 @@ def _target_of(context: Context) -> Target:
 def _check_flags(context: Context) -> None:
     if "etcd-prefix" in context.changed and "namespace" not in context.changed:
         raise bad_args("--etcd-prefix applies only together with --namespace")
+    for name in PREFIX_FLAGS:
+        if name in context.changed and "import" not in context.changed:
+            raise bad_args(f"--{name} applies only together with --import")
     if "lease-ttl" in context.changed and context.seconds("lease-ttl") < 1:
         raise bad_args("--lease-ttl must be at least 1s")
-
-
-@contextmanager
-def _requests(access: Access) -> Iterator[Progress]:
-    """Show progress, and turn the errors of requests into ExitError."""
-    line = ProgressLine()
-    try:
-        yield line.show
-    except EtcdError as error:
-        text = error.text
-        if isinstance(error, DeadlineError):
-            text += f" (endpoints: {','.join(access.endpoints)})"
-        elif error.code == errors.PERMISSION_DENIED:
-            text += "; undo needs a user who may read and write all selected keys, and the keys that share their leases"
-        elif text == errors.NO_SPACE.text:  # not etcd's text, whose usual hint is to compact
-            text = (
-                "the database is full (NOSPACE alarm). Raise --quota-backend-bytes, or defragment, then run `etcdctl "
-                "alarm disarm` and this command again. Compacting would delete the history that undo reads"
-            )
-        raise ExitError(ERROR, clean(text)) from None
-    finally:
-        line.clear()
 
 
 async def _plan(
@@ -141,50 +142,15 @@ async def _plan(
     return source.origin
 
 
-def _apply(context: Context, access: Access, plan: Plan, origin: Origin, wants_json: bool) -> None:
-    """Write the plan, and report what was written even after an error or a signal."""
-    applier = Applier(plan)
-    failure: ExitError | None = None
-    try:
-        with explained(), _requests(access) as progress:
-            asyncio.run(_write(access, applier, progress))
-    except ExitError as error:
-        failure = error
-    skipped = sum(keys.count for keys in applier.skipped.values())
-    if skipped and failure is None:
-        failure = ExitError(ERROR, f"skipped {plural(skipped, 'key')}; run the command again for a new plan")
-    revert = _revert_command(context, origin, applier.revision_before) if applier.has_written else ""
-    if wants_json:
-        fields = as_json(plan, origin, applier, revert) | ({"error": failure.text} if failure else {})
-        context.print(json.dumps(fields) + "\n")
-    else:
-        context.print(result_text(applier, revert))
-    if failure is not None:
-        raise failure
-
-
-async def _write(access: Access, applier: Applier, progress: Progress) -> None:
-    received: list[int] = []
-    cancel_on_stop_signals(received)
-    try:
-        async with access.client() as client:
-            await applier.prepare(client)
-            # Printed first, so that the revision to return to is known even after SIGKILL.
-            sys.stderr.write(f"Starting at revision {applier.revision_before}.\n")
-            await applier.run(client, progress)
-    except asyncio.CancelledError:
-        raise ExitError(128 + received[0], "interrupted; run the same command again to finish") from None
-    finally:
-        for number in STOP_SIGNALS:  # a second signal must not suppress the report
-            asyncio.get_running_loop().remove_signal_handler(number)
-            signal.signal(number, signal.SIG_IGN)
-
-
 def _revert_command(context: Context, origin: Origin, revision: int) -> str:
+    if "import" in context.changed:  # importing again would also overwrite the keys that this undo left out
+        return ""
     flags: list[tuple[str, str | None]] = [("all-keys", None)] if context.on("all-keys") else []
     flags += [(name, value) for name in ("prefix", "namespace") for value in context.strings(name)]
     flags.append(("revision", str(revision)))
     repeated = ("etcd-prefix",) if origin.foreign else ("etcd-prefix", "from", "identity")
-    return undo_command(
-        context, [*flags, *[(name, context.text(name)) for name in repeated if name in context.changed]]
-    )
+    flags += [(name, context.text(name)) for name in repeated if name in context.changed]
+    key = _key_of(context)
+    if key.startswith("-"):
+        return f"{undo_command(context, flags)} -- {shell_word(key)}"
+    return command_line(context, ["undo", key] if key else ["undo"], flags)

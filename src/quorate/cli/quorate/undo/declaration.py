@@ -8,15 +8,15 @@ from quorate.cli.quorate.shared.declarations import (
     BEFORE_DELETE_FLAG,
     HISTORY_FLAG,
     IDENTITY_FLAG,
+    PLAN_FLAGS,
     REVISION_FLAG,
     TO_FLAG,
-    WORK_DIR_FLAG,
 )
 
 _REPEATED = Kind(" string", lambda value: [value])  # not split at commas, which a key may contain
 
 UNDO = Command(
-    "undo [options]",
+    "undo [options] [key]",
     "Put keys back as they were, while the cluster runs",
     "undo.command:run",
     [
@@ -24,6 +24,9 @@ UNDO = Command(
         Flag("namespace", _REPEATED, [], "undo this Kubernetes namespace and all its objects; may be repeated"),
         text("etcd-prefix", "the API server's --etcd-prefix, for --namespace", "/registry"),
         switch("all-keys", "undo the whole keyspace"),
+        text("import", 'undo what "quorate import" wrote from this file'),
+        text("source-prefix", "the import's --source-prefix, for --import"),
+        text("dest-prefix", "the import's --dest-prefix, for --import"),
         REVISION_FLAG,
         TO_FLAG,
         BEFORE_DELETE_FLAG,
@@ -31,9 +34,7 @@ UNDO = Command(
         IDENTITY_FLAG,
         HISTORY_FLAG.replace(usage="name or number of the archive's history to use, even if it is another cluster's"),
         period("lease-ttl", "also put back keys whose lease has ended, with a new lease of this TTL", 0),
-        switch("dry-run", "only show the plan"),
-        switch("yes", "do not ask for confirmation"),
-        WORK_DIR_FLAG,
+        *PLAN_FLAGS,
     ],
     long="Make keys equal to what they were at a revision or a time: recreate the deleted ones, reset the changed "
     "ones, and delete those that were created since. The command shows its plan and asks first. It skips keys that "
@@ -41,6 +42,12 @@ UNDO = Command(
     'prints the command that reverts it.\n\nTo find the revision of a mistake, use "quorate history --prefix", and '
     "give the revision before it.",
     example="""\
+# Bring back one deleted key
+quorate undo --before-delete=/config/db
+
+# Return one key to its value at revision 48212
+quorate undo /config/db --revision=48212
+
 # Undo everything that happened under a prefix after revision 48212
 quorate undo --prefix=/config/ --revision=48212
 

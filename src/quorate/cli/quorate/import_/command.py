@@ -1,0 +1,58 @@
+"""`quorate import`: check a file, make a plan, ask, and write it."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+
+from quorate.cli.etcdctl.access import access_of, simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.quorate.import_.text import import_report
+from quorate.cli.quorate.shared.archive import explained
+from quorate.cli.quorate.shared.export_file import PREFIX_FLAGS, file_error, load_export
+from quorate.cli.quorate.shared.hints import undo_command
+from quorate.cli.quorate.shared.plans import confirm_and_write, requests
+from quorate.ops.backup.progress import Progress
+from quorate.ops.backup.scratch import Scratch
+from quorate.ops.backup.undo.imports import ImportPlan
+from quorate.ops.keys.export import Export
+from quorate.ops.probe.access import Access
+
+
+def run(context: Context) -> None:
+    """Import the keys of a file."""
+    (path,) = context.expect(1, "import needs exactly one argument: a file, or - for standard input")
+    simple_or_json(context)
+    export = load_export(context, path)
+    _check_complete(context, path, export)
+    access = access_of(context)
+    with closing(ImportPlan(export.values, Scratch(context.text("work-dir")))) as plan:
+        if export.values:
+            with explained(), requests(context, access) as progress:
+                asyncio.run(_fill(access, plan, export, progress))
+        report = import_report(plan, export, path, access.endpoints)
+        confirm_and_write(context, access, plan, report, lambda revision: _revert_command(context, path, revision))
+
+
+def _check_complete(context: Context, path: str, export: Export) -> None:
+    if export.is_partial and not context.on("allow-partial"):
+        raise file_error(
+            path,
+            'the file was written with --limit, and lacks some keys ("more" is true); export again without --limit, '
+            "or add --allow-partial",
+        )
+    if export.lacks_values and not context.on("allow-empty-values"):
+        raise file_error(
+            path,
+            "no key has a value; export again without --keys-only, or add --allow-empty-values to write empty values",
+        )
+
+
+async def _fill(access: Access, plan: ImportPlan, export: Export, progress: Progress) -> None:
+    async with access.client() as client:
+        await plan.fill(client, ((key, export.values[key], 0, 0) for key in sorted(export.values)), progress)
+
+
+def _revert_command(context: Context, path: str, revision: int) -> str:
+    prefixes = [(name, context.text(name)) for name in PREFIX_FLAGS if name in context.changed]
+    return undo_command(context, [("import", path), *prefixes, ("revision", str(revision))])

@@ -1,0 +1,110 @@
+"""What `undo` and `import` do with a plan: show it, ask, write it, and print how to revert it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from quorate import errors
+from quorate.cli.etcdctl.access import simple_or_json
+from quorate.cli.etcdctl.context import Context
+from quorate.cli.framework.confirm import confirm
+from quorate.cli.framework.process import STOP_SIGNALS
+from quorate.cli.framework.program import ERROR, ExitError
+from quorate.cli.framework.terminal import clean
+from quorate.cli.quorate.shared.archive import ProgressLine, explained, warn
+from quorate.cli.quorate.shared.hints import plural
+from quorate.cli.quorate.shared.interrupt import cancel_on_stop_signals
+from quorate.cli.quorate.shared.plan_text import Report, as_json, result_text
+from quorate.client.errors import DeadlineError, EtcdError
+from quorate.ops.backup.undo.apply import Applier
+from quorate.ops.backup.undo.plan import Plan
+from quorate.ops.backup.undo.scope import Progress
+from quorate.ops.probe.access import Access
+
+Revert = Callable[[int], str]
+"""Given the revision before the first write, returns the command line that reverts the plan, or ""."""
+
+
+def confirm_and_write(context: Context, access: Access, plan: Plan, report: Report, revert_to: Revert) -> None:
+    """Show a plan, and write it as --dry-run, --yes and the user decide. Raises ExitError."""
+    wants_json, plan_text = simple_or_json(context), "".join(f"{line}\n" for line in report.lines)
+    if not wants_json:
+        context.print(plan_text)
+    for text in report.warnings:
+        warn(text)
+    if context.on("dry-run") or not plan.count:
+        if wants_json:
+            context.print(json.dumps(as_json(report, None, "")) + "\n")
+        elif plan.count:
+            context.print("Dry run: nothing was changed.\n")
+        return
+    if not context.on("yes"):
+        confirm((plan_text if wants_json else "") + f"Change {plural(plan.count, 'key')}?")
+    _apply(context, access, plan, report, revert_to)
+
+
+@contextmanager
+def requests(context: Context, access: Access) -> Iterator[Progress]:
+    """Show progress, and turn the errors of requests into ExitError."""
+    line, command = ProgressLine(), context.path[-1].name
+    try:
+        yield line.show
+    except EtcdError as error:
+        text = error.text
+        if isinstance(error, DeadlineError):
+            text += f" (endpoints: {','.join(access.endpoints)})"
+        elif error.code == errors.PERMISSION_DENIED:
+            text += f"; {command} needs a user who may read and write all selected keys"
+            text += ", and the keys that share their leases" if command == "undo" else ""
+        elif text == errors.NO_SPACE.text:  # not etcd's text, whose usual hint is to compact
+            text = (
+                "the database is full (NOSPACE alarm). Raise --quota-backend-bytes, or defragment, then run `etcdctl "
+                "alarm disarm` and this command again. Compacting would delete the history that undo reads"
+            )
+        raise ExitError(ERROR, clean(text)) from None
+    finally:
+        line.clear()
+
+
+def _apply(context: Context, access: Access, plan: Plan, report: Report, revert_to: Revert) -> None:
+    """Write the plan, and report what was written even after an error or a signal."""
+    applier = Applier(plan)
+    failure: ExitError | None = None
+    try:
+        with explained(), requests(context, access) as progress:
+            asyncio.run(_write(access, applier, progress))
+    except ExitError as error:
+        failure = error
+    skipped = sum(keys.count for keys in applier.skipped.values())
+    if skipped and failure is None:
+        failure = ExitError(ERROR, f"skipped {plural(skipped, 'key')}; run the command again for a new plan")
+    revert = revert_to(applier.revision_before) if applier.has_written else ""
+    if simple_or_json(context):
+        fields = as_json(report, applier, revert) | ({"error": failure.text} if failure else {})
+        context.print(json.dumps(fields) + "\n")
+    else:
+        context.print(result_text(report, applier, context.path[-1].name, revert))
+    if failure is not None:
+        raise failure
+
+
+async def _write(access: Access, applier: Applier, progress: Progress) -> None:
+    received: list[int] = []
+    cancel_on_stop_signals(received)
+    try:
+        async with access.client() as client:
+            await applier.prepare(client)
+            # Printed first, so that the revision to return to is known even after SIGKILL.
+            sys.stderr.write(f"Starting at revision {applier.revision_before}.\n")
+            await applier.run(client, progress)
+    except asyncio.CancelledError:
+        raise ExitError(128 + received[0], "interrupted; run the same command again to finish") from None
+    finally:
+        for number in STOP_SIGNALS:  # a second signal must not suppress the report
+            asyncio.get_running_loop().remove_signal_handler(number)
+            signal.signal(number, signal.SIG_IGN)

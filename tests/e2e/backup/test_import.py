@@ -1,0 +1,188 @@
+"""`quorate import` and `quorate undo --import`, on Quorate and on upstream etcd."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import pty
+import shlex
+import signal
+import subprocess
+import sys
+from base64 import b64encode
+from pathlib import Path
+
+import pytest
+
+from quorate.client import BlockingClient, Client
+from quorate.ops.keys.writer import Writer
+from tests.e2e.backup.harness import fails, quorate, succeeds
+from tests.e2e.backup.test_undo import KINDS, content, fill
+from tests.support import in_process
+from tests.support.oracle import Member, environment, running
+
+pytestmark = [pytest.mark.process, pytest.mark.oracle]
+
+MEMBER_FLAGS = ["--max-txn-ops=8", "--max-request-bytes=4000"]
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    return tmp_path / "my keys.json"
+
+
+def load(member: Member, *words: object) -> tuple[object, ...]:
+    return "import", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
+
+
+def export(member: Member, file: Path, *words: str) -> None:
+    """Export with the etcdctl of the member's kind."""
+    etcdctl = in_process.etcdctl if member.kind == "quorate" else Member.etcdctl
+    file.write_text(etcdctl(member, "get", "--prefix", "-w", "json", *words).stdout)
+
+
+def save(file: Path, values: dict[str, str]) -> None:
+    entries = [{"key": key.encode(), "value": value.encode()} for key, value in values.items()]
+    file.write_text(json.dumps({"kvs": entries}, default=lambda data: b64encode(data).decode()))
+
+
+def revert(output: str, *words: str) -> str:
+    return succeeds(*shlex.split(output.splitlines()[-1])[1:], "--yes", *words)
+
+
+def test_import_changes_the_prefix_skips_leases_and_deletes_nothing(member: Member, client, file: Path) -> None:
+    lease = client.lease_grant(600).ID
+    fill(client, ["/a/changed", "/a/same", "/a/held", "/a-outside", "/b/same"], "new")
+    fill(client, ["/b/changed", "/b/extra", "/b/empty", "/b/lock"])
+    client.put(b"/a/\0\xff/a/", b"\xfe\0")
+    client.put("/a/empty", "")
+    client.put("/a/lock", "x", lease=lease)
+    client.put("/b/held", "x", lease=lease)
+    before = content(client)
+    export(member, file, "/a", "--hex")
+    command = load(member, file, "--source-prefix=/a/", "--dest-prefix=/b/")
+
+    plan = json.loads(succeeds(*command, "--dry-run", "-w", "json"))["plan"]
+    assert (plan.pop("unchanged"), plan.pop("overwrite")["count"]) == (1, 2)
+    single = ("create", "emptied", "leased_in_file", "leased_in_cluster", "outside_prefix")
+    assert {name: keys["count"] for name, keys in plan.items()} == dict.fromkeys(single, 1)
+    assert content(client) == before
+
+    output = succeeds(*command, "--yes")
+    assert "Created 1 key and overwrote 2." in output
+    written = {b"/b/changed": (b"new", 0), b"/b/empty": (b"", 0), b"/b/\0\xff/a/": (b"\xfe\0", 0)}
+    assert content(client) == before | written
+    assert "Nothing to do: 4 keys unchanged." in succeeds(*command)
+    revert(output)
+    assert content(client) == before
+
+
+def test_revert_keeps_the_later_changes_of_other_clients(member: Member, client, file: Path) -> None:
+    fill(client, ["a", "edited", "deleted", "neighbor"])
+    client.put("held", "new", lease=client.lease_grant(600).ID)
+    save(file, dict.fromkeys(["a", "b", "edited", "deleted", "created", "held"], "new"))
+    output = succeeds(*load(member, file, "--yes"))
+    fill(client, ["a1", "edited", "created", "neighbor"], "later")
+    client.put("held", "new")
+    client.delete("deleted")
+    expected = content(client) | {b"a": (b"old", 0)}
+    del expected[b"b"]
+    assert "Leave out 4 keys" in revert(output)
+    assert content(client) == expected
+
+
+@pytest.mark.parametrize(
+    ("flags", "override", "imported"),
+    [
+        ("--limit 1", "--allow-partial", {b"/a": (b"old", 0)}),
+        ("--keys-only", "--allow-empty-values", {b"/a": (b"", 0), b"/b": (b"", 0)}),
+    ],
+)
+def test_incomplete_export_needs_a_flag(member: Member, client, file: Path, flags, override, imported) -> None:
+    fill(client, ["/a", "/b"])
+    export(member, file, "/", *flags.split())
+    client.delete("/", prefix=True)
+    assert f"without {flags.split()[0]}, or add {override}" in fails(*load(member, file, "--yes"))
+    assert content(client) == {}
+    succeeds(*load(member, file, "--yes", override))
+    assert content(client) == imported
+
+
+def test_empty_export_and_error_in_the_last_entry_write_nothing(member: Member, client, file: Path) -> None:
+    export(member, file, "/")
+    assert "the file has no keys" in succeeds(*load(member, file))
+    assert "has no key that" in fails("undo", *load(member, f"--import={file}", "--revision=1")[1:])
+    save(file, dict.fromkeys([*map(str, range(200)), ""], "x"))
+    assert f"{file}: .kvs[200] has no key" in fails(*load(member, file, "--yes"))
+    assert "needs --source-prefix" in fails(*load(member, file, "--dest-prefix=/b/"))
+    assert content(client) == {}
+
+
+def test_import_skips_keys_that_changed_or_are_too_large(member: Member, client, file: Path, monkeypatch) -> None:
+    save(file, {"fits": "x" * 3900, "large": "x" * 4000, "raced": "x"})
+    monkeypatch.setattr("quorate.cli.quorate.shared.plans.confirm", lambda _: client.put("raced", "other"))
+    done = quorate(*load(member, file, "-w", "json"))
+    result = json.loads(done.stdout)["result"]
+    assert (done.returncode, result["written"]) == (1, {"create": 1, "overwrite": 0})
+    assert [result["skipped"][reason]["count"] for reason in ("changed", "too_large")] == [1, 1]
+    assert content(client) == {b"fits": (b"x" * 3900, 0), b"raced": (b"other", 0)}
+
+
+def test_interrupted_import_can_be_finished_and_reverted(member: Member, client, file: Path, monkeypatch) -> None:
+    commit = Writer._commit
+
+    async def interrupt_before_the_response(self: Writer, own: Client, batch: list) -> None:
+        await commit(self, own, batch)
+        signal.raise_signal(signal.SIGINT)
+        await asyncio.Event().wait()
+
+    save(file, dict.fromkeys(map(str, range(70)), "x"))
+    with monkeypatch.context() as patch:
+        patch.setattr(Writer, "_commit", interrupt_before_the_response)
+        first = quorate(*load(member, file, "--yes"))
+    assert first.returncode == 130
+    assert 0 < len(content(client)) < 70
+    succeeds(*load(member, file, "--yes"))
+    assert len(content(client)) == 70
+    revert(first.stdout)
+    assert content(client) == {}
+
+
+@pytest.mark.parametrize("member", ["upstream"], indirect=True)
+def test_import_from_a_pipe_asks_on_the_terminal(member: Member, client, file: Path) -> None:
+    save(file, {"a": "1"})
+    keyboard, terminal = pty.openpty()
+    script = (
+        "from quorate.cli.quorate import main; from quorate.cli.quorate.shared import export_file; "
+        f"export_file.TERMINAL = {os.ttyname(terminal)!r}; main.main()"
+    )
+    try:
+        os.write(keyboard, b"y\n")
+        command = [sys.executable, "-c", script, *load(member, "-")]
+        done = subprocess.run(
+            command, input=file.read_bytes(), capture_output=True, env=environment(), timeout=60, check=False
+        )
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert b"will need the same input again\nChange 1 key? [y/N]" in done.stderr
+    assert content(client) == {b"a": (b"1", 0)}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_user_needs_permission_only_for_the_keys_of_the_file(kind: str, file: Path) -> None:
+    with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
+        for name in ("root", "app"):
+            client.user_add(name, "secret")
+            client.role_add(name)
+            client.user_grant_role(name, name)
+        for key, permission in (("a", "readwrite"), ("read-only", "read"), ("z", "readwrite")):
+            client.role_grant("app", permission, key)
+        client.auth_enable()
+        command = load(member, file, "--user=app:secret", "--yes")
+        for key in ("forbidden", "read-only"):
+            save(file, {"a": "1", key: "2"})
+            assert "permission denied; import needs a user" in fails(*command)
+        save(file, {"a": "1", "z": "2"})
+        assert "deleted 2." in revert(succeeds(*command), "--password=secret")
