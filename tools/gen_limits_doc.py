@@ -587,7 +587,7 @@ def commands() -> list[str]:
             On a Quorate member, the search for the largest keys ends after about {SEARCH_KEYS:,} keys or
             {size(SEARCH_BYTES)}.""",
             f"""`quorate import` accepts a file of up to {size(export.BYTES_MAX)}, which also limits a download from the
-            console. The command checks the file in memory, and needs about ten times its size if the values are
+            console. The command checks the file in memory, and needs about seven times its size if the values are
             small.""",
             f"""`quorate slow` shows the last {slow_calls.KEPT} slow requests of each member. Under overload a member
             keeps {slow_calls.KEPT_PER_SECOND} per second, plus any that took twice as long as those. Keys are cut after

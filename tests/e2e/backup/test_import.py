@@ -83,7 +83,7 @@ def test_revert_keeps_the_later_changes_of_other_clients(member: Member, client,
     client.put("held", "new", lease=client.lease_grant(600).ID)
     save(file, dict.fromkeys(["a", "b", "edited", "deleted", "created", "held"], "new"))
     output = succeeds(*load(member, file, "--yes"))
-    fill(client, ["a1", "edited", "created", "neighbor"], "later")
+    fill(client, ["a1", "a2", "edited", "created", "neighbor"], "later")
     client.put("held", "new")
     client.delete("deleted")
     expected = content(client) | {b"a": (b"old", 0)}

@@ -45,7 +45,7 @@ def test_parts_are_of_one_revision_and_within_the_size_limit(member: Member, cli
         read_part(member, *position, first["size"])
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.oracle
 @pytest.mark.parametrize("member", ["upstream"], indirect=True)
 def test_browser_warns_about_secrets_and_saves_what_etcdctl_prints(

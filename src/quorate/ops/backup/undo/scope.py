@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from quorate.client.aio import Client
+from quorate.client.errors import PermissionDeniedError
 from quorate.client.ranges import prefix_end, span
 from quorate.ops.keys.paging import Pager
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.kv_pb2 import KeyValue
 
 PAGE_KEYS_MAX: Final = 1000
-CONCURRENT_READS: Final = 64  # of single keys
+BATCH_KEYS: Final = 64  # single keys that are read together
 READ_TIMEOUT_S: Final = 60.0
 
 Progress = Callable[[str, int, int], None]
@@ -78,16 +80,21 @@ class Scan:
         return self._key_pages(stage, progress) if self._scope.keys else self._prefix_pages(stage, progress)
 
     async def _key_pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
-        """Read each key by itself, because the keys between them may be many, or forbidden to the user."""
+        """Read each batch as one range, or key by key if the keys in between are many, or forbidden to the user."""
         keys = sorted(self._scope.keys)
-        total = sum(map(len, keys))
-        for at in range(0, len(keys), CONCURRENT_READS):
-            reads = [
-                self._client.range(key, revision=self._keys_revision, timeout_s=READ_TIMEOUT_S)
-                for key in keys[at : at + CONCURRENT_READS]
-            ]
-            yield [pair for response in await asyncio.gather(*reads) for pair in response.kvs]
-            progress(stage, total * (at + len(reads)) // len(keys), total)
+        total, may_read_ranges = sum(map(len, keys)), True
+        read = partial(self._client.range, revision=self._keys_revision, timeout_s=READ_TIMEOUT_S)
+        for at in range(0, len(keys), BATCH_KEYS):
+            batch, responses = keys[at : at + BATCH_KEYS], []
+            if may_read_ranges and len(batch) > 1:
+                try:
+                    responses = [await read(batch[0], batch[-1] + b"\0", limit=len(batch))]
+                except PermissionDeniedError:
+                    may_read_ranges = False
+            if not responses or responses[0].more:
+                responses = await asyncio.gather(*map(read, batch))
+            yield [pair for response in responses for pair in response.kvs if pair.key in self._scope]
+            progress(stage, total * (at + len(batch)) // len(keys), total)
 
     async def _prefix_pages(self, stage: str, progress: Progress) -> AsyncIterator[list[KeyValue]]:
         pager = self._pager
