@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import keyword
 import pkgutil
 import re
 import shlex
@@ -147,7 +148,7 @@ def test_version_prints_quorate_and_etcd_versions() -> None:
 def test_every_command_has_a_declaration_module_and_a_command_module() -> None:
     for command in NON_PASSTHROUGH_COMMANDS:
         if command.name != "help":
-            package = f"{Quorate.package}.{command.name}"
+            package = f"{Quorate.package}.{command.name}" + "_" * keyword.iskeyword(command.name)
             assert pkgutil.resolve_name(f"{package}.declaration:{command.name.upper()}") is command
             for each in command.commands or [command]:
                 assert each.load(Quorate.package).__module__ == f"{package}.command"
