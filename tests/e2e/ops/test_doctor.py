@@ -911,7 +911,8 @@ def test_removing_a_voter_is_not_advised_while_a_learner_waits_for_promotion() -
     state = healthy()
     for member in state.members:
         member.members[2].isLearner = True
-    assert [each.check for each in run_checks(state)] == ["learners"]
+    assert [each.check for each in run_checks(state)] == ["even-voters", "learners"]
+    assert not any("remove" in each.advice.lower() for each in run_checks(state))
 
 
 def test_member_with_a_smaller_quota_is_reported() -> None:

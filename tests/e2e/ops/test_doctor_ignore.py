@@ -79,8 +79,9 @@ def test_learner_that_rejects_the_login_is_judged_by_its_metrics(state, applied,
     assert outcome("--ignore=learners") == (len(checks), checks, ["learners"])
 
 
-def test_ignored_learner_does_not_hide_an_even_number_of_voters(state):
+def test_learner_does_not_hide_an_even_number_of_voters(state):
     two_voters(state)
     assert outcome("--ignore=learners") == (1, ["even-voters"], [])
     add_learner(state)
     assert outcome("--ignore=learners") == (1, ["even-voters"], ["learners"])
+    assert outcome() == (1, ["even-voters", "learners"], [])

@@ -183,7 +183,7 @@ def _inactive_members(state: ClusterState, active_has_problems: bool) -> Found:
                 text = f"{member.label} has backup settings but no --backup-url, so it backs up nothing"
             elif active_has_problems and not metrics.value(_METRIC["errors"]):
                 continue  # this agent has not failed itself, and the archive's problems are reported once
-            yield WARNING, text, "Read that member's log, and correct its --backup-* settings."
+            yield WARNING, text, "Read that member's log for the cause, and check its --backup-* settings."
 
 
 def _agent(history: dict[str, Any]) -> Found:

@@ -278,22 +278,24 @@ def lagging(state: ClusterState) -> Found:
 
 
 def even_voters(state: ClusterState) -> Found:
-    """An even number of voters, which adds no fault tolerance. If there is a learner, other checks give the advice."""
+    """An even number of voters, which adds no fault tolerance. `unstarted` reports a learner that is being added."""
     voters = len(state.voters())
     if (
         voters
         and voters % 2 == 0
         and state.running_voters() == voters
         and state.has_quorum
-        and not any(member.isLearner for member in state.listed())
+        and sum(member.isLearner for member in state.listed()) == len(state.started_learners())
         and not divergence_check(state)
     ):
         text = f"the cluster has {voters} voters, and loses quorum if {voters // 2} of them fail{'s' * (voters == 2)}"
-        yield (
-            WARNING,
-            text,
-            "Add or remove a member, so that the number of voters is odd. An even number adds no fault tolerance.",
-        )
+        advice = "Add or remove a member, so that the number of voters is odd. An even number adds no fault tolerance."
+        if state.started_learners():
+            advice = (
+                "Finish adding or replacing a member. If the learner is a standby, a replacement can join only with "
+                "--max-learners=2 on all members."
+            )
+        yield WARNING, text, advice
 
 
 def unstarted(state: ClusterState) -> Found:

@@ -27,7 +27,6 @@ from quorate.ops.backup.errors import ArchiveError
 from quorate.ops.doctor import finding as found
 from quorate.ops.doctor.backup import is_encrypted, list_archive, own_history
 from quorate.ops.doctor.checks import CHECKS, run_checks
-from quorate.ops.doctor.ignore import run_ignoring
 from quorate.ops.doctor.runbooks import RUNBOOKS
 from quorate.ops.doctor.runbooks import text as runbook_text
 from quorate.ops.doctor.security import authority_certificate, client_certificate
@@ -88,7 +87,9 @@ def run(context: Context) -> None:
     except EtcdError as error:
         text = f"failed to get the member list from {','.join(access.endpoints)}: {error}{_hint(access, error)}"
         raise ExitError(EXIT_ERRORS, text) from None
-    findings, ignored = run_ignoring(state, accepted)
+    results = run_checks(state)
+    findings = [each for each in results if each.check not in accepted]
+    ignored = [each for each in results if each.check in accepted]
     if context.text("bundle"):
         pack(context.text("bundle"), _without_keys(state))
     context.print(as_json(state, findings, ignored) if wants_json else as_text(state, findings, ignored))
