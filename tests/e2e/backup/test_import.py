@@ -24,7 +24,7 @@ from tests.support.oracle import Member, environment, running
 
 pytestmark = [pytest.mark.process, pytest.mark.oracle]
 
-MEMBER_FLAGS = ["--max-txn-ops=8", "--max-request-bytes=4000"]
+MEMBER_FLAGS = ["--max-txn-ops=8", "--max-request-bytes=4000", "--quota-backend-bytes=2000000"]
 
 
 @pytest.fixture
@@ -64,7 +64,7 @@ def test_import_changes_the_prefix_skips_leases_and_deletes_nothing(member: Memb
     command = load(member, file, "--source-prefix=/a/", "--dest-prefix=/b/")
 
     plan = json.loads(succeeds(*command, "--dry-run", "-w", "json"))["plan"]
-    assert (plan.pop("unchanged"), plan.pop("overwrite")["count"]) == (1, 2)
+    assert (plan.pop("unchanged"), plan.pop("overwrite")["count"], plan.pop("made_binary")["count"]) == (1, 2, 0)
     single = ("create", "emptied", "leased_in_file", "leased_in_cluster", "outside_prefix")
     assert {name: keys["count"] for name, keys in plan.items()} == dict.fromkeys(single, 1)
     assert content(client) == before
@@ -76,6 +76,37 @@ def test_import_changes_the_prefix_skips_leases_and_deletes_nothing(member: Memb
     assert "Nothing to do: 4 keys unchanged." in succeeds(*command)
     revert(output)
     assert content(client) == before
+
+
+def test_revert_command_does_not_act_on_another_cluster(member: Member, client, file: Path) -> None:
+    save(file, {"a": "1"})
+    env = {"ETCDCTL_ENDPOINTS": member.endpoint}
+    output = in_process.quorate("import", str(file), "--yes", "--command-timeout=30s", env=env).stdout
+    variable, _, *words = shlex.split(output.splitlines()[-1])
+    assert variable == f"ETCDCTL_ENDPOINTS={member.endpoint}"
+    assert f"--cluster-id={client.status().header.cluster_id:x}" in words
+    words += [f"--endpoints={member.endpoint}", "--yes"]
+    assert "but this command is for cluster 1f" in fails(*words, "--cluster-id=1f")
+    assert "invalid --cluster-id" in fails(*words, "--cluster-id=")
+    assert content(client) == {b"a": (b"1", 0)}
+
+
+def test_import_warns_near_the_quota_and_is_refused_above_it(member: Member, client, file: Path) -> None:
+    for count, warns in ((10, False), (300, True)):
+        save(file, dict.fromkeys(map(str, range(count)), "x" * 3000))
+        done = quorate(*load(member, file, "--dry-run"))
+        assert (done.returncode, "near its quota" in done.stderr) == (0, warns)
+    save(file, dict.fromkeys(map(str, range(700)), "x" * 3000))
+    assert "of the database's quota are free" in fails(*load(member, file, "--yes"))
+    assert content(client) == {}
+
+
+def test_plan_points_out_a_word_that_was_not_encoded_and_a_missing_slash(member: Member, client, file: Path) -> None:
+    client.put("/bc", "false")
+    file.write_text(json.dumps([{"key": b64encode(b"/a/c").decode(), "value": "true"}]))
+    done = quorate(*load(member, file, "--source-prefix=/a/", "--dest-prefix=/b", "--dry-run"))
+    assert "replace the text of 1 key with binary data" in done.stdout
+    assert "ends with a slash" in done.stderr
 
 
 def test_revert_keeps_the_later_changes_of_other_clients(member: Member, client, file: Path) -> None:

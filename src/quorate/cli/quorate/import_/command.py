@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing
+from functools import partial
 
 from quorate.cli.etcdctl.access import access_of, simple_or_json
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.quorate.import_.text import import_report
 from quorate.cli.quorate.shared.archive import explained
-from quorate.cli.quorate.shared.export_file import PREFIX_FLAGS, file_error, load_export
-from quorate.cli.quorate.shared.hints import undo_command
+from quorate.cli.quorate.shared.export_file import PREFIX_FLAGS, STDIN, file_error, is_saved, load_export
+from quorate.cli.quorate.shared.hints import command_line
 from quorate.cli.quorate.shared.plans import confirm_and_write, requests
 from quorate.ops.backup.progress import Progress
 from quorate.ops.backup.scratch import Scratch
@@ -31,7 +32,10 @@ def run(context: Context) -> None:
             with explained(), requests(context, access) as progress:
                 asyncio.run(_fill(access, plan, export, progress))
         report = import_report(plan, export, path, access.endpoints)
-        confirm_and_write(context, access, plan, report, lambda revision: _revert_command(context, path, revision))
+        source, destination = (context.text(name) for name in PREFIX_FLAGS)
+        if source and destination and source.endswith("/") != destination.endswith("/"):
+            report.warnings.append("only one of --source-prefix and --dest-prefix ends with a slash; check the keys")
+        confirm_and_write(context, access, plan, report, partial(_revert_command, context, access, path))
 
 
 def _check_complete(context: Context, path: str, export: Export) -> None:
@@ -51,8 +55,11 @@ def _check_complete(context: Context, path: str, export: Export) -> None:
 async def _fill(access: Access, plan: ImportPlan, export: Export, progress: Progress) -> None:
     async with access.client() as client:
         await plan.fill(client, ((key, export.values[key], 0, 0) for key in sorted(export.values)), progress)
+        await plan.check_space(client)
 
 
-def _revert_command(context: Context, path: str, revision: int) -> str:
+def _revert_command(context: Context, access: Access, path: str, before: list[tuple[str, str]]) -> str:
+    """The command names the endpoints, because it would delete the originals in a source that has the same ID."""
     prefixes = [(name, context.text(name)) for name in PREFIX_FLAGS if name in context.changed]
-    return undo_command(context, [("import", path), *prefixes, ("revision", str(revision))])
+    flags = [("import", path if is_saved(path) else STDIN), *prefixes, *before]
+    return command_line(context, ["undo"], flags, access.endpoints)

@@ -22,6 +22,8 @@ def load_export(context: Context, path: str) -> Export:
     """Read a file, and apply the PREFIX_FLAGS. Raises ExitError."""
     if not path:
         raise bad_args("the file name is empty; give a file, or - for standard input")
+    if path == STDIN and os.isatty(0):
+        raise bad_args("- reads standard input, which is a terminal; pipe the export into this command")
     source = destination = encode(context.text("source-prefix"))
     if "dest-prefix" in context.changed:
         if "source-prefix" not in context.changed:
@@ -31,6 +33,8 @@ def load_export(context: Context, path: str) -> Export:
         return read_export(_read(path), source, destination)
     except OSError as error:
         raise file_error(path, reason_of(error)) from None
+    except MemoryError:
+        raise file_error(path, "not enough memory to check the file") from None
     except ExportError as error:
         raise file_error(path, str(error)) from None
 
@@ -42,6 +46,11 @@ def _read(path: str) -> bytes:
         with suppress(OSError), open(TERMINAL, "rb") as terminal:
             os.dup2(terminal.fileno(), 0)
     return data
+
+
+def is_saved(path: str) -> bool:
+    """Return whether a later command can read the same input again."""
+    return path != STDIN and os.path.isfile(path)
 
 
 def file_name(path: str) -> str:

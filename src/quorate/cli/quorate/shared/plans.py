@@ -26,8 +26,8 @@ from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Progress
 from quorate.ops.probe.access import Access
 
-Revert = Callable[[int], str]
-"""Given the revision before the first write, returns the command line that reverts the plan, or ""."""
+Revert = Callable[[list[tuple[str, str]]], str]
+"""Given undo's flags for the state before the first write, returns the command that reverts a plan, or ""."""
 
 
 def confirm_and_write(context: Context, access: Access, plan: Plan, report: Report, revert_to: Revert) -> None:
@@ -83,7 +83,8 @@ def _apply(context: Context, access: Access, plan: Plan, report: Report, revert_
     skipped = sum(keys.count for keys in applier.skipped.values())
     if skipped and failure is None:
         failure = ExitError(ERROR, f"skipped {plural(skipped, 'key')}; run the command again for a new plan")
-    revert = revert_to(applier.revision_before) if applier.has_written else ""
+    before = [("revision", str(applier.revision_before)), ("cluster-id", f"{plan.cluster_id:x}")]
+    revert = revert_to(before) if applier.has_written else ""
     if simple_or_json(context):
         fields = as_json(report, applier, revert) | ({"error": failure.text} if failure else {})
         context.print(json.dumps(fields) + "\n")

@@ -6,6 +6,7 @@ import asyncio
 import math
 import re
 from contextlib import closing, nullcontext
+from functools import partial
 from typing import Final
 
 from quorate.base.gotext import encode
@@ -25,7 +26,7 @@ from quorate.ops.backup.target import Target
 from quorate.ops.backup.undo.imports import ImportUndoPlan
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Progress, Scope
-from quorate.ops.backup.undo.source import Origin, Source
+from quorate.ops.backup.undo.source import Origin, Source, UndoError
 from quorate.ops.keys.writer import RECREATE
 from quorate.ops.probe.access import Access
 
@@ -55,11 +56,13 @@ def run(context: Context) -> None:
             opened(context, url) if url else nullcontext() as archive,
             requests(context, access) as progress,
         ):
+            if "cluster-id" in context.changed:
+                asyncio.run(_check_cluster(access, plan.scope, context.text("cluster-id")))
             origin = asyncio.run(_plan(access, plan, target, archive, scratch, progress))
         if scope.namespaces and plan.actions[RECREATE].count:
             origin.warnings.append(_OWNERS_WARNING)
         report = undo_report(plan, origin)
-        confirm_and_write(context, access, plan, report, lambda revision: _revert_command(context, origin, revision))
+        confirm_and_write(context, access, plan, report, partial(_revert_command, context, origin))
 
 
 def _empty_plan(context: Context, scope: Scope, scratch: Scratch) -> Plan:
@@ -77,7 +80,7 @@ def _key_of(context: Context) -> str:
     if len(context.args) > (0 if has_selection else 1):
         raise bad_args(
             "undo accepts one key as an argument, and none with --prefix, --namespace, --import or --all-keys; "
-            "for an archive, use --from URL"
+            "give a prefix as --prefix=PREFIX, and an archive with --from URL"
         )
     if has_selection:
         return ""
@@ -127,8 +130,20 @@ def _check_flags(context: Context) -> None:
     for name in PREFIX_FLAGS:
         if name in context.changed and "import" not in context.changed:
             raise bad_args(f"--{name} applies only together with --import")
+    if "cluster-id" in context.changed and not re.fullmatch(r"[0-9a-fA-F]{1,16}", context.text("cluster-id")):
+        raise bad_args("invalid --cluster-id: expected up to 16 hex digits")
     if "lease-ttl" in context.changed and context.seconds("lease-ttl") < 1:
         raise bad_args("--lease-ttl must be at least 1s")
+
+
+async def _check_cluster(access: Access, scope: Scope, expected: str) -> None:
+    async with access.client() as client:
+        found = (await client.range(scope.probe, count_only=True)).header.cluster_id
+    if found != int(expected, 16):
+        raise UndoError(
+            f"{','.join(access.endpoints)} belongs to cluster {found:x}, but this command is for cluster {expected}; "
+            "connect to that cluster"
+        )
 
 
 async def _plan(
@@ -142,12 +157,12 @@ async def _plan(
     return source.origin
 
 
-def _revert_command(context: Context, origin: Origin, revision: int) -> str:
+def _revert_command(context: Context, origin: Origin, before: list[tuple[str, str]]) -> str:
     if "import" in context.changed:  # importing again would also overwrite the keys that this undo left out
         return ""
     flags: list[tuple[str, str | None]] = [("all-keys", None)] if context.on("all-keys") else []
     flags += [(name, value) for name in ("prefix", "namespace") for value in context.strings(name)]
-    flags.append(("revision", str(revision)))
+    flags += before
     repeated = ("etcd-prefix",) if origin.foreign else ("etcd-prefix", "from", "identity")
     flags += [(name, context.text(name)) for name in repeated if name in context.changed]
     key = _key_of(context)

@@ -34,13 +34,14 @@ UNDO = Command(
         IDENTITY_FLAG,
         HISTORY_FLAG.replace(usage="name or number of the archive's history to use, even if it is another cluster's"),
         period("lease-ttl", "also put back keys whose lease has ended, with a new lease of this TTL", 0),
+        text("cluster-id", "refuse unless the cluster has this ID, in hex; revert commands set it"),
         *PLAN_FLAGS,
     ],
     long="Make keys equal to what they were at a revision or a time: recreate the deleted ones, reset the changed "
     "ones, and delete those that were created since. The command shows its plan and asks first. It skips keys that "
-    "change after the plan was made, and then exits with status 1. It is safe to interrupt and to run again, and it "
-    'prints the command that reverts it.\n\nTo find the revision of a mistake, use "quorate history --prefix", and '
-    "give the revision before it.",
+    "change after the plan was made, and then exits with status 1. It is safe to interrupt and to run again. Except "
+    "with --import, it prints the command that reverts it.\n\nTo find the revision of a mistake, use "
+    '"quorate history --prefix", and give the revision before it.',
     example="""\
 # Bring back one deleted key
 quorate undo --before-delete=/config/db

@@ -53,7 +53,7 @@ def _plan_lines(plan: Plan, origin: Origin) -> list[str]:
             title = f"Give a new lease of {plan.lease_ttl_s}s to {{}} whose lease has ended"
         lines += listed(title, plan.lease_ended)
     if isinstance(plan, ImportUndoPlan) and plan.not_imported.count:
-        lines += listed("Leave out {} changed since, but not by this import", plan.not_imported)
+        lines += listed("Leave out {} with another value than in the file", plan.not_imported)
     if plan.count:
         lines.append(f"Keep {plural(plan.unchanged, 'key')} unchanged.")
     elif plan.unchanged or plan.lease_ended.count or isinstance(plan, ImportUndoPlan):

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from quorate.client.aio import Client
+from quorate.client.errors import PermissionDeniedError
 from quorate.ops.backup.scratch import Scratch
 from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Scope
-from quorate.ops.backup.undo.source import OldKey
+from quorate.ops.backup.undo.source import OldKey, UndoError
 from quorate.ops.keys.writer import Keys
 from quorate.proto.kv_pb2 import KeyValue
+
+PAGE_OVERHEAD: Final = 2  # pages can be half empty
+NEAR_QUOTA: Final = 0.8  # prefix limits and autopilot's compactions begin soon above this share
+
+
+def _is_text(value: bytes) -> bool:
+    return value.decode(errors="replace").encode() == value
 
 
 class ImportPlan(Plan):
@@ -20,6 +29,24 @@ class ImportPlan(Plan):
         super().__init__(Scope(keys=frozenset(values)), scratch)
         self.leased = Keys()
         self.emptied = Keys()  # overwritten with an empty value
+        self.made_binary = Keys()  # a word such as "true" is valid base64, so an edit can cause this by mistake
+        self.nears_quota = False
+
+    async def check_space(self, client: Client) -> None:
+        """Set `nears_quota`. Raises UndoError if the plan cannot fit, because NOSPACE stops all clients' writes."""
+        try:
+            status = await client.status()
+        except PermissionDeniedError:
+            return
+        if not self.count or status.dbSizeQuota <= 0:  # etcd 3.5 does not report its quota
+            return
+        free = max(status.dbSizeQuota - status.dbSizeInUse, 0)
+        if self.size > free:
+            raise UndoError(
+                f"the import needs about {self.size:,} bytes, but only {free:,} of the database's quota are free; "
+                "raise --quota-backend-bytes, free space, or import fewer keys"
+            )
+        self.nears_quota = status.dbSizeInUse + PAGE_OVERHEAD * self.size > NEAR_QUOTA * status.dbSizeQuota
 
     async def _compare(self, client: Client, old: OldKey, now: KeyValue | None) -> None:
         if now is not None and now.lease:
@@ -27,6 +54,8 @@ class ImportPlan(Plan):
             return
         if now is not None and now.value and not old[1]:
             self.emptied.add(now.key)
+        if now is not None and _is_text(now.value) and not _is_text(old[1]):
+            self.made_binary.add(now.key)
         await super()._compare(client, old, now)
 
     def _delete(self, now: KeyValue) -> None:
