@@ -33,7 +33,7 @@ ADMISSION: Final = (
     Fault(
         "window-stays-closed",
         "A member admits no more writes after a window of proposals was lost.",
-        Seeds(10, _SCENARIO),
+        Seeds(4, _SCENARIO),
         (
             _NEVER_OVERDUE,
             Edit(_ADMISSION, "admitted == 0 or ", ""),
@@ -42,7 +42,7 @@ ADMISSION: Final = (
     Fault(
         "unbounded-admission",
         "As in 0.3.0, waits have no bound, other members' entries do not count, and a stalled window is only probed.",
-        Seeds(14, "--scenario harm"),
+        Seeds(16, "--scenario harm"),
         (
             _NEVER_OVERDUE,
             Edit(_WINDOW, "self._foreign_bytes += min(cost, self._smallest)", "pass"),

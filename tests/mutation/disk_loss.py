@@ -51,19 +51,19 @@ DISK_LOSS: Final = (
     Fault(
         "archive-ignored",
         "Empty members found an empty cluster although the archive has a history.",
-        _seeds(8, "empty-all"),
+        _seeds(2, "empty-all"),
         (Edit(_EMPTY, "self._note = backup,", 'self._note = "",'),),
     ),
     Fault(
         "restore-not-allowed",
         "Empty members restore the archive without --backup-restore-if-empty.",
-        _seeds(23, "empty-all"),
+        _seeds(58, "empty-all"),
         (Edit(_DECISIONS, "if newest.backup and not newest.may_restore:", "if False:"),),
     ),
     Fault(
         "every-member-restores",
         "Every member restores the archive as a cluster of its own, and still reports that it is empty meanwhile.",
-        _seeds(1, "empty-all,repair --members 3"),
+        _seeds(2, "empty-all,repair --members 3"),
         (
             Edit(_DECISIONS, "Action.RESTORE if newest is own else Action.WAIT", "Action.RESTORE"),
             Edit(_EMPTY, "self.phase = STARTING\n        self._rounds.reason", "self._rounds.reason"),
@@ -72,7 +72,7 @@ DISK_LOSS: Final = (
     Fault(
         "restore-loses-keys",
         "A restored cluster lacks the acknowledged writes that the archive holds.",
-        _seeds(8, "empty-all"),
+        _seeds(2, "empty-all"),
         (
             Edit(
                 "ops/offline/restore.py",
@@ -120,7 +120,7 @@ DISK_LOSS: Final = (
     Fault(
         "force-at-every-start",
         "A member obeys a leftover --force-new-cluster when it restarts during an outage.",
-        _seeds(11, "force-flag,empty-others"),
+        _seeds(7, "force-flag,empty-others"),
         (Edit(_STARTUP, "self._force_flag and self.file.state.force_flag_seen", "False"),),
     ),
     Fault(

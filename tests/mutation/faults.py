@@ -156,7 +156,7 @@ DISK: Final = (
     Fault(
         "log-believed-from-the-cache",
         "After a failed fsync, a restart trusts WAL data that is only in the page cache, and a power cut loses it.",
-        Seeds(1, "--faults bad-disk,power-all,kill"),
+        Seeds(10, "--faults bad-disk,power-all,kill"),
         (Edit("storage/wal.py", "        _copy(tail, tail, reader.synced, self.offset)\n", ""),),
     ),
     Fault(
@@ -300,13 +300,13 @@ HISTORY: Final = (
     Fault(
         "two-votes-a-term",
         "A member votes for every candidate until a leader is known.",
-        Seeds(4, "--faults isolate-leader,partition"),
+        Seeds(2, "--faults isolate-leader,partition"),
         (Edit("raft/election.py", "(raft.vote == NONE and raft.lead == NONE)", "raft.lead == NONE"),),
     ),
     Fault(
         "vote-for-a-shorter-log",
         "A member votes for a candidate that lacks committed entries.",
-        Seeds(1, "--faults isolate-leader,partition,kill"),
+        Seeds(5, "--faults isolate-leader,partition,kill"),
         (
             Edit(
                 "raft/election.py",
@@ -372,7 +372,7 @@ HISTORY: Final = (
     Fault(
         "membership-not-reloaded",
         "A member keeps its old membership when it installs a snapshot.",
-        Seeds(5, "--faults left-behind,members,quiet"),
+        Seeds(2, "--faults left-behind,members,quiet"),
         (
             Edit(
                 "server/consensus/snapshots.py",
@@ -457,13 +457,13 @@ HISTORY: Final = (
     Fault(
         "header-before-events",
         "A partial response names the current revision, so a client that resumes after it misses events.",
-        Seeds(1, "--faults cut-client"),
+        Seeds(2, "--faults cut-client"),
         (Edit("mvcc/watch/hub.py", "watcher, batch.next - 1,", "watcher, history.current_rev,"),),
     ),
     Fault(
         "watch-goes-back",
         "A watcher gets old events again when its member installs a snapshot (etcd's issue 15271).",
-        Seeds(22, "--faults left-behind"),
+        Seeds(28, "--faults left-behind"),
         (
             Edit(
                 "mvcc/watch/hub.py",
@@ -515,7 +515,7 @@ HISTORY: Final = (
     Fault(
         "slow-leader-renews-too-long",
         "A cut-off leader whose fsyncs pause its timers renews leases that its successor expires.",
-        Seeds(1, "--faults cut-slow-leader --members 3 --auth off"),
+        Seeds(2, "--faults cut-slow-leader --members 3 --auth off"),
         (Edit("server/cluster/leasing.py", " and renewal.arrived_ns < self._trusted_until_ns()", ""),),
     ),
     Fault(

@@ -21,7 +21,7 @@ LEADER_CHANGES: Final = (
     Fault(
         "mark-ignored",
         "A former leader forwards a marked proposal, which its sender also repeats.",
-        Seeds(11, _SCENARIO),
+        Seeds(14, _SCENARIO),
         (Edit("raft/node.py", "if message.is_marked() and (", "if False and ("),),
     ),
     Fault(
