@@ -77,6 +77,12 @@ def test_long_names_do_not_displace_the_server_or_the_p99(length: int) -> None:
     assert row.split()[0] == cut(member.name, 12)
 
 
+def test_long_names_keep_the_end_that_tells_them_apart() -> None:
+    members = tuple(reading(each, name=f"kubernetes-control-plane-{each}.internal") for each in (1, 2))
+    _, *rows = texts(frame.members(Moment(1e9, members), 80))
+    assert [row.split()[0][-7:] for row in rows] == ["plane-1", "plane-2"]
+
+
 @pytest.mark.parametrize(
     ("fields", "shown"),
     [

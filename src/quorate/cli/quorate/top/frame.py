@@ -138,6 +138,8 @@ def members(moment: Moment, columns: int) -> list[Line]:
             chosen.remove([each for each in chosen if each.rank == highest][-1])
         else:
             break
+    if len({cut(each, first) for each in called}) < len(called):  # the names differ only at their ends
+        called = [cut(each[::-1], first)[::-1] for each in called]
 
     def row(name: Span, spans: list[Span]) -> Line:
         line = [_aligned(name, first, left=True)]
