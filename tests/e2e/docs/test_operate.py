@@ -156,6 +156,7 @@ def test_import_copies_a_prefix_and_undo_reverts_it(shell):
         for heading in ("Copy a prefix once", "Change the prefix", "Revert an import"):
             script = commands(heading, "operate/mirror.md")[0].strip()
             script = script.replace("source:2379", source.endpoint).replace("destination:2379", destination.endpoint)
+            script = script.replace("cdf818194e3a8c32", f"{new.status().header.cluster_id:x}")
             output = shell.run(f'unset "${{!ETCDCTL_@}}"; {script} --yes')
             assert_sample(output.replace(destination.endpoint, "destination:2379"), heading, "operate/mirror.md")
         found = {pair.key: pair.value for pair in new.range("/", prefix=True).kvs}

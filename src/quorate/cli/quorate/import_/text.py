@@ -33,8 +33,8 @@ def import_report(plan: ImportPlan, export: Export, path: str, endpoints: Sequen
     warnings = []
     if plan.nears_quota:
         warnings.append(
-            "this import may bring the database near its quota. Writes can then be refused, and a compaction can "
-            "delete the history that a revert needs; consider raising --quota-backend-bytes first"
+            "this import may bring the database near its quota, or above it. All writes can then be refused, and a "
+            "compaction can delete the history that a revert needs; consider raising --quota-backend-bytes first"
         )
     if plan.count and not is_saved(path):
         warnings.append("the input is not a saved file, and reverting this import will need the same input again")

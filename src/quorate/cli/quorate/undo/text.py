@@ -56,6 +56,8 @@ def _plan_lines(plan: Plan, origin: Origin) -> list[str]:
         lines += listed("Leave out {} with another value than in the file", plan.not_imported)
     if plan.count:
         lines.append(f"Keep {plural(plan.unchanged, 'key')} unchanged.")
+    elif isinstance(plan, ImportUndoPlan) and plan.not_imported.count:
+        lines.append("Nothing was reverted. Check that the file has not changed since the import.")
     elif plan.unchanged or plan.lease_ended.count or isinstance(plan, ImportUndoPlan):
         lines.append(f"Nothing to do: {plural(plan.unchanged, 'key')} unchanged.")
     elif scope.keys:
