@@ -160,14 +160,16 @@ _SERVER_PREFIXES: Final = ("etcdserver:", "auth:")
 _LOGIN_TEXTS: Final = (errors.AUTH_FAILED.text, errors.USER_EMPTY.text, "auth: user name is empty")
 
 
-def _maybe(error: RpcError) -> bool:
+def is_indeterminate(error: RpcError) -> bool:
+    """Return whether a call failed without a verdict of the server, so that a retry may succeed."""
     # Proxies and unexpected failures produce Unknown. So do some of etcd's own rejections, which have no effect.
     return error.code in MAYBE_CODES or (error.code == errors.UNKNOWN and not error.text.startswith(_SERVER_PREFIXES))
 
 
 def public(error: RpcError, write: bool) -> EtcdError:
     """Convert an error of the transport or the server to the matching EtcdError."""
-    maybe = write and _maybe(error)
+    # The write that crosses the quota is applied, and gets the same error as the later ones.
+    maybe = write and (is_indeterminate(error) or error.text == errors.NO_SPACE.text)
     if error.text == errors.COMPACTED.text:
         return CompactedError(0)
     if error.text == errors.LEASE_NOT_FOUND.text:

@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 
 from quorate.client import BlockingClient, Client
+from quorate.client.errors import public
+from quorate.errors import NO_SPACE
 from quorate.ops.keys.writer import Writer
 from tests.e2e.backup.harness import fails, quorate, succeeds
 from tests.e2e.backup.test_undo import KINDS, content, fill
@@ -120,7 +122,27 @@ def test_revert_keeps_the_later_changes_of_other_clients(member: Member, client,
     expected = content(client) | {b"a": (b"old", 0)}
     del expected[b"b"]
     assert "Leave out 4 keys" in revert(output)
+    assert "Nothing was reverted." in revert(output)
     assert content(client) == expected
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_write_that_fails_with_nospace_counts_if_it_was_applied(member, client, file, monkeypatch, is_applied) -> None:
+    txn = Client.txn
+
+    async def cross_the_quota(*args, **options) -> None:
+        monkeypatch.setattr(Client, "txn", txn)
+        if is_applied:
+            await txn(*args, **options)
+        raise public(NO_SPACE, write=True)
+
+    save(file, {"a": "1"})
+    monkeypatch.setattr(Client, "txn", cross_the_quota)
+    answer = json.loads(quorate(*load(member, file, "--yes", "-w", "json")).stdout)
+    assert "NOSPACE" in answer["error"]
+    assert (
+        answer["result"]["written"]["create"] == len(content(client)) == bool(answer["result"]["revert"]) == is_applied
+    )
 
 
 @pytest.mark.parametrize(

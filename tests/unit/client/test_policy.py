@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from quorate import errors
-from quorate.client.errors import Unprocessed
+from quorate.client.errors import Unprocessed, is_indeterminate, public
 from quorate.client.policy import FAIL, FAIL_OVER, LOG_IN, LOGINS_MAX, RESEND, Picker, Retry, Silence, backoff_s
 from quorate.errors import RpcError
 from tests.support.oracle import ROOT
@@ -116,3 +116,8 @@ def test_retry_policy_imports_no_module_that_slows_etcdctl_startup() -> None:
     code = "import sys, quorate.client.policy; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-S", "-B", "-c", code], cwd=ROOT / "src", text=True).split()
     assert not {"asyncio", "typing", "dataclasses", "enum", "random"} & set(loaded)
+
+
+def test_write_that_gets_nospace_may_be_applied_but_is_no_transient_failure() -> None:
+    assert public(errors.NO_SPACE, write=True).maybe_applied
+    assert not is_indeterminate(errors.NO_SPACE)

@@ -16,7 +16,7 @@ from quorate.base.gotext import encode
 from quorate.cli.framework.program import ERROR, ExitError
 from quorate.client import kv_codec
 from quorate.client.direct import DirectCall, DirectConnection
-from quorate.client.errors import GreetingError, Unprocessed, public
+from quorate.client.errors import GreetingError, Unprocessed, is_indeterminate
 from quorate.client.policy import FAIL, FAIL_OVER, LOG_IN, Picker, Retry, backoff_s, clock_s, stale_credentials
 from quorate.client.target import TlsOptions, parse_listed_target, uses_tls
 from quorate.errors import RpcError
@@ -45,7 +45,7 @@ class CallError(ExitError):
     def is_transient(self) -> bool:
         """Whether an idempotent call may succeed if it is repeated."""
         is_busy = self.text in (errors.TOO_MANY_REQUESTS.text, errors.AUTH_OLD_REVISION.text)
-        return is_busy or public(RpcError(self.code, self.text), write=True).maybe_applied
+        return is_busy or is_indeterminate(RpcError(self.code, self.text))
 
 
 def public_text(error: RpcError) -> str:

@@ -108,6 +108,9 @@ class Writer:
                 batch = await self._still_valid(client, batch)
                 self.in_doubt = False
         except EtcdError as error:
+            if error.text == errors.NO_SPACE.text:  # count the batch if it was applied
+                await self._still_valid(client, batch)
+                self.in_doubt = False
             for part in self._split(batch, error):
                 await self.write(client, part)
             return
@@ -127,7 +130,8 @@ class Writer:
                 return (await client.txn(compares, writes, timeout_s=WRITE_TIMEOUT_S)).succeeded
             except EtcdError as error:
                 self.in_doubt = was_in_doubt or error.maybe_applied
-                if attempt == ATTEMPTS or not (error.maybe_applied or error.text == errors.TOO_MANY_REQUESTS.text):
+                may_retry = error.maybe_applied or error.text == errors.TOO_MANY_REQUESTS.text
+                if attempt == ATTEMPTS or not may_retry or error.text == errors.NO_SPACE.text:
                     raise
             await asyncio.sleep(attempt * PAUSE_S)
 
