@@ -188,10 +188,15 @@ class Run(World):
         for stream in self.streams:
             stream.rpc.stop_throttling()
         self.clock.run_until(self.clock.now_ns + _DRAIN_NS)
-        self.wait(_EXPIRY_NS + len(self.model.leases) * SECOND, lambda: not self.model.leases)
-        self._settle()
+        self._expire_leases()
         check_bursts(self, self.flooders)
         check_slow_disks(self)
+        self._settle()
+        self._expire_leases()  # after an election in those checks, a member can retry a grant that was lost
+
+    def _expire_leases(self) -> None:
+        """Wait until no lease is left, and all members converge."""
+        self.wait(_EXPIRY_NS + len(self.model.leases) * SECOND, lambda: not self.model.leases)
         self._settle()
 
     def _settle(self) -> None:
