@@ -84,7 +84,7 @@ class Purge:
     def start(self, done: Callable[[], None] | None = None) -> None:
         """Begin; `done` is called when all is removed. An error is logged, and ends the purge."""
         self._done = done
-        self._loop.work(self._remove, self._removed)
+        self._loop.work(self._remove_durably, self._removed)
 
     def purge_now(self) -> None:
         """Remove the files synchronously, at startup: they may fill the disk, and the first write needs space."""
@@ -94,8 +94,21 @@ class Purge:
             self._log_result(error)
         else:
             self._log_result(None)
-        for file in self._unlinked:
-            file.close()
+        self._close_unlinked()
+
+    def _close_unlinked(self) -> None:
+        while self._unlinked:
+            self._unlinked.pop().close()
+
+    def _remove_durably(self) -> None:
+        # Otherwise a power cut could bring back a segment after its truncation, and the WAL would be corrupt.
+        try:
+            self._remove()
+            if any(file.size() > thresholds().erase_step_bytes for file in self._unlinked):
+                self._disk.sync_dir(self._directory)
+        except OSError:
+            self._close_unlinked()
+            raise
 
     def _remove(self) -> None:
         # Runs in the storage thread or at startup. Nothing else uses this object meanwhile.

@@ -1,5 +1,7 @@
 """Purging old snapshot and WAL files, and freeing their disk space incrementally."""
 
+import pytest
+
 from quorate.interfaces import LOCK_OFD, NullLog
 from quorate.sched.thresholds import thresholds
 from quorate.storage.purge import Eraser, Purge, unlink_and_keep_open
@@ -79,3 +81,20 @@ def test_next_purge_retries_a_failed_removal() -> None:
     assert run(disk, 1) == ["d/1.snap"]
     assert run(disk, 1) == ["d/2.snap", "d/3.snap"]
     assert disk.list_dir("d") == ["4.snap"]
+
+
+@pytest.mark.parametrize("fsync_fails", [False, True])
+def test_power_cut_after_a_purge_brings_back_no_truncated_file(fsync_fails: bool) -> None:
+    for seed in range(20):
+        disk = SimDisk(seed)
+        make(disk, "1.snap", "2.snap", size=2 * STEP_BYTES)
+        file = disk.open("d/1.snap")
+        file.sync()
+        file.close()
+        disk.sync_dir("")
+        disk.sync_dir("d")
+        if fsync_fails:
+            disk.fail("sync_dir")
+        assert run(disk, 1) == ["d/1.snap"]
+        disk.crash()
+        assert not disk.exists("d/1.snap") or disk.open("d/1.snap").size() == 2 * STEP_BYTES
