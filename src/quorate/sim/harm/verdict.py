@@ -25,7 +25,7 @@ from quorate.sim.harm.run import HarmRun
 
 RECOVERY_NS: Final = 4 * SECOND  # the longest wait for admission, and one more election
 _JUDGED_NS: Final = 4 * SECOND  # of the load must remain after that
-_TIMINGS: Final = 10
+_TIMINGS: Final = 50  # on a slow link, one run in six can recover late, with either settings
 _LAST_LINES: Final = 20
 
 
