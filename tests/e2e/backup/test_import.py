@@ -20,7 +20,7 @@ from quorate.client.errors import public
 from quorate.errors import NO_SPACE
 from quorate.ops.keys.writer import Writer
 from tests.e2e.backup.harness import fails, quorate, succeeds
-from tests.e2e.backup.test_undo import KINDS, content, fill
+from tests.e2e.backup.keys import content, fill
 from tests.support import in_process
 from tests.support.oracle import Member, environment, running
 
@@ -223,7 +223,7 @@ def test_import_from_a_pipe_asks_on_the_terminal(member: Member, client, file: P
     assert content(client) == {b"a": (b"1", 0)}
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", ["quorate", "upstream"])
 def test_user_needs_permission_only_for_the_keys_of_the_file(kind: str, file: Path) -> None:
     with running(kind, flags=["--bcrypt-cost=4"]) as member, BlockingClient(member.endpoint, timeout_s=30) as client:
         for name in ("root", "app"):

@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from quorate import errors
-from quorate.client import BlockingClient, Client, EtcdError, ops
+from quorate.client import BlockingClient, Client, EtcdError
 from quorate.ops.backup.clock import TOLERANCE_US
 from quorate.ops.backup.objects import now_us
 from quorate.ops.backup.scratch import Scratch
@@ -31,6 +31,7 @@ from quorate.ops.backup.undo.plan import Plan
 from quorate.ops.backup.undo.scope import Scope
 from quorate.ops.backup.undo.source import Source
 from tests.e2e.backup.harness import QUORATE, backing_up, fails, keygen, quorate, succeeds
+from tests.e2e.backup.keys import content, fill
 from tests.e2e.cli.commands import run
 from tests.support.oracle import Member, environment, running
 from tests.support.ports import free_port
@@ -56,16 +57,6 @@ def client(member: Member) -> Iterator[BlockingClient]:
 
 def undo(member: Member, *words: object) -> tuple[object, ...]:
     return "undo", f"--endpoints={member.endpoint}", "--command-timeout=30s", *words
-
-
-def content(client, prefix: bytes | str = "") -> dict[bytes, tuple[bytes, int]]:
-    return {pair.key: (pair.value, pair.lease) for pair in client.range(prefix, prefix=True).kvs}
-
-
-def fill(client, keys: list[str], value: str = "old", batch: int = 100) -> int:
-    for at in range(0, len(keys), batch):
-        response = client.txn([], [ops.put(key, value) for key in keys[at : at + batch]])
-    return response.header.revision
 
 
 def now() -> str:
