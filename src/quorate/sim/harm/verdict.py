@@ -6,6 +6,7 @@ plus `RECOVERY_NS`. A seed whose plain run is slower, or recovers too late to te
 
 Recovery also depends on chance: on who wins an election, and on how often Raft repeats a large append on a slow link.
 So before failures after an outage count, the plain run is repeated with other timings, and its latest recovery applies.
+It is also repeated for NOSPACE, because the layout of free pages decides when a nearly full file reaches the quota.
 
 docs/develop/testing.md lists the intended exceptions. `_is_intended` has those that a seed can reach.
 """
@@ -18,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.base.units import SECOND
-from quorate.errors import COMPACTED
+from quorate.errors import COMPACTED, NO_SPACE
 from quorate.sim.harm.clients import Attempt
 from quorate.sim.harm.plan import EVENT_AT_NS, HarmPlan
 from quorate.sim.harm.run import HarmRun
@@ -49,7 +50,7 @@ def judge(seed: int, members: int = 0) -> Verdict:
     shipped, lines = _run(plan, True, verdict)
     for timing in range(1, _TIMINGS):
         failures = harmed(shipped, excused)
-        if not (plan.outage_ns and failures) or any(each.began_ns < excused.start for each in failures):
+        if not failures or not all(_may_be_chance(each, excused) for each in failures):
             break
         verdict.counts["repeated plain runs"] += 1
         plain += _run(HarmPlan(seed, members, timing), False, verdict)[0]
@@ -105,6 +106,10 @@ def harmed(attempts: list[Attempt], excused: range) -> list[Attempt]:
 
 def _failed(attempt: Attempt) -> bool:
     return attempt.error is not None or not attempt.took_ns
+
+
+def _may_be_chance(failure: Attempt, excused: range) -> bool:
+    return failure.error is NO_SPACE or (bool(excused) and failure.began_ns >= excused.start)
 
 
 def _is_intended(attempt: Attempt) -> bool:
