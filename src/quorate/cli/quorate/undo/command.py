@@ -19,6 +19,7 @@ from quorate.cli.quorate.shared.export_file import PREFIX_FLAGS, file_error, loa
 from quorate.cli.quorate.shared.hints import command_line, undo_command
 from quorate.cli.quorate.shared.plans import confirm_and_write, requests
 from quorate.cli.quorate.undo.text import undo_report
+from quorate.client.aio import Client
 from quorate.ops.backup.archive import Archive
 from quorate.ops.backup.objects import now_us, show_time
 from quorate.ops.backup.scratch import Scratch
@@ -56,9 +57,7 @@ def run(context: Context) -> None:
             opened(context, url) if url else nullcontext() as archive,
             requests(context, access) as progress,
         ):
-            if "cluster-id" in context.changed:
-                asyncio.run(_check_cluster(access, plan.scope, context.text("cluster-id")))
-            origin = asyncio.run(_plan(access, plan, target, archive, scratch, progress))
+            origin = asyncio.run(_plan(access, context.text("cluster-id"), plan, target, archive, scratch, progress))
         if scope.namespaces and plan.actions[RECREATE].count:
             origin.warnings.append(_OWNERS_WARNING)
         report = undo_report(plan, origin)
@@ -136,9 +135,8 @@ def _check_flags(context: Context) -> None:
         raise bad_args("--lease-ttl must be at least 1s")
 
 
-async def _check_cluster(access: Access, scope: Scope, expected: str) -> None:
-    async with access.client() as client:
-        found = (await client.range(scope.probe, count_only=True)).header.cluster_id
+async def _check_cluster(access: Access, client: Client, scope: Scope, expected: str) -> None:
+    found = (await client.range(scope.probe, count_only=True)).header.cluster_id
     if found != int(expected, 16):
         raise UndoError(
             f"{','.join(access.endpoints)} belongs to cluster {found:x}, but this command is for cluster {expected}; "
@@ -147,10 +145,18 @@ async def _check_cluster(access: Access, scope: Scope, expected: str) -> None:
 
 
 async def _plan(
-    access: Access, plan: Plan, target: Target, archive: Archive | None, scratch: Scratch, progress: Progress
+    access: Access,
+    cluster_id: str,
+    plan: Plan,
+    target: Target,
+    archive: Archive | None,
+    scratch: Scratch,
+    progress: Progress,
 ) -> Origin:
     progress = archive.progress if archive else progress
     async with access.client() as client:
+        if cluster_id:
+            await _check_cluster(access, client, plan.scope, cluster_id)
         source = Source(client, plan.scope, target, archive)
         with closing(await source.read(scratch, progress)) as earlier:
             await plan.fill(client, earlier, progress)

@@ -34,11 +34,13 @@ class ImportPlan(Plan):
 
     async def check_space(self, client: Client) -> None:
         """Set `nears_quota`. Raises UndoError if the plan cannot fit, because NOSPACE stops all clients' writes."""
+        if not self.count:
+            return
         try:
             status = await client.status()
         except PermissionDeniedError:
             return
-        if not self.count or status.dbSizeQuota <= 0:  # etcd 3.5 does not report its quota
+        if status.dbSizeQuota <= 0:  # etcd 3.5 does not report its quota
             return
         free = max(status.dbSizeQuota - status.dbSizeInUse, 0)
         if self.size > free:
