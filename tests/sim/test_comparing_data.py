@@ -3,6 +3,7 @@
 import pytest
 
 from quorate.base.units import SECOND
+from quorate.mvcc.store import Store
 from quorate.proto.rpc_pb2 import CompactionRequest, PutRequest
 from quorate.server.autopilot import comparer, data_status, recheck
 from quorate.server.autopilot.hashing import Hashing
@@ -102,6 +103,19 @@ def test_damaged_leader_is_exposed_by_its_own_restart():
     flip(run, leader)
     eventually(run, lambda: status_of(leader) == DIVERGED)
     assert not any(map(status_of, followers))
+
+
+def test_comparison_goes_on_after_a_hashing_member_has_lost_power(asked, monkeypatch):
+    run, _, follower, _ = quiet_cluster()
+    monkeypatch.setattr(Hashing, "skip_disconnected", lambda _: None)  # as if it had returned between two polls
+    with monkeypatch.context() as slow:
+        slow.setattr(Store, "hash_by_rev", lambda *_: None)
+        asked.clear()
+        restart(follower)
+        sleep(run, 10)
+    assert asked == [[follower.volume.member_id]]
+    follower.crash()
+    eventually(run, lambda: asked.count([follower.volume.member_id]) == 2)
 
 
 def test_all_hash_if_two_members_restart(asked):

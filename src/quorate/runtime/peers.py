@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
@@ -16,6 +17,7 @@ from quorate.base.units import SECOND
 from quorate.base.urls import Url, parse_url
 from quorate.errors import reason_of
 from quorate.peer.exchange import Dialer, Dialled
+from quorate.runtime.bind import enable_tcp_keepalive
 from quorate.runtime.lookups import Lookups
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
@@ -127,13 +129,15 @@ class PeerDialer(Dialer):
         self._group.abort_all()
 
 
-async def _connected(protocol: asyncio.Protocol, connecting: Awaitable[object]) -> None:
+async def _connected(protocol: asyncio.Protocol, connecting: Awaitable[tuple[asyncio.Transport, object]]) -> None:
     """Wait for a connection. If that is canceled just after `connection_made`, uvloop closes it without a notice."""
     try:
-        await connecting
+        transport, _ = await connecting
     except asyncio.CancelledError:
         own = cast("Socket | ClientPipe", protocol)
         was_made = own.transport is not None if isinstance(own, Socket) else not own.is_closing()
         if was_made:
             own.connection_lost(None)
         raise
+    if not transport.is_closing() and (plain := transport.get_extra_info("socket")).family != socket.AF_UNIX:
+        enable_tcp_keepalive(plain)  # a request for a hash may be silent for minutes

@@ -31,6 +31,7 @@ from quorate.wire.web import HttpHandler
 
 _RETRANSMIT_NS: Final = 200 * MILLISECOND  # retransmission delay
 _DIAL_NS: Final = 2 * SECOND
+_KEEPALIVE_NS: Final = 30 * SECOND  # as in runtime/bind.py
 _TICK_NS: Final = 500 * MILLISECOND
 _WINDOW: Final = 512 << 10  # bytes in flight before the socket blocks
 _SEGMENT_BYTES: Final = 64 << 10  # connections take turns on a link of limited bandwidth
@@ -146,6 +147,20 @@ class End:
         for end in (self, self.other):
             end._call(end.broken)
 
+    def keep_alive(self) -> None:
+        """Probe the other end, which has lost power, until its restarted machine resets the connection."""
+        world, other = self.port.world, self.other.port.node
+
+        def probe() -> None:
+            if self.over:
+                return
+            if other.alive and world.network.linked(self.port.node.name, other.name):
+                self._call(self.broken)
+            else:
+                self.keep_alive()
+
+        world.clock.later(_KEEPALIVE_NS, probe)
+
     def _call(self, call: Callable[[], None]) -> None:
         """Call in this end's process as a separate event, never nested in the current one."""
         loop = self.port.loop
@@ -236,7 +251,9 @@ class Port(Dialer):
         """Close the sockets of a dead process. With `silently`, as after a power cut, the peers are not notified."""
         for end in list(self.ends):
             end.over = True
-            if not silently:
+            if silently:
+                end.other.keep_alive()
+            else:
                 end.other.cut()
         self.ends.clear()
 

@@ -214,6 +214,15 @@ def test_invalid_or_unresolvable_peer_url_gives_dial_error(loop: UvLoop, url: st
     assert error.startswith((f"dial {url}: ", "dial tcp: lookup h: "))
 
 
+def test_peer_connections_use_tcp_keepalive(loop: UvLoop) -> None:
+    dialer = PeerDialer(loop, SECOND, lambda: PLAIN)
+    request, reply = request_of(b"GET", "http://h", "/version", []), WholeReply(1, lambda *_: None)
+    with socket.create_server(("127.0.0.1", 0)) as listener, contextlib.closing(dialer):
+        (url,) = parse_urls([f"http://127.0.0.1:{listener.getsockname()[1]}"])
+        sock = loop.aio.run_until_complete(dialer._connect(url, Exchange(loop.monotonic_ns, request, reply, SECOND)))
+        assert sock.transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+
+
 def test_set_member_local_addr_feature_gate_selects_advertised_ip() -> None:
     urls = parse_urls(["http://127.0.0.1:1", "http://m.example.org:1", "http://192.0.2.7:1", "http://0.0.0.0:1"])
     gate = {"SetMemberLocalAddr": True}
