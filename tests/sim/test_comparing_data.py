@@ -3,13 +3,13 @@
 import pytest
 
 from quorate.base.units import SECOND
-from quorate.mvcc.store import Store
 from quorate.proto.rpc_pb2 import CompactionRequest, PutRequest
 from quorate.server.autopilot import comparer, data_status, recheck
 from quorate.server.autopilot.hashing import Hashing
 from quorate.server.history.quarantine import DIVERGED
 from quorate.server.shared.entry import COMPACTION, PUT
 from quorate.sim.disk_loss import files
+from quorate.sim.wires import End
 from tests.sim.volumes import damage, eventually, flip, sleep, status_of, waits_because, whole_cluster
 from tests.support.tamper import tamper
 
@@ -108,8 +108,9 @@ def test_damaged_leader_is_exposed_by_its_own_restart():
 def test_comparison_goes_on_after_a_hashing_member_has_lost_power(asked, monkeypatch):
     run, _, follower, _ = quiet_cluster()
     monkeypatch.setattr(Hashing, "skip_disconnected", lambda _: None)  # as if it had returned between two polls
-    with monkeypatch.context() as slow:
-        slow.setattr(Store, "hash_by_rev", lambda *_: None)
+    with monkeypatch.context() as slow:  # the request gets no response, as during a long hash
+        arrived = End.arrived
+        slow.setattr(End, "arrived", lambda end, number, data: b"/hashkv" in data or arrived(end, number, data))
         asked.clear()
         restart(follower)
         sleep(run, 10)
