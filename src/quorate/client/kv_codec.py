@@ -1,9 +1,9 @@
-"""Encodes logins, reads, writes and the alarm list without protobuf, whose import takes longer than `etcdctl get`."""
+"""Encodes etcdctl's most frequent calls without protobuf, whose import takes longer than `etcdctl get`."""
 
 from __future__ import annotations
 
 from quorate._typing import TYPE_CHECKING, Any, Callable, Final, SimpleNamespace
-from quorate.base.protowire import FieldScanner, bytes_field, varint_field
+from quorate.base.protowire import FieldScanner, bytes_field, message_field, varint_field
 
 if TYPE_CHECKING:
     from quorate.client.method import Method
@@ -21,6 +21,12 @@ RANGE_FIELDS: Final = (
 )  # fmt: skip
 PUT_FIELDS: Final = ("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 DELETE_RANGE_FIELDS: Final = ("key", "range_end", "prev_kv")
+USER_ADD_FIELDS: Final = ("name", "password", "options", "hashedPassword")
+USER_OPTIONS_FIELDS: Final = ("no_password",)
+USER_DELETE_FIELDS: Final = ("name",)
+USER_PASSWORD_FIELDS: Final = ("name", "password", "hashedPassword")
+USER_GRANT_FIELDS: Final = ("user", "role")
+USER_REVOKE_FIELDS: Final = ("name", "role")
 
 # The fields of responses, from number 1 on, with their defaults. {...} is a message, [{...}] a repeated message.
 HEADER: Final = {"cluster_id": 0, "member_id": 0, "revision": 0, "raft_term": 0}
@@ -35,18 +41,19 @@ ALARM_RESPONSE: Final = {"header": HEADER, "alarms": [{"memberID": 0, "alarm": 0
 class Request:
     """A request, given the field names of its message type and the values that are set."""
 
-    def __init__(self, names: tuple[str, ...], **fields: bytes | int) -> None:
+    def __init__(self, names: tuple[str, ...], **fields: bytes | int | Request) -> None:
         self.fields = fields
         self._names = names
 
     def SerializeToString(self) -> bytes:  # noqa: N802
         values = [(self._names.index(name) + 1, value) for name, value in self.fields.items()]
-        return b"".join(
-            [
-                bytes_field(number, value) if isinstance(value, bytes) else varint_field(number, int(value))
-                for number, value in sorted(values)
-            ]
-        )
+        return b"".join([_field(number, value) for number, value in sorted(values)])
+
+
+def _field(number: int, value: bytes | int | Request) -> bytes:
+    if isinstance(value, Request):
+        return message_field(number, value.SerializeToString())
+    return bytes_field(number, value) if isinstance(value, bytes) else varint_field(number, int(value))
 
 
 def _decode(schema: Schema, data: bytes, start: int = 0, end: int = -1) -> SimpleNamespace:
@@ -83,6 +90,10 @@ def _range(data: bytes) -> Any:
     return _decode(RANGE_RESPONSE, data)
 
 
+def _header_only(data: bytes) -> SimpleNamespace:
+    return _decode({"header": HEADER}, data)
+
+
 def _method(path: str, decode: Callable[[bytes], Any], read: bool = False) -> Method[Any]:
     # Not a real Method, because that class imports `typing`.
     return SimpleNamespace(path=path.encode(), decode=decode, read=read, pieces=False)  # type: ignore[return-value]
@@ -95,3 +106,8 @@ RANGE: Final = _method("/etcdserverpb.KV/Range", _range, read=True)
 ALARM_LIST: Final = _method("/etcdserverpb.Maintenance/Alarm", lambda data: _decode(ALARM_RESPONSE, data), read=True)
 PUT: Final = _method("/etcdserverpb.KV/Put", lambda data: _decode(PUT_RESPONSE, data))
 DELETE_RANGE: Final = _method("/etcdserverpb.KV/DeleteRange", lambda data: _decode(DELETE_RANGE_RESPONSE, data))
+USER_ADD: Final = _method("/etcdserverpb.Auth/UserAdd", _header_only)
+USER_DELETE: Final = _method("/etcdserverpb.Auth/UserDelete", _header_only)
+USER_CHANGE_PASSWORD: Final = _method("/etcdserverpb.Auth/UserChangePassword", _header_only)
+USER_GRANT_ROLE: Final = _method("/etcdserverpb.Auth/UserGrantRole", _header_only)
+USER_REVOKE_ROLE: Final = _method("/etcdserverpb.Auth/UserRevokeRole", _header_only)

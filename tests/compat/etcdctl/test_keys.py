@@ -205,12 +205,12 @@ print(*sorted(set(heavy.split()) & set(sys.modules)))
 
 
 @pytest.mark.parametrize(
-    "args", [["put", "a", "b"], ["get", "a"], ["del", "a"], ["put", "a", "b", "-w", "json"], ["endpoint", "health"]]
+    "args", ["put a b", "get a", "del a", "put a b -w json", "endpoint health", "user add a:b -w json"]
 )
-def test_put_get_del_and_health_import_no_slow_modules(clients: ClientComparison, args: list[str]) -> None:
+def test_frequent_commands_import_no_slow_modules(clients: ClientComparison, args: str) -> None:
     """Scripts run these commands hundreds of times, and imports take longer than the request."""
     env = {**os.environ, "PYTHONPATH": quorate_path()}
     for setup in clients.setups:
-        command = [sys.executable, "-c", LIST_SLOW_IMPORTS, f"--endpoints={setup.member.endpoint}", *args]
+        command = [sys.executable, "-c", LIST_SLOW_IMPORTS, f"--endpoints={setup.member.endpoint}", *args.split()]
         done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)
         assert done.stdout.splitlines()[-1] == ""

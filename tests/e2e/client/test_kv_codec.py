@@ -9,7 +9,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
 from quorate.cli.etcdctl.printers.gojson import JsonPrinter
-from quorate.client import kv_codec
+from quorate.client import kv_codec, methods
 from quorate.client.method import Method
 from quorate.proto import kv_pb2
 from quorate.proto import rpc_pb2 as pb
@@ -26,6 +26,10 @@ _PAIR = kv_pb2.KeyValue(
         (pb.RangeRequest, kv_codec.RANGE_FIELDS),
         (pb.PutRequest, kv_codec.PUT_FIELDS),
         (pb.DeleteRangeRequest, kv_codec.DELETE_RANGE_FIELDS),
+        (pb.AuthUserDeleteRequest, kv_codec.USER_DELETE_FIELDS),
+        (pb.AuthUserChangePasswordRequest, kv_codec.USER_PASSWORD_FIELDS),
+        (pb.AuthUserGrantRoleRequest, kv_codec.USER_GRANT_FIELDS),
+        (pb.AuthUserRevokeRoleRequest, kv_codec.USER_REVOKE_FIELDS),
     ],
 )
 def test_protobuf_decodes_every_encoded_request_field(message: type[Message], names: tuple[str, ...]) -> None:
@@ -37,6 +41,22 @@ def test_protobuf_decodes_every_encoded_request_field(message: type[Message], na
         assert {each: value.encode() if isinstance(value, str) else value for each, value in got.items()} == sent
 
 
+@pytest.mark.parametrize("no_password", [False, True])
+def test_a_submessage_is_encoded_even_if_it_is_empty(no_password):
+    options = kv_codec.Request(kv_codec.USER_OPTIONS_FIELDS, no_password=no_password)
+    request = kv_codec.Request(kv_codec.USER_ADD_FIELDS, name=b"a", password=b"b", options=options)
+    expected = pb.AuthUserAddRequest(name="a", password="b", options={"no_password": no_password})
+    assert request.SerializeToString() == expected.SerializeToString()
+
+
+def test_methods_have_the_paths_and_retry_rules_of_their_protobuf_forms():
+    shared = [name for name, each in vars(methods).items() if isinstance(each, Method) and hasattr(kv_codec, name)]
+    assert "USER_ADD" in shared
+    for name in shared:
+        light, full = getattr(kv_codec, name), getattr(methods, name)
+        assert (light.path, light.read) == (full.path, full.read)
+
+
 @pytest.mark.parametrize(
     ("method", "answer"),
     [
@@ -46,6 +66,7 @@ def test_protobuf_decodes_every_encoded_request_field(message: type[Message], na
         (kv_codec.PUT, pb.PutResponse()),
         (kv_codec.PUT, pb.PutResponse(prev_kv=_PAIR)),
         (kv_codec.DELETE_RANGE, pb.DeleteRangeResponse(deleted=1, prev_kvs=[_PAIR])),
+        (kv_codec.USER_ADD, pb.AuthUserAddResponse()),
     ],
 )
 def test_decoded_responses_print_same_json_as_protobuf_messages(

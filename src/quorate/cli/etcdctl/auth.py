@@ -1,17 +1,15 @@
-"""The `auth`, `user` and `role` commands."""
+"""The `auth` and `role` commands."""
 
 from __future__ import annotations
 
 import sys
-from itertools import takewhile
 
 from quorate import errors
-from quorate.base.gotext import SPACES, encode, quote
+from quorate.base.gotext import encode, quote
 from quorate.base.permissions import Grant, grants_of, needs_revoke, override_warnings
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.framework.program import ExitError, bad_args
-from quorate.cli.framework.terminal import ask
 from quorate.client import methods
 from quorate.client.errors import REJECTED_CODES
 from quorate.client.ranges import prefix_end, range_text
@@ -50,79 +48,6 @@ def disable(context: Context) -> None:
 def status(context: Context) -> None:
     context.expect(0, "auth status command does not accept any arguments")
     context.answer("auth-status", methods.AUTH_STATUS, pb.AuthStatusRequest())
-
-
-# Users
-
-
-def _new_password(context: Context, name: str) -> str:
-    if not context.on("interactive"):
-        return "".join(takewhile(lambda char: char not in SPACES, sys.stdin.readline().lstrip(SPACES)))
-    first = ask(f"Password of {name}: ")
-    if not first:
-        raise bad_args("empty password")
-    if ask(f"Type password of {name} again for confirmation: ") != first:
-        raise bad_args("given passwords are different")
-    return first
-
-
-def user_add(context: Context) -> None:
-    name = context.expect(1, "user add command requires user name as its argument")[0]
-    password = ""
-    no_password = context.on("no-password")
-    if not no_password:
-        password = context.text("new-user-password")
-        if not password and ":" in name:
-            name, _, password = name.partition(":")
-            if not name:
-                raise bad_args("empty user name is not allowed")
-        elif not password:
-            password = _new_password(context, name)
-    options = auth_pb2.UserAddOptions(no_password=no_password)
-    request = pb.AuthUserAddRequest(name=name, password=password, options=options)
-    context.answer("user-add", methods.USER_ADD, request, name, limited=False)
-
-
-def user_delete(context: Context) -> None:
-    name = context.expect(1, "user delete command requires user name as its argument")[0]
-    context.answer("user-delete", methods.USER_DELETE, pb.AuthUserDeleteRequest(name=name), name, limited=False)
-
-
-def user_get(context: Context) -> None:
-    """Show a user's roles, with --detail their permissions."""
-    name = context.expect(1, "user get command requires user name as its argument")[0]
-    answer = context.call(methods.USER_GET, pb.AuthUserGetRequest(name=name), limited=False)
-    if not context.on("detail"):
-        context.printer.show("user-get", answer, name)
-        return
-    context.print(f"User: {name}\n")
-    for role in answer.roles:
-        context.print("\n")
-        request = pb.AuthRoleGetRequest(role=role)
-        context.answer("role-get", methods.ROLE_GET, request, role, limited=False)
-
-
-def user_list(context: Context) -> None:
-    context.expect(0, "user list command requires no arguments")
-    context.answer("user-list", methods.USER_LIST, pb.AuthUserListRequest(), limited=False)
-
-
-def user_passwd(context: Context) -> None:
-    name = context.expect(1, "user passwd command requires user name as its argument")[0]
-    request = pb.AuthUserChangePasswordRequest(name=name, password=_new_password(context, name))
-    context.answer("user-passwd", methods.USER_CHANGE_PASSWORD, request, limited=False)
-
-
-def user_grant(context: Context) -> None:
-    user, role = context.expect(2, "user grant command requires user name and role name as its argument")
-    request = pb.AuthUserGrantRoleRequest(user=user, role=role)
-    context.answer("user-grant", methods.USER_GRANT_ROLE, request, user, role, limited=False)
-
-
-def user_revoke(context: Context) -> None:
-    user, role = context.expect(2, "user revoke-role requires user name and role name as its argument")
-    request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
-    context.answer("user-revoke", methods.USER_REVOKE_ROLE, request, user, role, limited=False)
 
 
 # Roles

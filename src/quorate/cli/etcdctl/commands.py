@@ -257,29 +257,29 @@ _USER = group(
         Command(
             "add <user name or user:password> [options]",
             "Adds a new user",
-            "auth:user_add",
+            "user:user_add",
             [
                 switch("interactive", "Read password from stdin instead of interactive terminal", True),
                 text("new-user-password", "Supply password from the command line flag"),
                 switch("no-password", "Create a user without password (CN based auth only)"),
             ],
         ),
-        Command("delete <user name>", "Deletes a user", "auth:user_delete"),
+        Command("delete <user name>", "Deletes a user", "user:user_delete"),
         Command(
             "get <user name> [options]",
             "Gets detailed information of a user",
-            "auth:user_get",
+            "user:user_get",
             [switch("detail", "Show permissions of roles granted to the user")],
         ),
-        Command("grant-role <user name> <role name>", "Grants a role to a user", "auth:user_grant"),
-        Command("list", "Lists all users", "auth:user_list"),
+        Command("grant-role <user name> <role name>", "Grants a role to a user", "user:user_grant"),
+        Command("list", "Lists all users", "user:user_list"),
         Command(
             "passwd <user name> [options]",
             "Changes password of user",
-            "auth:user_passwd",
+            "user:user_passwd",
             [switch("interactive", "If true, read password from stdin instead of interactive terminal", True)],
         ),
-        Command("revoke-role <user name> <role name>", "Revokes a role from a user", "auth:user_revoke"),
+        Command("revoke-role <user name> <role name>", "Revokes a role from a user", "user:user_revoke"),
     ],
 )
 _TXN_LONG = """Txn reads multiple etcd requests from standard input and applies them as a single atomic transaction.

@@ -6,7 +6,7 @@ has checked its arguments. This way, errors are reported in the same order as up
 
 from __future__ import annotations
 
-from quorate._typing import TYPE_CHECKING, Sequence, TypeVar, import_module
+from quorate._typing import TYPE_CHECKING, Any, Sequence, TypeVar, import_module
 from quorate.cli.framework.command import Command
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError
 from quorate.cli.framework.program import Context as BaseContext
@@ -107,6 +107,14 @@ class Context(BaseContext):
         self.prepare()
         assert self._printer is not None
         return self._printer
+
+    def method(self, name: str) -> Method[Any]:
+        """Return an RPC by name. The simple and json formats use `kv_codec`, which avoids importing protobuf."""
+        from quorate.client import kv_codec
+
+        is_enough = self.printer.name in ("simple", "json") and hasattr(kv_codec, name)
+        found: Method[Any] = getattr(kv_codec if is_enough else import_module("quorate.client.methods"), name)
+        return found
 
     def call(
         self, method: Method[Answer], request: Message, limited: bool = True, status: int = ERROR, wrap: str = "{}"

@@ -5,17 +5,12 @@ from __future__ import annotations
 import sys
 import time
 
-from quorate._typing import TYPE_CHECKING, Any
 from quorate.base.gotext import encode, quote
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.flags import FlagSet, parse_int64
 from quorate.cli.framework.program import BAD_FEATURE, ERROR, ExitError, bad_args
-from quorate.client import kv_codec
 from quorate.client.kv_codec import DELETE_RANGE_FIELDS, PUT_FIELDS, RANGE_FIELDS, Request
 from quorate.client.ranges import span
-
-if TYPE_CHECKING:
-    from quorate.client.method import Method
 
 WARNING_S = 2
 NEEDS_VALUE = "put command needs 1 argument and input from stdin or 2 arguments"
@@ -139,20 +134,9 @@ def delete_request(flags: FlagSet) -> Request:
     return Request(DELETE_RANGE_FIELDS, key=start, range_end=end, prev_kv=flags.on("prev-kv"))
 
 
-def _method(context: Context, name: str) -> Method[Any]:
-    """Return a KV method. The simple and json formats use `kv_codec`, which avoids importing protobuf."""
-    if context.printer.name in ("simple", "json") and hasattr(kv_codec, name):
-        found: Method[Any] = getattr(kv_codec, name)
-    else:
-        from quorate.client import methods
-
-        found = getattr(methods, name)
-    return found
-
-
 def put(context: Context) -> None:
     request = put_request(context, None)
-    context.answer("put", _method(context, "PUT"), request)
+    context.answer("put", context.method("PUT"), request)
 
 
 def get(context: Context) -> None:
@@ -163,7 +147,7 @@ def get(context: Context) -> None:
         from quorate.cli.etcdctl.timespec import revision_then
 
         request.fields["revision"] = revision_then(context, context.text("at"))
-    answer = context.call(_method(context, "RANGE_STREAM" if context.on("stream") else "RANGE"), request)
+    answer = context.call(context.method("RANGE_STREAM" if context.on("stream") else "RANGE"), request)
     printer = context.printer
     if context.on("count-only") and printer.name != "fields":
         raise bad_args("--count-only is only for `--write-out=fields`")
@@ -178,7 +162,7 @@ def get(context: Context) -> None:
 
 
 def delete(context: Context) -> None:
-    context.answer("delete", _method(context, "DELETE_RANGE"), delete_request(context))
+    context.answer("delete", context.method("DELETE_RANGE"), delete_request(context))
 
 
 def compaction(context: Context) -> None:
