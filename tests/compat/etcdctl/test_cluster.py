@@ -206,6 +206,13 @@ def test_passwords_are_read_from_stdin_as_upstream_does(clients: ClientCompariso
     clients.run("user", "delete", "empty-stdin")
 
 
+@pytest.mark.parametrize("command", ["user add a:\udcff", "user get \udcff", "role add \udcff"])
+def test_invalid_utf8_in_a_name_or_password_gets_upstreams_error(clients, command):
+    expected, found = (setup.run(command.split()) for setup in (clients.upstream, clients.quorate))
+    assert "invalid UTF-8" in expected.stderr
+    assert (found.code, found.stderr.splitlines()) == (expected.code, expected.stderr.splitlines()[-1:])
+
+
 def test_commands_with_auth_enabled_match_upstream(clients: ClientComparison) -> None:
     clients.run("auth", "enable", code=1)
     clients.run("user", "add", "root:pw", code=0)

@@ -10,10 +10,13 @@ from quorate.cli.etcdctl.commands import QUORATE_COMMANDS, ROOT
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.framework.command import Command, word_index
 from quorate.cli.framework.process import hold_signals, run_process
-from quorate.cli.framework.program import Program
+from quorate.cli.framework.program import ERROR, ExitError, Program
 
 HANDLE_SIGNALS: Final = ("lock", "elect")  # signals are blocked until these have installed their handlers
 V2_FLAGS: Final = ("ca-file", "cert-file", "key-file")
+INVALID_UTF8: Final = (
+    "rpc error: code = Internal desc = grpc: error while marshaling: string field contains invalid UTF-8"
+)
 
 
 class Etcdctl(Program):
@@ -29,6 +32,10 @@ class Etcdctl(Program):
             hold_signals(True)
         try:
             super().start(command, context)
+        except UnicodeEncodeError as error:
+            if error.encoding != "utf-8" or not context.matches_upstream:
+                raise
+            raise ExitError(ERROR, INVALID_UTF8) from None
         finally:
             hold_signals(False)
             context.close()
