@@ -169,6 +169,7 @@ class VerifyingContext(ssl.SSLContext):
         return connection
 
 
-def _sni(host: str | None) -> str | None:
-    """Return the name to send in the handshake. Go's server refuses a trailing dot."""
-    return host and host.rstrip(".")
+def _sni(host: str | None) -> str | bytes | None:
+    """Return the name to send in the handshake. Go's server refuses a trailing dot, and bytes need no IDNA codec."""
+    name = host and host.rstrip(".")
+    return name.encode() if name and name.isascii() else name

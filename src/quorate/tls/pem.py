@@ -15,10 +15,10 @@ from contextlib import contextmanager, suppress
 from functools import lru_cache
 
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from quorate.tls import TlsError
+from quorate.tls._serialization import load_der_private_key, load_der_public_key
 from quorate.tls.certificate import Certificate, crl_serials
 from quorate.tls.der import OID
 
@@ -30,6 +30,7 @@ _PEM = re.compile(
     _BEGIN + rb"([A-Za-z0-9 ]++)-----[ \t]*+\r?\n((?:[^:\n]*+:[^\n]*+\n|)*+)([^-]*+)^-----END \1-----[ \t]*+\r?$",
     re.MULTILINE,
 )
+_OPENSSL_KEY_TYPES = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY")
 _SYSTEM_FILES = (
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -125,10 +126,11 @@ class KeyPair:
     def __init__(self, cert_pem: bytes, key_pem: bytes) -> None:
         """Check that the key belongs to the certificate. Raises TlsError."""
         self._chain = _chain_of(cert_pem)
-        self.key = _key_of(key_pem)
+        self._key_block = _key_block(key_pem)
+        self.key = _parse_key(self._key_block[1])
         self.certificate = Certificate(self._chain[0])
         try:
-            public = serialization.load_der_public_key(self.certificate.public_key)
+            public = load_der_public_key(self.certificate.public_key)
         except (ValueError, UnsupportedAlgorithm):
             raise TlsError("tls: unknown public key algorithm") from None
         if type(public) is not type(self.key.public_key()):
@@ -142,12 +144,13 @@ class KeyPair:
         The paths name pipes that hold what was checked, as clean PEM. The original files are used where /dev/fd does
         not exist, or if the chain does not fit into a pipe.
         """
-        chain = b"".join(
-            b"-----BEGIN CERTIFICATE-----\n%b-----END CERTIFICATE-----\n" % encodebytes(each) for each in self._chain
-        )
-        key = self.key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
+        from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+        key = self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        self._load(loader, key, cert_file, key_file)
+
+    def _load(self, loader: Callable[[str, str], None], key: bytes, cert_file: str, key_file: str) -> None:
+        chain = b"".join(_pem("CERTIFICATE", each) for each in self._chain)
         with _piped(chain) as chain_pipe, _piped(key) as key_pipe:
             loader(chain_pipe or cert_file, key_pipe or key_file)
 
@@ -157,6 +160,10 @@ class KeyPair:
         Go presents any certificates and leaves their judgement to the peer. OpenSSL refuses to present a short key or
         a SHA-1 signature, even an unused one, so its security level is lowered for such a pair.
         """
+        if self._key_block[0] in _OPENSSL_KEY_TYPES:
+            with suppress(OSError):  # OpenSSL reads most keys unconverted, which saves etcdctl a slow import
+                self._load(context.load_cert_chain, _pem(*self._key_block), cert_file, key_file)
+                return
         try:
             self.load(context.load_cert_chain, cert_file, key_file)
         except ssl.SSLError as error:
@@ -165,6 +172,10 @@ class KeyPair:
             suites = ":".join(each["name"] for each in context.get_ciphers())
             context.set_ciphers(f"{suites}:!aNULL:!kDHE:@SECLEVEL=0")
             self.load(context.load_cert_chain, cert_file, key_file)
+
+
+def _pem(kind: str, content: bytes) -> bytes:
+    return f"-----BEGIN {kind}-----\n{encodebytes(content).decode()}-----END {kind}-----\n".encode()
 
 
 @contextmanager
@@ -197,7 +208,8 @@ def _chain_of(cert_pem: bytes) -> list[bytes]:
     return certificates
 
 
-def _key_of(pem: bytes) -> PrivateKey:
+def _key_block(pem: bytes) -> tuple[str, bytes]:
+    """Return the type and the content of the first block that holds a private key."""
     blocks = pem_blocks(pem)
     found = [block for block in blocks if block[0] == "PRIVATE KEY" or block[0].endswith(" PRIVATE KEY")]
     if not found:
@@ -209,10 +221,14 @@ def _key_of(pem: bytes) -> PrivateKey:
             'tls: failed to find PEM block with type ending in "PRIVATE KEY" in key input after skipping PEM blocks '
             f"of the following types: [{' '.join(kind for kind, _, _ in blocks)}]"
         )
+    return found[0][0], found[0][2]
+
+
+def _parse_key(content: bytes) -> PrivateKey:
     # PKCS 1, PKCS 8 and SEC 1 are recognized by their content. The key is the user's own, so the primality tests,
     # which take longer than a whole etcdctl command, are skipped.
     try:
-        key = serialization.load_der_private_key(found[0][2], None, unsafe_skip_rsa_key_validation=True)
+        key = load_der_private_key(content, None, unsafe_skip_rsa_key_validation=True)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise TlsError("tls: failed to parse private key") from None
     if not isinstance(key, PrivateKey):

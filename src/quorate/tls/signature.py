@@ -5,8 +5,8 @@ from __future__ import annotations
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
-from cryptography.hazmat.primitives.serialization import load_der_public_key
 
+from quorate.tls._serialization import load_der_public_key
 from quorate.tls.certificate import ECDSA, ED25519, RSA, Certificate
 from quorate.tls.der import Reader
 

@@ -6,7 +6,6 @@ etcd's client does. `CallError.text` is the text that etcdctl prints after "Erro
 
 from __future__ import annotations
 
-import math
 import sys
 import time
 
@@ -233,7 +232,7 @@ class Session:
             try:
                 return self._once(method, request, until_s)
             except (Unprocessed, RpcError) as failure:
-                left_s = math.inf if until_s is None else until_s - time.monotonic()
+                left_s = float("inf") if until_s is None else until_s - time.monotonic()
                 error, step = retry.decide(failure, self._picker.current, left_s)
             if not quiet:
                 self._warn(error, method.path, attempt)
