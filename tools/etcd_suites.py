@@ -8,7 +8,8 @@ directory. Each test's output is kept there and serves as its result. A test run
 not pass on Quorate, and that result is cached in the folder `upstream`.
 
 The tests use fixed ports. If permitted, each runs in its own network and PID namespaces; otherwise they run one at a
-time. A test that fails in a parallel run is retried once on its own.
+time. A test that does not pass is retried once on its own. That includes a skipped test, because on a busy machine,
+etcd's harness can take one of its own goroutines for a leak, and skip the test before it starts.
 
 The exit status is 1 if a test passes only on upstream etcd, unless docs/develop/testing.md lists it.
 """
@@ -83,7 +84,7 @@ class Run:
         return self.outcomes(test)[test.split("/")[1]]
 
     def all(self, tests: list[str], jobs: int) -> None:
-        """Run the tests in parallel, then retry each failed test on its own."""
+        """Run the tests in parallel, then retry each one that has not passed on its own."""
 
         def one(test: str) -> None:
             self.run(test)
@@ -92,7 +93,7 @@ class Run:
         with ThreadPoolExecutor(jobs if self.isolated else 1) as pool:
             list(pool.map(one, tests))
         for test in tests:
-            if self.outcome(test) == "FAIL":
+            if self.outcome(test) != "PASS":
                 one(test)
 
 
