@@ -162,6 +162,12 @@ def test_get_imports_only_client_modules(clients: ClientComparison) -> None:
     assert not loaded & {"quorate.sched.scheduler", "quorate.cli.quorate", "quorate.cli.framework.guide"}
 
 
+def test_watch_without_a_command_does_not_import_subprocess() -> None:
+    """Scripts start a watch in the background and write soon after, so it must start quickly."""
+    program = "import sys, quorate.cli.etcdctl.watch; print('subprocess' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", program], env=environment(), text=True) == "False\n"
+
+
 def test_downgrade_commands_match_upstream(clients: ClientComparison) -> None:
     def is_at(setup: Setup, version: str) -> bool:
         return f'"etcdcluster":"{version}.0"'.encode() in setup.member.get("/version")

@@ -9,7 +9,6 @@ import time
 from quorate.base.gotext import encode, quote, quote_all
 from quorate.cli.etcdctl.context import Context
 from quorate.cli.etcdctl.flags import WATCH_FLAGS
-from quorate.cli.etcdctl.process_tree import start_command
 from quorate.cli.etcdctl.session import CallError
 from quorate.cli.etcdctl.session_watch import Watch, cancel_text
 from quorate.cli.framework.flags import FlagSet, UsageError
@@ -98,6 +97,8 @@ def show(context: Context, response: pb.WatchResponse, command: list[str]) -> No
 
 def _run_command(command: list[str], variables: dict[bytes, bytes]) -> str:
     """Run a command, and return its error text, or "" on success."""
+    from quorate.cli.etcdctl.process_tree import start_command  # slow to import, and most watches run no command
+
     try:
         return end_text(start_command(command, variables).wait())
     except OSError as error:
