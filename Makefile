@@ -6,7 +6,7 @@ CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/quorate
 ETCD := $(CACHE)/etcd-3.7.4
 RAFT := $(CACHE)/raft-of-etcd-3.7.4
 KUBERNETES := $(CACHE)/kubernetes-1.38
-LAST_RELEASE := b428a36a
+LAST_RELEASE := 83c3ee77
 NEWEST := 3.15
 
 # These run a module or pytest from the source tree, with members from the compiled build.
