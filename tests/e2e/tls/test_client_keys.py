@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import runpy
 import subprocess
@@ -18,7 +17,7 @@ from quorate.tls.pem import KeyPair
 from tests.e2e.tls.certs import Authority
 from tests.e2e.tls.clients import info
 from tests.e2e.tls.members import embedded, served
-from tests.support.oracle import quorate_path
+from tests.support.oracle import environment, quorate_path
 
 pytestmark = pytest.mark.process
 
@@ -67,7 +66,7 @@ def test_etcdctl_with_tls_imports_no_slow_modules(key, form, authority, port):
     pair = authority.issue("client", key=key, form=form)
     flags = [f"--endpoints=localhost:{port}", f"--cacert={authority.cert}", f"--cert={pair.cert}", f"--key={pair.key}"]
     command = [sys.executable, "-c", LIST_SLOW_IMPORTS, *flags, "put", "a", "b"]
-    env = {**os.environ, "PYTHONPATH": quorate_path()}
+    env = environment({"PYTHONPATH": quorate_path()})
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=env)
     assert done.stdout == "OK\n\n", done.stderr
 
