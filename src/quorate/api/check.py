@@ -168,7 +168,7 @@ class UnaryMethod(Generic[M]):
         learner: int,
         logged: bool,
         need: int,
-        check: Callable[[bytes], RpcError | None] | None,
+        check: Callable[[ServerCall, bytes], RpcError | None] | None,
         shortcut: Callable[[ServerCall, bytes], bool] | None,
     ) -> None:
         assert shortcut is None or need <= 0, "a shortcut would skip the check"
@@ -190,7 +190,7 @@ class UnaryMethod(Generic[M]):
             return
         error = guard.refuse(call, self.learner, raw, guard.unary_calls)
         if error is None and self.check is not None and len(raw) > thresholds().prechecked_request_bytes:
-            error = self.check(raw)
+            error = self.check(call, raw)
         if error is not None:
             call.fail(error)
             return
@@ -242,7 +242,7 @@ def add_raw(
     logged: bool = True,
     *,
     need: int,
-    check: Callable[[bytes], RpcError | None] | None = None,
+    check: Callable[[ServerCall, bytes], RpcError | None] | None = None,
     shortcut: Callable[[ServerCall, bytes], bool] | None = None,
 ) -> None:
     """Register a unary method whose handler also gets the request's bytes."""

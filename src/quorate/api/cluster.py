@@ -24,18 +24,11 @@ from quorate.errors import RpcError
 from quorate.interfaces import Callback
 from quorate.membership.member import Member, parse_urls
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limit_actions import REFUSED
+from quorate.sched.limit_table import MEMBER_REQUEST
 from quorate.sched.limits import MEMBER_REQUEST_BYTES
 from quorate.server.core import Server
 from quorate.wire.rpc import Router, ServerCall
-
-
-def _checked_urls(request: pb.MemberAddRequest | pb.MemberUpdateRequest) -> list[str]:
-    """Return the URLs as `parse_urls` does; ValueError when they are not acceptable."""
-    if request.ByteSize() > MEMBER_REQUEST_BYTES:
-        raise ValueError("too many or too long URLs")
-    for url in request.peerURLs:
-        check_replicated(url)
-    return parse_urls(list(request.peerURLs))
 
 
 def _message(member: Member) -> pb.Member:
@@ -62,9 +55,18 @@ class ClusterService:
         add_unary(router, guard, prefix + "MemberList", pb.MemberListRequest, self.member_list, need=CHECKS_USER)
         add_unary(router, guard, prefix + "MemberPromote", pb.MemberPromoteRequest, self.promote, need=NEEDS_ROOT)
 
+    def _checked_urls(self, call: ServerCall, request: pb.MemberAddRequest | pb.MemberUpdateRequest) -> list[str]:
+        """Return the URLs as `parse_urls` does; ValueError when they are not acceptable."""
+        if request.ByteSize() > MEMBER_REQUEST_BYTES:
+            self._server.budgets.actions.note(MEMBER_REQUEST, REFUSED, call.peer())
+            raise ValueError("too many or too long URLs")
+        for url in request.peerURLs:
+            check_replicated(url)
+        return parse_urls(list(request.peerURLs))
+
     def add(self, call: ServerCall, request: pb.MemberAddRequest) -> None:
         try:
-            urls = _checked_urls(request)
+            urls = self._checked_urls(call, request)
         except ValueError:
             call.fail(errors.MEMBER_BAD_URLS)
             return
@@ -91,7 +93,7 @@ class ClusterService:
 
     def update(self, call: ServerCall, request: pb.MemberUpdateRequest) -> None:
         try:
-            _checked_urls(request)
+            self._checked_urls(call, request)
         except ValueError:
             call.fail(errors.MEMBER_BAD_URLS)
             return

@@ -18,8 +18,11 @@ from quorate.api.check import LEARNER_SERIALIZABLE, Guard, add_raw, add_server_s
 from quorate.api.decode_errors import strict_error
 from quorate.api.validation import Validator
 from quorate.auth.needs import CHECKS_REQUEST, NEEDS_ROOT
+from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limit_actions import REFUSED
+from quorate.sched.limit_table import TXN_OPERATIONS
 from quorate.server.core import Server
 from quorate.server.kv.key_read import scan_range
 from quorate.server.kv.key_write import KeyWrite, scan_put, scan_txn
@@ -56,14 +59,13 @@ class KVService:
         )
         add_raw(router, guard, prefix + "Put", pb.PutRequest, self.put, shortcut=self._scanned_put, need=CHECKS_REQUEST)
         add_raw(router, guard, prefix + "DeleteRange", pb.DeleteRangeRequest, self.delete_range, need=CHECKS_REQUEST)
-        check = self._validator.check_txn_bytes
         add_raw(
             router,
             guard,
             prefix + "Txn",
             pb.TxnRequest,
             self.txn,
-            check=check,
+            check=self._check_txn_bytes,
             shortcut=self._scanned_txn,
             need=CHECKS_REQUEST,
         )
@@ -92,6 +94,12 @@ class KVService:
 
     def _scanned_put(self, call: ServerCall, raw: bytes) -> bool:
         return self._submit(call, scan_put(raw, 0, len(raw)))
+
+    def _check_txn_bytes(self, call: ServerCall, raw: bytes) -> RpcError | None:
+        if not self._validator.has_too_many_operations(raw):
+            return None
+        self._server.budgets.actions.note(TXN_OPERATIONS, REFUSED, call.peer())
+        return errors.TOO_MANY_OPS
 
     def _scanned_txn(self, call: ServerCall, raw: bytes) -> bool:
         return self._server.config.max_txn_ops > 0 and self._submit(call, scan_txn(raw, 0, len(raw)))
@@ -136,6 +144,8 @@ class KVService:
         if form.left >= 0 and not self._server.proposer.has_capacity_for_txn(request, len(raw)):
             self._server.proposer.refuse_no_space(done)
         elif form.error is not None:
+            if form.exceeded is not None:
+                self._server.budgets.actions.note(form.exceeded, REFUSED, done.peer())
             done.fail(form.error)
         elif form.duplicate:
             done.fail(errors.DUPLICATE_KEY)

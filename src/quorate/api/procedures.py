@@ -137,7 +137,7 @@ def counted(server: Server, call: ServerCall, request: Message, procedure: Proce
     """Run a procedure that may wait indefinitely, and charge its request to the budget `long_keys` meanwhile."""
     budget, held = server.budgets.long_keys, max(0, request.ByteSize() - SHORT_KEY_BYTES)
     if not budget.take(call.peer(), held, budget.limit // LONG_KEYS_SHARES):
-        raise budget.reject()
+        raise budget.reject(call.peer())
     try:
         yield from procedure
     finally:

@@ -11,7 +11,7 @@ reads the next piece only when the client has read the earlier ones and its conn
 piece is read at a time across all snapshots, which bounds memory and leaves that thread time for other work.
 
 The view is released when the call ends, whether or not it succeeds. As in etcd, an open view prevents the database from
-reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads nothing for MAX_WAIT_NS.
+reusing pages. Unlike etcd, Quorate therefore fails the call if the client reads nothing for SNAPSHOT_STALL_NS.
 
 Source: etcd's server/etcdserver/api/v3rpc/maintenance.go.
 """
@@ -27,6 +27,9 @@ from quorate.base.protowire import bytes_field, message_field, varint, varint_fi
 from quorate.base.units import SECOND, human_bytes
 from quorate.errors import DEADLINE_EXCEEDED, UNKNOWN, RpcError
 from quorate.interfaces import Timer
+from quorate.sched.limit_actions import CANCELED
+from quorate.sched.limit_table import SNAPSHOT_STALL
+from quorate.sched.limits import SNAPSHOT_STALL_NS
 from quorate.sched.scheduler import BLOCKED, DONE
 from quorate.server.core import Server
 from quorate.storage.progress import Progress
@@ -35,7 +38,6 @@ from quorate.wire.rpc import CallJob, ServerCall
 
 BLOB_BYTES: Final = 32 * 1024
 LARGE_BYTES: Final = 64 << 20
-MAX_WAIT_NS: Final = 600 * SECOND
 _PIECE_BYTES: Final = 16 * BLOB_BYTES
 _BLOB_TAG: Final = b"\x1a"
 _CALLER: Final = "v3rpc/maintenance.go"
@@ -138,7 +140,7 @@ class SnapshotCall(CallJob):
 
     def _start_stall_timer(self) -> None:
         if self._timer is None:
-            self._timer = self._server.loop.later(MAX_WAIT_NS, self._call.guarded(self._time_out))
+            self._timer = self._server.loop.later(SNAPSHOT_STALL_NS, self._call.guarded(self._time_out))
 
     def _drained(self) -> None:
         """Continue after the client has read everything that was sent."""
@@ -152,8 +154,8 @@ class SnapshotCall(CallJob):
 
     def _time_out(self) -> None:
         self._timer = None
-        self._server.log.warn(_CALLER, "canceled a snapshot because the client stopped reading")
-        text = f"snapshot canceled because the client read nothing for {MAX_WAIT_NS // SECOND} seconds"
+        self._server.budgets.actions.note(SNAPSHOT_STALL, CANCELED, self._call.peer())
+        text = f"snapshot canceled because the client read nothing for {SNAPSHOT_STALL_NS // SECOND} seconds"
         self._call.fail(RpcError(DEADLINE_EXCEEDED, text))
         self._stop()
 

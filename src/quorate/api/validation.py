@@ -17,11 +17,11 @@ from quorate.base.protowire import BYTES, FieldScanner
 from quorate.errors import UNIMPLEMENTED, RpcError
 from quorate.mvcc.select import ASCEND, KEY, NONE
 from quorate.proto.rpc_pb2 import PutRequest, RangeRequest, RequestOp, TxnRequest
-from quorate.sched.limits import TXN_OPERATIONS_MAX
+from quorate.sched.limit_table import TXN_DEPTH, TXN_OPERATIONS, Limit
+from quorate.sched.limits import MAX_TXN_LEVELS, OPERATIONS_PER_TXN_OP, TXN_OPERATIONS_MAX
 from quorate.server.kv.deleted_keys import KeyRanges
 from quorate.server.kv.ranges import is_filtered
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.entry import MAX_TXN_LEVELS
 
 _SORT_ORDERS: Final = 3
 _SORT_TARGETS: Final = 5
@@ -39,7 +39,7 @@ class Validator:
 
     def __init__(self, config: ServerConfig) -> None:
         self._max_txn_ops = config.max_txn_ops
-        self._operations_max = max(TXN_OPERATIONS_MAX, 3 * config.max_txn_ops)
+        self._operations_max = max(TXN_OPERATIONS_MAX, OPERATIONS_PER_TXN_OP * config.max_txn_ops)
 
     def check_range(self, request: RangeRequest) -> RpcError | None:
         if not request.key:
@@ -66,8 +66,8 @@ class Validator:
             return errors.LEASE_PROVIDED
         return None
 
-    def check_txn_bytes(self, raw: bytes) -> RpcError | None:
-        """Return TOO_MANY_OPS, without parsing, if a transaction exceeds the limit on operations over all levels.
+    def has_too_many_operations(self, raw: bytes) -> bool:
+        """Return, without parsing, whether a transaction exceeds the limit on operations over all levels.
 
         Parsing a million operations would block the loop, and this scan stops at the limit. Each operation counts as
         two fields, one in the transaction and one in the operation. Unknown fields count too.
@@ -82,20 +82,19 @@ class Validator:
                     continue
                 left -= 1
                 if left < 0:
-                    return errors.TOO_MANY_OPS
+                    return True
                 nests = fields.number in _BRANCHES if len(rest) % 2 else fields.number == _NESTED
                 if nests and fields.wire == BYTES:
                     rest.append(FieldScanner(raw, fields.start, fields.end))
         except ValueError:
             pass  # the parser's error comes next
-        return None
+        return False
 
     def examine_txn(self, request: TxnRequest) -> TxnCheck:
         """Validate a whole transaction in one walk. A nested one may use the operations that its parents leave unused.
 
         Nesting is limited to MAX_TXN_LEVELS, because every member must be able to decode the entry. Each operation
-        blocks the loop for some microseconds, so all levels together are limited to TXN_OPERATIONS_MAX, or to what
-        --max-txn-ops allows on one level if that is more.
+        blocks the loop for some microseconds, so all levels together are limited too.
 
         Only one branch of a nested transaction runs, so both may put the same key. As in etcd, a nested put conflicts
         with the deletes of the enclosing levels and of earlier nested transactions.
@@ -113,6 +112,8 @@ class Validator:
         check.left -= len(compares) + len(success) + len(failure)
         if ops > max_ops or levels == 0 or check.left < 0:
             check.error = errors.TOO_MANY_OPS
+            if ops <= max_ops:
+                check.exceeded = TXN_DEPTH if levels == 0 else TXN_OPERATIONS
             return _NO_TXN
         if levels < MAX_TXN_LEVELS and (MAX_TXN_LEVELS - levels) % _DISCARD_LEVELS == 0:
             request.DiscardUnknownFields()
@@ -191,6 +192,7 @@ class TxnCheck:
 
     def __init__(self) -> None:
         self.error: RpcError | None = None  # the first structural error
+        self.exceeded: Limit | None = None  # the limit that caused it, if etcd lacks that
         self.left = 0  # operations and compares that are still allowed
         self.duplicate = False  # a key is put twice, or put and deleted; valid only if there is no error
         self.is_deep = False  # the request may have lost unknown fields, which its received bytes still have

@@ -239,7 +239,8 @@ class _WatchCall(WatchSink):
             return
         held = max(0, len(key) + len(end) - SHORT_KEY_BYTES)
         if not self._try_charge(held):
-            self._refuse_create(bytes_field(6, self._server.budgets.long_keys.reject().text.encode()))
+            refusal = self._server.budgets.long_keys.reject(self._call.peer())
+            self._refuse_create(bytes_field(6, refusal.text.encode()))
             return
         try:
             watch_id = self._stream.watch(

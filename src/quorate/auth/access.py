@@ -111,7 +111,7 @@ class Access:
             at = len(self._waiting) - 1
             while self._waiting[at].peer != most:
                 at -= 1
-            self._end([self._waiting.pop(at)], budget.reject())
+            self._end([self._waiting.pop(at)], budget.reject(most))
 
     def _end(self, calls: list[_Waiting], error: RpcError | None) -> None:
         """Resume calls that have been taken out of `_waiting`."""

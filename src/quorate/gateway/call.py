@@ -347,7 +347,7 @@ class GatewayCall(ServerCall):
         if self._kept:
             self._kept_bytes += QUEUED_CALL_BYTES + len(message)
             if self._kept_bytes > CONTROL_BACKLOG_BYTES:
-                self.fail(self._shared.stats.requests.reject())
+                self.fail(self._shared.stats.requests.reject(self.peer()))
             else:
                 self._kept.append(lambda: self.take(message))
             return

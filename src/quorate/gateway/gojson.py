@@ -12,21 +12,16 @@ from collections.abc import Callable, Generator
 from typing import Final, TypeAlias, cast
 
 from quorate.base.gotext import quote
+from quorate.sched.limit_table import JSON_SCALARS, JSON_VALUES, Limit
+from quorate.sched.limits import JSON_SCALARS_MAX, JSON_VALUES_MAX
 
 MAX_DEPTH: Final = 10_000
-MAX_VALUES: Final = 250_000
-"""The limit on names and values in one top-level value, unless --max-txn-ops needs more."""
-
-VALUES_PER_TXN_OP: Final = 3 * 32
-"""What each unit of --max-txn-ops allows: a compare and an operation in both branches, each with all its fields."""
 
 VALUE_BYTES: Final = 200
 """The approximate memory of a `Value`, without its text."""
 
-MAX_SCALARS: Final = 10_000
-"""The limit on scalar entries in one list or object, because freeing more at once would block the event loop."""
-
 _TOO_MANY: Final = "request is too large: more than {} JSON names and values; the limit grows with --max-txn-ops"
+_TOO_LONG: Final = f"request is too large: more than {JSON_SCALARS_MAX} entries in a JSON array or object"
 
 SPACE: Final = b" \t\r\n"
 
@@ -54,6 +49,14 @@ class JsonError(Exception):
     """Invalid JSON. The message is Go's."""
 
 
+class TooLargeError(JsonError):
+    """The JSON exceeds a limit that etcd lacks."""
+
+    def __init__(self, limit: Limit, text: str) -> None:
+        super().__init__(text)
+        self.limit = limit
+
+
 class NeedMoreError(Exception):
     """The value is not complete yet."""
 
@@ -61,7 +64,7 @@ class NeedMoreError(Exception):
 class Decoder:
     """Accepts input in chunks, and returns its top-level values one by one."""
 
-    def __init__(self, data: bytes = b"", ended: bool = False, max_values: int = MAX_VALUES) -> None:
+    def __init__(self, data: bytes = b"", ended: bool = False, max_values: int = JSON_VALUES_MAX) -> None:
         self._max_values = max_values
         self.values = 0  # names and values parsed so far within the current top-level value
         self._data = bytearray(data)
@@ -151,12 +154,10 @@ class Decoder:
                     end = _read_run(around[-1], data, at)
                     self.values += 1 + len(inside) - before
                     if self.values > self._max_values:
-                        raise JsonError(_TOO_MANY.format(self._max_values))
+                        raise TooLargeError(JSON_VALUES, _TOO_MANY.format(self._max_values))
                     if end > at:
-                        if len(inside) > MAX_SCALARS:
-                            raise JsonError(
-                                f"request is too large: more than {MAX_SCALARS} entries in a JSON array or object"
-                            )
+                        if len(inside) > JSON_SCALARS_MAX:
+                            raise TooLargeError(JSON_SCALARS, _TOO_LONG)
                         at = end
                         state = _RUNS[state]
                 continue

@@ -20,22 +20,22 @@ from quorate.errors import RpcError
 from quorate.gateway import decode
 from quorate.gateway.call import CallSlots, GatewayCall, Shared, refuse
 from quorate.gateway.decode import WrongValueError
-from quorate.gateway.gojson import MAX_VALUES, VALUE_BYTES, VALUES_PER_TXN_OP, Decoder, JsonError, NeedMoreError
+from quorate.gateway.gojson import VALUE_BYTES, Decoder, JsonError, NeedMoreError, TooLargeError
 from quorate.gateway.head import is_websocket, metadata_of, timeout_of
 from quorate.gateway.paths import clean, path_of, redirect
 from quorate.gateway.plain import read_plain
 from quorate.gateway.routes import ROUTES, Route
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import RESERVE_BYTES, STEP_NS
+from quorate.sched.limit_actions import REFUSED
+from quorate.sched.limit_table import HTTP_BODY
+from quorate.sched.limits import JSON_BODY_FACTOR, JSON_VALUES_MAX, JSON_VALUES_PER_TXN_OP, RESERVE_BYTES, STEP_NS
 from quorate.sched.scheduler import DONE, MORE, Job
 from quorate.wire import grpc
 from quorate.wire.rpc import Router
 from quorate.wire.web import STREAMED, Field, HttpReply, HttpRequest
 
 PREFIX: Final = "/v3/"
-BODY_FACTOR: Final = 8
-"""The body limit as a multiple of the gRPC message limit: base64 adds a third, and some clients indent."""
 
 PIECE_BYTES: Final = 4 << 10
 """Bytes of a body that are parsed in one step."""
@@ -65,8 +65,8 @@ class Gateway:
         self._loop = loop
         self.scheduler = loop.scheduler
         self.max_message_bytes = max_message_bytes
-        self.body_bytes = max_message_bytes * BODY_FACTOR
-        self.max_values = max(MAX_VALUES, max_txn_ops * VALUES_PER_TXN_OP)
+        self.body_bytes = max_message_bytes * JSON_BODY_FACTOR
+        self.max_values = max(JSON_VALUES_MAX, max_txn_ops * JSON_VALUES_PER_TXN_OP)
         self.reserve_bytes = max_message_bytes + RESERVE_BYTES  # a call may hold this much of an exhausted budget
 
     def is_mine(self, request: HttpRequest) -> bool:
@@ -93,7 +93,7 @@ class Gateway:
         if streamed:
             from quorate.gateway.websocket import accept  # wsproto is loaded when it is first needed
 
-            tunnel = accept(request, reply, self._loop)
+            tunnel = accept(request, reply, self._loop, self.stats.actions)
             if tunnel is None:
                 return
             request, reply = tunnel.request, tunnel
@@ -194,7 +194,7 @@ class _Reading(Job):
         Parsed values are many times larger than their text, so only one call at a time can have many of them.
         """
         budget, parsed = self._gateway.stats.requests, self._decoder.values * VALUE_BYTES
-        allowed = MAX_VALUES * VALUE_BYTES if budget.used - self._charged < budget.limit else RESERVE_BYTES
+        allowed = JSON_VALUES_MAX * VALUE_BYTES if budget.used - self._charged < budget.limit else RESERVE_BYTES
         return parsed > allowed or self._charged - parsed > self._gateway.reserve_bytes
 
     def _pause(self, paused: bool) -> None:
@@ -227,6 +227,8 @@ class _Reading(Job):
         try:
             return self._parse() if self._filling is None else self._fill(self._filling)
         except JsonError as invalid:
+            if isinstance(invalid, TooLargeError):
+                self._gateway.stats.actions.note(invalid.limit, REFUSED, self.client)
             if self._route.reads_stream:
                 return self._deliver(None)
             return self._abort(RpcError(errors.INVALID_ARGUMENT, str(invalid)))
@@ -292,7 +294,7 @@ class _Reading(Job):
         decoder, budget = self._decoder, self._gateway.stats.requests
         self._charge()
         if budget.exhausted() and self._exceeds_reserve():
-            return self._abort(budget.reject())
+            return self._abort(budget.reject(self.client))
         if self._rest:
             decoder.feed(self._rest[:PIECE_BYTES])
             del self._rest[:PIECE_BYTES]
@@ -301,6 +303,7 @@ class _Reading(Job):
         else:
             waiting, limit = decoder.waiting_bytes(), self._gateway.body_bytes
             if waiting > limit:
+                self._gateway.stats.actions.note(HTTP_BODY, REFUSED, self.client)
                 return self._abort(grpc.too_large(waiting, limit))
             return DONE
         return MORE

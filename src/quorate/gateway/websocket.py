@@ -16,6 +16,8 @@ from wsproto.frame_protocol import CloseReason, Opcode
 from wsproto.utilities import generate_accept_token
 
 from quorate.interfaces import Loop, Timer
+from quorate.sched.limit_actions import CLOSED, LimitActions
+from quorate.sched.limit_table import WEBSOCKET_CLOSE
 from quorate.sched.limits import BACKLOG_BYTES, WEBSOCKET_CLOSE_NS
 from quorate.wire.pieces import Piece
 from quorate.wire.web import STATUS_TEXTS, Field, HttpReply, HttpRequest
@@ -24,7 +26,7 @@ _VERSION: Final = b"13"
 _KEY: Final = re.compile(rb"[A-Za-z0-9+/]{22}==")  # 16 bytes in base64
 
 
-def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
+def accept(request: HttpRequest, reply: HttpReply, loop: Loop, actions: LimitActions) -> Tunnel | None:
     """Complete the handshake and return the tunnel, or refuse the request and return None."""
     key = request.header(b"sec-websocket-key") or b""
     if request.method != b"GET" or not _KEY.fullmatch(key) or not request.has_token(b"sec-websocket-version", _VERSION):
@@ -36,7 +38,7 @@ def accept(request: HttpRequest, reply: HttpReply, loop: Loop) -> Tunnel | None:
     if (request.header(b"sec-websocket-protocol") or b"").startswith(b"Bearer"):
         headers.append((b"Sec-WebSocket-Protocol", b"Bearer"))
     reply.upgrade(headers)
-    return Tunnel(request, reply, loop)
+    return Tunnel(request, reply, loop, actions)
 
 
 def _authorization(request: HttpRequest) -> bytes | None:
@@ -69,9 +71,10 @@ class _TunneledRequest(HttpRequest):
 class Tunnel(HttpReply):
     """An open WebSocket, as the reply to its `request`."""
 
-    def __init__(self, request: HttpRequest, reply: HttpReply, loop: Loop) -> None:
+    def __init__(self, request: HttpRequest, reply: HttpReply, loop: Loop, actions: LimitActions) -> None:
         super().__init__()
         self._loop = loop
+        self._actions = actions
         self._timer: Timer | None = None  # while the client's close frame is awaited
         self.request = _TunneledRequest(request)
         self._outer_request = request
@@ -112,7 +115,11 @@ class Tunnel(HttpReply):
             self.on_drain()
         self._pong()
         if self.ended and self._timer is None and not self._outer.ended:
-            self._timer = self._loop.later(WEBSOCKET_CLOSE_NS, self._disconnect)
+            self._timer = self._loop.later(WEBSOCKET_CLOSE_NS, self._close_timed_out)
+
+    def _close_timed_out(self) -> None:
+        self._actions.note(WEBSOCKET_CLOSE, CLOSED, self._outer_request.peer)
+        self._disconnect()
 
     def _shut_down(self) -> None:
         self._disconnect(CloseReason.GOING_AWAY)

@@ -7,8 +7,9 @@ protobuf versions. `tools/gen_proto.py` regenerates the *_pb2 modules; `make lin
 """
 
 from quorate._typing import Final
+from quorate.sched import limits
 
-TIMES_OF_MAX: Final = 10_000
+TIMES_OF_MAX: Final = limits.TIMES_OF_MAX
 """Maximum number of revisions in a TimesOfRequest."""
 
 LEVEL_NAME_MAX: Final = 1024

@@ -33,14 +33,13 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.probes import Probes
 from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, Limits, streams_allowed
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESERVED_DESCRIPTORS, Limits, streams_allowed
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.shared.state import ServingState
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.rpc import Router
 from quorate.wire.web import HttpHandler
 
-RESERVED_DESCRIPTORS: Final = 150  # for storage, logs and outgoing connections
 PEER_CONNECTIONS: Final = 128  # or a sixteenth of a large limit, because upstream members forward calls over many
 PORT_CONNECTIONS: Final = 16  # kept for each port, so that an operator can use a local port while another is full
 _EMBED: Final = "embed/etcd.go"

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from quorate.base.flag import flag
 from quorate.base.units import HOUR, SECOND
 from quorate.base.urls import Url, parse_urls
-from quorate.sched.limits import STREAMS_MAX
+from quorate.sched.limits import STREAMS_BASE
 from quorate.server.shared.config import ServerConfig
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class MemberSettings:
 
     max_concurrent_streams: int = flag("max-concurrent-streams", "uint32", (1 << 32) - 1,
         "Maximum concurrent streams that each client can open at a time.",
-        note=f"capped at {STREAMS_MAX:,} per connection")
+        note=f"capped at {STREAMS_BASE:,} per connection")
     keepalive_min_ns: int = flag("grpc-keepalive-min-time", "duration", 5 * SECOND,
         "Minimum duration interval that a client should wait before pinging server.")
     keepalive_interval_ns: int = flag("grpc-keepalive-interval", "duration", 2 * HOUR,

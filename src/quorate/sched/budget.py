@@ -8,15 +8,19 @@ from __future__ import annotations
 
 from quorate._typing import Callable
 from quorate.errors import RESOURCE_EXHAUSTED, RpcError
-from quorate.sched import limits
+from quorate.sched import limit_table, limits
+from quorate.sched.limit_actions import REFUSED, LimitActions
+from quorate.sched.limit_table import Limit
 
 
 class Budget:
     """The bytes held for one purpose. Connections add to `used` directly and track their own shares."""
 
-    def __init__(self, name: str, limit: int) -> None:
-        self.name = name
-        self.limit = limit
+    def __init__(self, declared: Limit, actions: LimitActions) -> None:
+        self.declared = declared
+        self.actions = actions
+        self.name = declared.name
+        self.limit = declared.value
         self.used = 0
         self.rejections = 0
         self.strict = False  # under a memory limit: clients may exceed this budget by less
@@ -62,9 +66,14 @@ class Budget:
         if left > 0:
             self.clients[client] = left
 
-    def reject(self) -> RpcError:
+    def note_rejection(self, client: str, action: str = REFUSED, count: int = 1) -> None:
+        """Count an action of this budget on a client, by its name in `limit_actions`."""
+        self.rejections += count
+        self.actions.note(self.declared, action, client, count)
+
+    def reject(self, client: str, action: str = REFUSED) -> RpcError:
         """Count a rejection and return the error for the client."""
-        self.rejections += 1
+        self.note_rejection(client, action)
         setting = (
             "--max-client-memory-bytes" if self.pool is None else "the member's memory limit, or its machine's memory"
         )
@@ -106,14 +115,19 @@ class Pool:
 class Budgets:
     """The budgets of one member. A `total` other than 0 scales them, in proportion, to that sum."""
 
-    def __init__(self, total: int = 0, responses_bytes: int = limits.RESPONSES_BYTES) -> None:
-        self.requests = Budget("requests", limits.REQUESTS_BYTES)
-        self.unsent = Budget("unsent_responses", limits.UNSENT_BYTES)
-        self.responses = Budget("responses", max(responses_bytes, 0))
-        self.watch_revisions = Budget("watch_revisions", limits.WATCH_REVISIONS_BYTES)
-        self.long_keys = Budget("long_keys", limits.LONG_KEYS_BYTES)
-        self.proposals = Budget("proposals", limits.PROPOSALS_BYTES)
-        self.token_waits = Budget("token_waits", limits.TOKEN_WAITS_BYTES)
+    def __init__(
+        self, total: int = 0, responses_bytes: int = limits.RESPONSES_BYTES, actions: LimitActions | None = None
+    ) -> None:
+        actions = actions or LimitActions()
+        self.actions = actions
+        self.requests = Budget(limit_table.REQUESTS, actions)
+        self.unsent = Budget(limit_table.UNSENT_RESPONSES, actions)
+        self.responses = Budget(limit_table.RESPONSES, actions)
+        self.responses.limit = max(responses_bytes, 0)
+        self.watch_revisions = Budget(limit_table.WATCH_REVISIONS, actions)
+        self.long_keys = Budget(limit_table.LONG_KEYS, actions)
+        self.proposals = Budget(limit_table.PROPOSALS, actions)
+        self.token_waits = Budget(limit_table.TOKEN_WAITS, actions)
         self.all = [self.requests, self.unsent, self.responses, self.watch_revisions]
         self.all += [self.long_keys, self.proposals, self.token_waits]
         self.pool = Pool(self.all)

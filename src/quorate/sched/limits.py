@@ -1,5 +1,6 @@
 """The limits on the time and memory that clients can take from a member, each with its reason.
 
+Declare a limit that etcd lacks in `limit_table`.
 tools/gen_limits_doc.py generates docs/reference/limits.md from these values. Run it after a change.
 """
 
@@ -48,11 +49,20 @@ BACKLOG_BYTES: Final = MIB  # unsent bytes at which a producer pauses: enough to
 CONTROL_BACKLOG_BYTES: Final = 4 * MIB  # unread replies to a stream's own requests, at which its requests wait
 WEBSOCKET_CLOSE_NS: Final = 60 * SECOND  # for the reply to a close frame, which follows what the kernel has buffered
 TXN_OPERATIONS_MAX: Final = 16_384  # and compares, over all nesting levels: each blocks the loop for microseconds
+OPERATIONS_PER_TXN_OP: Final = 128  # or this many for each unit of --max-txn-ops, if that is more
+# Each level is two messages. With the innermost request and the enclosing entry that is 100, which all decoders take.
+MAX_TXN_LEVELS: Final = 49
+JSON_VALUES_MAX: Final = 250_000  # names and values in one request,
+JSON_VALUES_PER_TXN_OP: Final = 3 * 32  # or for each unit of --max-txn-ops a full compare and two operations
+JSON_SCALARS_MAX: Final = 10_000  # in one list or object, because freeing more at once would block the loop
+JSON_BODY_FACTOR: Final = 8  # times the gRPC message size: base64 adds a third, and some clients indent
+TIMES_OF_MAX: Final = 10_000  # revisions that are looked up in one step
+SNAPSHOT_STALL_NS: Final = 600 * SECOND  # an open snapshot prevents the database from reusing pages
 MEMBER_REQUEST_BYTES: Final = 8 * KIB  # of MemberAdd and MemberUpdate, whose URLs are slow to validate
 KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
-WAITING_WRITE_BYTES: Final = 2 * KIB  # charged for each write that waits for the budget: the objects of its call
+PENDING_WRITE_BYTES: Final = 2 * KIB  # charged for each write that is not applied yet: the objects of its call
 COUNTED_REQUEST_BYTES: Final = 16 * KIB  # a request this long is charged until its call ends
 DECOMPRESSED_BYTES: Final = 256 * KIB  # per connection and iteration, because gzip can expand 1000:1
 COMPRESSED_BYTES: Final = 256 * KIB  # of responses per listener and iteration; the rest is sent uncompressed
@@ -70,21 +80,27 @@ PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with th
 
 # Watches.
 WATCH_STEP_COST: Final = 5_000  # work in one step, in units of one small event: 500 responses or 500 records
+WATCH_RESPONSE_BYTES: Final = MIB  # revisions are merged up to this, well below gRPC's default limit of 4 MiB
 COMPACTION_WAIT_NS: Final = 60 * SECOND  # a compaction waits this long for long reads and lagging watchers,
 STALLED_WATCH_NS: Final = 2 * SECOND  # but only this long for a watcher whose client reads nothing
 
-STREAMS_MAX: Final = 10_000  # per connection; etcd allows 2**32 - 1, but each open stream costs memory
+# Connections.
+RESERVED_DESCRIPTORS: Final = 150  # for storage, logs and outgoing connections
+QUICK_HANDSHAKE_BYTES: Final = 12 * KIB  # enough for a chain of four certificates with 4096-bit RSA keys
+SETTINGS_MAX: Final = 64  # in one frame; HTTP/2 defines 6
+STREAMS_BASE: Final = 10_000  # per connection; etcd allows 2**32 - 1, but each open stream costs memory
+STREAM_BYTES: Final = 4 * KIB  # charged for each further one
 
 
 def streams_allowed(wanted: int) -> int:
     """Return the streams per connection for a value of --max-concurrent-streams; 0 means no limit, as in grpc-go."""
-    return min(wanted or STREAMS_MAX, STREAMS_MAX)
+    return min(wanted or STREAMS_BASE, STREAMS_BASE)
 
 
 class Limits:
     """The limits of one connection. The defaults are etcd's where etcd has one (embed/config.go)."""
 
-    def __init__(self, max_receive_bytes: int = 2 * MIB, max_concurrent_streams: int = STREAMS_MAX) -> None:
+    def __init__(self, max_receive_bytes: int = 2 * MIB, max_concurrent_streams: int = STREAMS_BASE) -> None:
         self.max_receive_bytes = max_receive_bytes  # one gRPC message, compressed or not
         self.max_concurrent_streams = max_concurrent_streams
         # Receive windows. The stream's is larger than a usual message, so that a unary request waits for no update.

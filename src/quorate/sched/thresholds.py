@@ -12,7 +12,7 @@ settings.
 from __future__ import annotations
 
 from quorate._typing import Final
-from quorate.sched.limits import KIB, MIB
+from quorate.sched.limits import KIB, MIB, WATCH_RESPONSE_BYTES
 
 
 class Thresholds:
@@ -70,7 +70,7 @@ class Thresholds:
         self.prechecked_request_bytes = 64 * KIB  # the elements of a larger request are counted before it is parsed
 
         # Watches
-        self.watch_batch_bytes = MIB  # revisions are merged up to this, well below gRPC's default limit of 4 MiB
+        self.watch_batch_bytes = WATCH_RESPONSE_BYTES
         self.watch_batch_revisions = 1_000  # and up to this many (etcd: watchBatchMaxRevs)
         self.watch_cache_bytes = 8 * MIB  # recent batches, which lagging watchers of the same range share
         self.watch_fetch_rows = 50  # at once, or fewer if steps are small

@@ -164,7 +164,6 @@ class Server(RaftEvents):
         self._advance_until_ns = 0
         self._drain_until_ns = 0
         self._then_stopped: Callable[[], None] | None = None  # from `stop` until the files begin to close
-        self._rejections: dict[str, int] = {}  # each budget's count when it was last logged
         self._connect(durable_log)
 
     def _connect(self, durable_log: DurableLog) -> None:
@@ -258,10 +257,10 @@ class Server(RaftEvents):
         self.raft.pass_tick()
         self.leasing.tick()
         self.members.expire()
+        self.budgets.actions.report(self.loop.monotonic_ns(), self.log.warn)
         config = self.config
         if self._ticks % max(1, MONITOR_NS // config.tick_ns) == 0:
             self.versions.monitor()
-            self._log_rejections()
         if config.downgrade_check_ns > 0 and self._ticks % max(1, config.downgrade_check_ns // config.tick_ns) == 0:
             self.versions.end_downgrade()
         if not self.state.is_stopping() and self._ticks % max(1, config.purge_interval_ns // config.tick_ns) == 0:
@@ -283,15 +282,6 @@ class Server(RaftEvents):
         if self._drain_until_ns > 0:
             self.transfers.hand_over()
             self._maybe_stop()
-
-    def _log_rejections(self) -> None:
-        """Log the budgets that have new rejections, because not every client gets an error that names the budget."""
-        for budget in self.budgets.all:
-            count = budget.rejections - self._rejections.get(budget.name, 0)
-            if count:
-                self._rejections[budget.name] = budget.rejections
-                text = "memory budget exhausted; see --max-client-memory-bytes"
-                self.log.warn(_CALLER, text, budget=budget.name, limit=budget.limit, rejections=count)
 
     def _heartbeats_late(self, late_ns: int) -> None:
         """Count and log a late heartbeat for each follower."""

@@ -109,7 +109,7 @@ class GrpcStream(Stream):
             self.conn.charge()
         if not self.conn.hold(self, len(chunk)):
             self._buffer = None
-            self.broken(self.conn.stats.requests.reject())
+            self.broken(self.conn.stats.requests.reject(self.conn.peer))
             return
         if len(buffer) < self._need:
             return

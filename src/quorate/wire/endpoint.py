@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quorate._typing import Callable, Final
 from quorate.sched.budget import Budgets
+from quorate.sched.limit_actions import CLOSED
 from quorate.sched.limits import Limits
 from quorate.wire.pieces import PieceQueue
 from quorate.wire.traffic import Traffic
@@ -19,6 +20,7 @@ class TransportStats:
     def __init__(self, budgets: Budgets | None = None) -> None:
         """Use the member's `budgets`, or create separate ones."""
         budgets = budgets or Budgets()
+        self.actions = budgets.actions
         self.requests = budgets.requests
         self.unsent = budgets.unsent
         self.proposals = budgets.proposals
@@ -139,5 +141,5 @@ class Sender(Endpoint):
             for queue in stalled:
                 budget = queue.exhausted_budget()
                 if budget is not None:
-                    return f"client is not reading its responses: {budget.reject().text}"
+                    return f"client is not reading its responses: {budget.reject(self.peer, CLOSED).text}"
         return ""

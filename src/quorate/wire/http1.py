@@ -291,7 +291,7 @@ class Http1Connection(Http1Output):
             self.stats.requests.used += len(data)
             budget = self.stats.requests
             if budget.exhausted() and len(self._body) > budget.request_reserve(self.limits):
-                self._refuse(503, budget.reject().text)
+                self._refuse(503, budget.reject(self.peer).text)
 
     def _drop_body(self) -> None:
         self.stats.requests.used -= len(self._body)

@@ -26,7 +26,7 @@ Not implemented: priorities (parsed and ignored), server push (refused), and a d
 from __future__ import annotations
 
 from quorate._typing import Callable, Final
-from quorate.sched.limits import Limits
+from quorate.sched.limits import SETTINGS_MAX, Limits
 from quorate.wire import frames
 from quorate.wire.abuse_limits import AbuseLimits
 from quorate.wire.endpoint import TransportStats
@@ -50,7 +50,6 @@ from quorate.wire.headers import TABLE_SIZE, HeaderBlock, HeaderDecoder
 FRAMES_PER_CLOCK_CHECK: Final = 8  # frames, or KiB of frames, handled between two clock reads
 LARGE_READ_BYTES: Final = 8 << 10  # a read of at least this size is timed from its first frame
 RESET_IDS_KEPT: Final = 1024
-MAX_SETTINGS: Final = 64
 DRAIN_PING: Final = b"draining"
 
 
@@ -441,7 +440,7 @@ class Connection(AbuseLimits):
             return
         if size % 6:
             raise Http2Error(frames.FRAME_SIZE_ERROR, "SETTINGS is not a multiple of 6 bytes")
-        if size > 6 * MAX_SETTINGS:
+        if size > 6 * SETTINGS_MAX:
             raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many settings")
         # Acknowledge before sending data that the new settings allow, because the peer enforces the old settings until
         # it reads the acknowledgment.

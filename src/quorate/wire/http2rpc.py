@@ -134,7 +134,7 @@ class RpcStream(GrpcStream):
 
     def reject_over_budget(self) -> None:
         """End the call because the budget for requests is exhausted."""
-        self.broken(self.conn.stats.requests.reject())
+        self.broken(self.conn.stats.requests.reject(self.conn.peer))
 
     def half_closed(self) -> None:
         """Notify a streaming service. If the method takes exactly one message and none arrived, end the call."""

@@ -49,7 +49,7 @@ class WebStream(Stream):
     def reject_over_budget(self) -> None:
         """Refuse the request."""
         if self.reply is not None:
-            self.reply.error(503, self.conn.stats.requests.reject().text)
+            self.reply.error(503, self.conn.stats.requests.reject(self.conn.peer).text)
 
     def _handle(self) -> None:
         reply = self.reply

@@ -174,7 +174,7 @@ def test_service_is_notified_when_oversized_request_ends_stream() -> None:
 def test_number_of_values_follows_max_txn_ops_within_the_memory_budget(
     max_txn_ops: int, budget: int, is_served: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(handler, "MAX_VALUES", 100)
+    monkeypatch.setattr(handler, "JSON_VALUES_MAX", 100)
     services = FakeServices(max_txn_ops)
     requests = services.gateway.stats.requests
     requests.limit = budget

@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched import limit_actions
 from tests.support.oracle import Member, quorate_command, run
 from tests.support.waiting import until
 
@@ -55,10 +56,10 @@ def test_memory_rejection_names_budget_and_does_not_affect_other_unix_socket_cli
         until(lambda: by_budget(member, "used_bytes")["long_keys"] == 0)
 
         def logged():
-            return [json.loads(line) for line in member.log().splitlines() if "memory budget exhausted" in line]
+            return [json.loads(line) for line in member.log().splitlines() if limit_actions.MESSAGE in line]
 
         until(logged)
-        assert [(line["budget"], line["rejections"]) for line in logged()] == [("long_keys", 1)]
+        assert [(line["limit"], line["action"], line["count"]) for line in logged()] == [("long_keys", "refused", 1)]
 
 
 @pytest.mark.parametrize("total", [-1, TOTAL - 1])

@@ -8,7 +8,7 @@ import pytest
 from quorate.auth.store import NOBODY
 from quorate.base.units import MILLISECOND, SECOND
 from quorate.interfaces import Completion
-from quorate.sched.budget import Budget
+from quorate.sched.budget import Budgets
 from quorate.server.apply.admission import Admission
 from quorate.server.apply.pending import Pending
 from quorate.server.shared.entry import PUT
@@ -22,7 +22,7 @@ class Flood:
 
     def __init__(self, members, size, depth_s):
         self.clock, self.rng, self.data = Clock(), random.Random(1), bytes(size)
-        budget = Budget("proposals", 1 << 40)
+        budget = Budgets(16 << 40).proposals
         budget.used = 1 << 30  # stands for the admitted writes
         self.members = [Admission(NodeLoop(self.clock, self.rng, None), budget, True) for _ in range(members)]
         self.turns = cycle(self.members)

@@ -5,10 +5,11 @@ import hashlib
 import pytest
 
 from quorate import errors
-from quorate.api.snapshot import BLOB_BYTES, LARGE_BYTES, MAX_WAIT_NS
+from quorate.api.snapshot import BLOB_BYTES, LARGE_BYTES
 from quorate.membership.version import Downgrade
 from quorate.proto import health_pb2
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limits import SNAPSHOT_STALL_NS
 from quorate.server.shared.state import CLOSING, DIVERGED, SERVING, STARTING
 from tests.unit.api.fakes import CONNECTION_BYTES, ApiHarness, text_of
 
@@ -270,7 +271,7 @@ def test_snapshot_times_out_if_client_stops_reading(snapshots):
     snapshots.server.loop.turn()  # Advance the clock to the next timer.
     assert backend.views[0].closed
     assert call.error.code == errors.DEADLINE_EXCEEDED
-    assert snapshots.server.loop.monotonic_ns() - started_ns >= MAX_WAIT_NS
+    assert snapshots.server.loop.monotonic_ns() - started_ns >= SNAPSHOT_STALL_NS
 
 
 @pytest.mark.parametrize("turns", [0, 1, 2, 3])

@@ -8,8 +8,8 @@ from quorate import errors
 from quorate.api.validation import Validator
 from quorate.proto import rpc_pb2 as pb
 from quorate.proto.raft_internal_pb2 import InternalRaftRequest
+from quorate.sched.limits import MAX_TXN_LEVELS
 from quorate.server.shared.config import ServerConfig
-from quorate.server.shared.entry import MAX_TXN_LEVELS
 
 VALIDATOR = Validator(ServerConfig())
 
@@ -91,26 +91,26 @@ def test_nested_txns_share_the_max_txn_ops_limit():
 
 
 def test_too_many_operations_are_detected_before_parsing():
-    def error(request):
-        return VALIDATOR.check_txn_bytes(request if isinstance(request, bytes) else request.SerializeToString())
+    def exceeds(request):
+        return VALIDATOR.has_too_many_operations(request if isinstance(request, bytes) else request.SerializeToString())
 
     most = [put(value=b"v", lease=1)] * 8192
-    assert error(pb.TxnRequest(success=most, failure=most)) is None
-    assert error(pb.TxnRequest(success=most, failure=[*most, get()])) is errors.TOO_MANY_OPS
+    assert not exceeds(pb.TxnRequest(success=most, failure=most))
+    assert exceeds(pb.TxnRequest(success=most, failure=[*most, get()]))
     deep = txn()
     for _ in range(MAX_TXN_LEVELS):
         deep = txn([deep])
-    assert error(pb.TxnRequest(success=[deep], compare=[pb.Compare()] * 32_000)) is None
+    assert not exceeds(pb.TxnRequest(success=[deep], compare=[pb.Compare()] * 32_000))
     for request in (
         pb.TxnRequest(success=[deep, *most], failure=most),
         pb.TxnRequest(success=[txn(most), txn([], most), get()]),
     ):
-        assert error(request) is errors.TOO_MANY_OPS
+        assert exceeds(request)
         assert VALIDATOR.examine_txn(request).error is errors.TOO_MANY_OPS
     # This request starts with fields of the wrong wire type, which must not stop the counting of operations.
-    assert error(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000) is errors.TOO_MANY_OPS
-    assert error(b"\x0a\x00" * 40_000 + b"\xff") is errors.TOO_MANY_OPS
-    assert error(b"\xff") is None
+    assert exceeds(b"\x12\x02\x20\x01" + b"\x10\x01" + b"\x0a\x00" * 40_000)
+    assert exceeds(b"\x0a\x00" * 40_000 + b"\xff")
+    assert not exceeds(b"\xff")
 
 
 def test_txn_nested_beyond_the_protobuf_depth_limit_is_rejected():

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from quorate.sched import limits
+from quorate.sched import limit_table, limits
 
 ROOT = Path(__file__).resolve().parents[3]
 GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
@@ -15,16 +15,13 @@ GENERATOR = ROOT / "tools" / "gen_limits_doc.py"
 # docs/reference/limits.md omits these internal tuning values, because clients cannot observe them.
 INTERNAL = {
     "KIB", "MIB", "MILLISECOND", "SECOND", "FSYNC_YIELD_NS", "RETRY_NS", "RETRIED_JOBS", "UNTIMED_STEPS",
-    "QUEUED_CALL_BYTES", "WAITING_WRITE_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
+    "QUEUED_CALL_BYTES", "COUNTED_REQUEST_BYTES", "COMPRESSED_PART_BYTES", "WATCH_STEP_COST",
     "output_high_bytes", "controls_per_frame", "streams_per_control_frame", "small_data_bytes", "ping_without_calls",
     "drain_ping_ns",
 }  # fmt: skip
-# These limits appear on the page, but its generator does not refer to them by name. It reads them from `Budgets`,
-# or from another constant with the same value.
-INDIRECT = {
-    "REQUESTS_BYTES", "UNSENT_BYTES", "RESPONSES_BYTES", "WATCH_REVISIONS_BYTES", "LONG_KEYS_BYTES", "PROPOSALS_BYTES",
-    "TOKEN_WAITS_BYTES", "max_concurrent_streams", "reserve_bytes", "slice_ns",
-}  # fmt: skip
+# These limits appear on the page, but its generator does not refer to them by name. It reads another constant
+# with the same value.
+INDIRECT = {"max_concurrent_streams", "slice_ns"}
 
 
 def test_limits_page_matches_the_generator_output() -> None:
@@ -35,7 +32,7 @@ def test_limits_page_matches_the_generator_output() -> None:
 def test_generator_uses_every_limit() -> None:
     source = (ROOT / "src" / "quorate" / "sched" / "limits.py").read_text()
     names = {name for name in vars(limits) if name.isupper()} | set(re.findall(r"self\.(\w+) = ", source))
-    used = set(re.findall(r"\.(\w+)", GENERATOR.read_text()))
+    used = set(re.findall(r"\.(\w+)", GENERATOR.read_text() + Path(limit_table.__file__).read_text()))
     assert names - used - INTERNAL - INDIRECT == set()
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.sched import limits
-from quorate.sched.budget import Allocation, Budget, Budgets
+from quorate.sched.budget import Allocation, Budgets
 from quorate.sched.scheduler import BACKGROUND, BLOCKED, CLIENT, CONSENSUS, MORE, Job
 from tests.support.fakes.loop import FakeLoop
 
@@ -109,11 +109,11 @@ def test_jobs_yield_to_an_fsync_for_a_bounded_time():
 
 
 def test_memory_budget_limits_total_and_per_client_usage():
-    budget = Budget("test", 100)
+    budget = Budgets(responses_bytes=100).responses
     assert [budget.take(client, 40, 60) for client in "aabc"] == [True, False, True, False]
     budget.release("a", 40)
     assert (budget.used, budget.clients) == (40, {"b": 40})
-    assert 'memory budget "test" (100 bytes)' in budget.reject().text
+    assert 'memory budget "responses" (100 bytes)' in budget.reject("a").text
     assert budget.rejections == 1
 
 
@@ -125,7 +125,7 @@ def test_one_setting_bounds_the_sum_of_all_budgets(responses):
 
 
 def test_shared_allocation_is_charged_once_until_its_last_user_releases_it():
-    budget, allocation, released = Budget("test", 100), Allocation(10), []
+    budget, allocation, released = Budgets().unsent, Allocation(10), []
     allocation.on_release = lambda: released.append(budget.used)
     allocation.keep(budget)
     allocation.keep(budget)

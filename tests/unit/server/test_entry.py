@@ -19,6 +19,7 @@ from quorate.proto.rpc_pb2 import (
     ResponseHeader,
     TxnRequest,
 )
+from quorate.sched.limits import MAX_TXN_LEVELS
 from quorate.server.shared import entry
 from quorate.server.shared.encode import Headers, revision_header
 from quorate.server.shared.entry import RequestIds, entry_data, parse_entry
@@ -110,7 +111,7 @@ def test_v2_request_keys_and_values_may_be_invalid_utf8() -> None:
         parse_entry(raw.replace(b"PUT", b"PU\xe5"), 6)
 
 
-@pytest.mark.parametrize("levels", [1, entry.MAX_TXN_LEVELS, entry.MAX_TXN_LEVELS + 1, 128, 4999])
+@pytest.mark.parametrize("levels", [1, MAX_TXN_LEVELS, MAX_TXN_LEVELS + 1, 128, 4999])
 def test_deeply_nested_transaction_is_parsed(levels: int) -> None:
     data = entry_data(entry.TXN, deep_txn(levels), RequestIds(1, DAY_NS).next_suffix())
     parsed = parse_entry(data, 5)

@@ -273,7 +273,7 @@ class Batches:
             budget = self._budgets.watch_revisions
             if budget.exhausted() and not batch.delayed:
                 batch.delayed = True
-                budget.reject()
+                budget.rejections += 1
             if budget.exhausted() or (self._large is not None and not self._large.next):
                 return -1
             self._large, batch.allocation.budget = batch, budget

@@ -25,6 +25,7 @@ from quorate.base import tls_errors
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.tls.records import Records
 from quorate.runtime.transports import prepare_socket, write
+from quorate.sched.limits import QUICK_HANDSHAKE_BYTES
 from quorate.tls import OverBudgetError, TlsError, VerificationError
 
 if TYPE_CHECKING:
@@ -35,7 +36,6 @@ HANDSHAKE_S: Final = 10.0
 RECORD_HEAD_BYTES: Final = 5  # type, version, length
 USELESS_RECORDS: Final = 16  # the most consecutive records without data (Go: maxUselessRecords)
 HANDSHAKE_RECORDS_MAX: Final = 1024  # a chain of 100 KB in fragments of 512 bytes takes 200
-QUICK_HANDSHAKE_BYTES: Final = 12 << 10  # enough for a chain of four certificates with 4096-bit RSA keys
 CHUNK_BYTES: Final = 64 << 10  # output is encrypted in chunks, because OpenSSL's memory buffer never shrinks
 _HANDSHAKE_RECORD: Final = 0x16
 _INTERNAL_ERROR: Final = b"\x15\x03\x01\x00\x02\x02\x50"

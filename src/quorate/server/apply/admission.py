@@ -18,7 +18,7 @@ from typing import Final
 
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
-from quorate.sched.limits import ADMISSION_WAIT_NS, COUNTED_REQUEST_BYTES, QUANTUM_BYTES, WAITING_WRITE_BYTES
+from quorate.sched.limits import ADMISSION_WAIT_NS, COUNTED_REQUEST_BYTES, PENDING_WRITE_BYTES, QUANTUM_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.overdue import Overdue
 from quorate.server.apply.pending import Pending
@@ -90,7 +90,7 @@ class Admission:
         size = len(pending.data)
         if self._budget.pool is not None and self._budget.used >= self._budget.limit:
             # The call keeps the request too, and has charged it to the budget for requests only if it is long.
-            size = WAITING_WRITE_BYTES + (size if size >= COUNTED_REQUEST_BYTES else 2 * size)
+            size = PENDING_WRITE_BYTES + (size if size >= COUNTED_REQUEST_BYTES else 2 * size)
             if pending.kind in (PUT, TXN) and not isinstance(pending.request, KeyWrite):
                 pending.request = None  # it can be many times larger than its bytes, so it is parsed again
         flow.waiting[pending] = size

@@ -115,7 +115,7 @@ class CreateGate:
         if not suspect and connection not in self._held:
             self._proposer.submit_ungated(kind, request, raw, done)
         elif self._held_bytes >= budget.limit and connection in self._held:
-            budget.rejections += 1
+            budget.note_rejection(connection)
             done.fail(errors.TOO_MANY_REQUESTS)
         else:
             held = _Held(kind, request, raw, done, suspect, waiting=suspect)

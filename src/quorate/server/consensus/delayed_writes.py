@@ -18,7 +18,7 @@ from quorate.base.units import MILLISECOND
 from quorate.errors import RpcError
 from quorate.interfaces import Completion
 from quorate.proto.rpc_pb2 import PutRequest, TxnRequest
-from quorate.sched.limits import JOB_SLICE_NS, WAITING_WRITE_BYTES
+from quorate.sched.limits import JOB_SLICE_NS, PENDING_WRITE_BYTES
 from quorate.server.kv.key_write import KeyWrite
 from quorate.server.kv.quota import Quota, cost_of
 from quorate.server.shared.components import ServerComponents
@@ -37,7 +37,7 @@ class DelayedWrite:
         self.done = done
         self.deadline_ns = deadline_ns
         self.cost = cost_of(request)
-        self.size = WAITING_WRITE_BYTES + len(raw)
+        self.size = PENDING_WRITE_BYTES + len(raw)
         self._request: object = None if kind in (PUT, TXN) and not isinstance(request, KeyWrite) else request
 
     def request(self) -> object:
@@ -79,7 +79,7 @@ class DelayedWrites:
             budget.used += write.size
             self._queues.setdefault(connection, deque()).append(write)
         else:
-            budget.rejections += 1
+            budget.note_rejection(connection)
             done.fail(errors.TOO_MANY_REQUESTS)
         return True
 

@@ -184,7 +184,7 @@ class Response(Job):
     def charge(self, size: int) -> None:
         """Charge `size` bytes to the budget. Raises RpcError if the budget or the client's share is exhausted."""
         if not self.try_charge(size, self.shared.memory.limit // RESPONSES_SHARES, borrow=True):
-            raise self.shared.memory.reject()
+            raise self.shared.memory.reject(self.client)
 
     def try_charge(self, size: int, share: int, borrow: bool = False) -> bool:
         """Charge `size` bytes to the budget. Returns False if that would exceed the budget or the client's `share`."""
@@ -354,6 +354,6 @@ class _ReadyResponse(Response):
     def gather(self) -> bool:
         """Fail if the response did not fit the budget."""
         if not self._fits:
-            error = self.shared.memory.reject()
+            error = self.shared.memory.reject(self.client)
             raise RpcError(error.code, f"{error.text}; the write was applied") if self._written else error
         return True

@@ -70,12 +70,6 @@ DOWNGRADE_VERSION_TEST: Final = 9900
 
 NAMES: Final = {field.number: field.name for field in InternalRaftRequest.DESCRIPTOR.fields}
 
-MAX_TXN_LEVELS: Final = 49
-"""The maximum nesting depth of a transaction that Quorate accepts from a client.
-
-Each level is two messages. With the innermost request and the enclosing entry that is 100, which every decoder accepts.
-"""
-
 _V2_METHODS: Final = frozenset(("PUT", "POST", "DELETE", "QGET", "SYNC"))
 # Every other field of a request is a single varint.
 _BYTES_TYPES: Final = (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES, FieldDescriptor.TYPE_MESSAGE)

@@ -119,7 +119,7 @@ class ListJob(Job):
         self._length += size
         if self._length > SHORT_RESPONSE_BYTES:
             if not self._memory.borrow(self.client, size, self._memory.limit // RESPONSES_SHARES):
-                raise self._memory.reject()
+                raise self._memory.reject(self.client)
             self._held += size
 
     def _end(self, error: RpcError | None) -> int:
