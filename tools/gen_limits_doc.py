@@ -115,11 +115,15 @@ def introduction() -> list[str]:
     ]
 
 
+def shown(value: limit_table.Value) -> str:
+    show = {limit_table.BYTES: size, limit_table.NS: duration, limit_table.COUNT: "{:,}".format}[value.unit]
+    return value.text.format(show(value.number))
+
+
 def declared(kind: str) -> str:
     """Return the table of the declared limits of one kind."""
-    show = {limit_table.BYTES: size, limit_table.NS: duration, limit_table.COUNT: "{:,}".format}
     rows = [
-        (f"`{each.name}`", each.subject, each.amount.format(show[each.unit](each.value)), each.etcd, each.effect)
+        (f"`{each.name}`", each.subject, shown(each.value), each.etcd, each.effect)
         for each in limit_table.DECLARED.values()
         if each.kind == kind
     ]
@@ -296,7 +300,8 @@ def handshakes() -> list[str]:
     return [
         "### TLS handshakes",
         text(f"""A handshake leaves the event loop if the other side sends more than
-            {size(limits.QUICK_HANDSHAKE_BYTES)}, or if its chain needs more than {verify.QUICK_SIGNATURE_CHECKS} signature checks or
+            {size(limits.QUICK_HANDSHAKE_BYTES)}, or if its chain needs more than
+            {verify.QUICK_SIGNATURE_CHECKS} signature checks or
             {verify.QUICK_NAME_CHECKS:,} name constraint checks. Such handshakes share one thread, which uses at most a
             quarter of a core. A flood of them can make other large handshakes time out."""),
     ]

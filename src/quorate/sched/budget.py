@@ -20,7 +20,7 @@ class Budget:
         self.declared = declared
         self.actions = actions
         self.name = declared.name
-        self.limit = declared.value
+        self.limit = declared.value.number
         self.used = 0
         self.rejections = 0
         self.strict = False  # under a memory limit: clients may exceed this budget by less

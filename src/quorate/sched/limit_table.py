@@ -24,32 +24,26 @@ COUNT: Final = "count"
 NS: Final = "ns"
 
 
-class Limit:
-    """One limit. In `amount`, "{}" stands for the default `value`.
+class Value:
+    """The default value of a limit. In `text`, "{}" stands for the number with its unit."""
 
-    `remedy` is empty if the limit changes only how work is done, so that no client fails or waits for long.
-    """
+    def __init__(self, number: int, unit: str, text: str = "{}") -> None:
+        self.number = number
+        self.unit = unit
+        self.text = text
+
+
+class Limit:
+    """One limit. `remedy` is empty if it changes only how work is done, so that no client fails or waits for long."""
 
     def __init__(
-        self,
-        name: str,
-        kind: str,
-        subject: str,
-        value: int,
-        unit: str,
-        *,
-        etcd: str,
-        effect: str,
-        remedy: str,
-        amount: str = "{}",
+        self, name: str, kind: str, subject: str, value: Value, *, etcd: str, effect: str, remedy: str
     ) -> None:
         assert kind in (GUARD, CAPACITY), kind
         self.name = name
         self.kind = kind
         self.subject = subject
         self.value = value
-        self.unit = unit
-        self.amount = amount
         self.etcd = etcd
         self.effect = effect
         self.remedy = remedy
@@ -74,61 +68,66 @@ _BROKEN_CLIENT: Final = "No working client does this. Fix or update the client, 
 # Capacity limits. The first seven are the memory budgets.
 
 REQUESTS: Final = _declare(Limit(
-    "requests", CAPACITY, "Memory for partly received and waiting requests", limits.REQUESTS_BYTES, BYTES,
+    "requests", CAPACITY, "Memory for partly received and waiting requests",
+    Value(limits.REQUESTS_BYTES, BYTES),
     etcd="none",
     effect="The client that holds the most loses its newest requests, because a half-received request cannot wait.",
     remedy=f"Send fewer large requests at once, or {_MORE_MEMORY}."))
 UNSENT_RESPONSES: Final = _declare(Limit(
-    "unsent_responses", CAPACITY, "Memory for responses that clients have not read", limits.UNSENT_BYTES, BYTES,
+    "unsent_responses", CAPACITY, "Memory for responses that clients have not read",
+    Value(limits.UNSENT_BYTES, BYTES),
     etcd="128 responses for each Watch stream",
     effect="Backlogged streams get no new data until their client reads. A stalled client is disconnected.",
     remedy=f"Fix the client that does not read, or {_MORE_MEMORY}."))
 RESPONSES: Final = _declare(Limit(
-    "responses", CAPACITY, "Memory for large responses that must be built completely", limits.RESPONSES_BYTES, BYTES,
+    "responses", CAPACITY, "Memory for large responses that must be built completely",
+    Value(limits.RESPONSES_BYTES, BYTES),
     etcd="none",
     effect="Reads wait, and the oldest proceeds. A read that cannot fit alone is refused. So is the response to a "
            "write, which is still applied; the error says so.",
     remedy=f"List in key order or with a limit, or {_MORE_MEMORY}."))
 WATCH_REVISIONS: Final = _declare(Limit(
     "watch_revisions", CAPACITY, "Memory for large revisions on their way to watchers, once for each watched range",
-    limits.WATCH_REVISIONS_BYTES, BYTES,
+    Value(limits.WATCH_REVISIONS_BYTES, BYTES),
     etcd="none",
     effect="Watchers that need another large revision wait. A stalled client is disconnected.",
     remedy=f"Fix the client that does not read, or {_MORE_MEMORY}."))
 LONG_KEYS: Final = _declare(Limit(
     "long_keys", CAPACITY, "Memory for the long keys of watches, and of waiting locks and elections",
-    limits.LONG_KEYS_BYTES, BYTES, amount=f"{{}}, or 1/{limits.LONG_KEYS_SHARES} of it for one client",
+    Value(limits.LONG_KEYS_BYTES, BYTES, f"{{}}, or 1/{limits.LONG_KEYS_SHARES} of it for one client"),
     etcd="none",
     effect="Such watches, locks and campaigns are refused.",
     remedy=f"Use keys below 1 KiB, or {_MORE_MEMORY}."))
 PROPOSALS: Final = _declare(Limit(
-    "proposals", CAPACITY, "Memory for writes that are not applied yet", limits.PROPOSALS_BYTES, BYTES,
+    "proposals", CAPACITY, "Memory for writes that are not applied yet",
+    Value(limits.PROPOSALS_BYTES, BYTES),
     etcd="none",
     effect="Further writes wait in `requests`. Without a leader, or if that is exhausted too, the largest holder's are "
            "refused with `too many requests`.",
     remedy=f"If the cluster had a leader at that time, send fewer writes at once, or {_MORE_MEMORY}."))
 TOKEN_WAITS: Final = _declare(Limit(
     "token_waits", CAPACITY, "Memory for calls whose auth token the member has not applied yet",
-    limits.TOKEN_WAITS_BYTES, BYTES,
+    Value(limits.TOKEN_WAITS_BYTES, BYTES),
     etcd="none",
     effect="The client with the most waiting calls has its last one refused.",
     remedy=f"Find out why this member lags behind the leader, or {_MORE_MEMORY}."))
 ADMISSION: Final = _declare(Limit(
     "admission", CAPACITY, "A write's wait for its turn, while more writes arrive than the cluster applies",
-    limits.ADMISSION_WAIT_NS, NS, amount=f"{{}}, or 1/{limits.ADMISSION_DEADLINE_DIVISOR} of its deadline",
+    Value(limits.ADMISSION_WAIT_NS, NS, f"{{}}, or 1/{limits.ADMISSION_DEADLINE_DIVISOR} of its deadline"),
     etcd="writes wait in the Raft log, in order",
     effect="Connections take turns, so the one that writes the most waits the longest.",
     remedy="If the cluster had a leader at that time, send fewer writes at once. "
            "`quorate clients --sort admission` shows the clients that wait."))
 STREAMS: Final = _declare(Limit(
-    "streams", CAPACITY, "Concurrent streams of one connection", limits.STREAMS_BASE, COUNT,
-    amount="{}, and more for lasting streams while `requests` has room; or `--max-concurrent-streams`",
+    "streams", CAPACITY, "Concurrent streams of one connection",
+    Value(limits.STREAMS_BASE, COUNT,
+          "{}, and more for lasting streams while `requests` has room; or `--max-concurrent-streams`"),
     etcd="`--max-concurrent-streams`",
     effect="Further calls wait in the client.",
     remedy=f"Close unused watches, raise --max-concurrent-streams if it is set, or {_MORE_MEMORY}."))
 CONNECTIONS: Final = _declare(Limit(
-    "connections", CAPACITY, "Client connections", limits.RESERVED_DESCRIPTORS, COUNT,
-    amount="`ulimit -n`, less {} for storage and a part for peers and metrics",
+    "connections", CAPACITY, "Client connections",
+    Value(limits.RESERVED_DESCRIPTORS, COUNT, "`ulimit -n`, less {} for storage and a part for peers and metrics"),
     etcd="`ulimit -n`, less 150; new ones wait",
     effect="An unused or idle connection is closed. If there is none, the new one is refused.",
     remedy="Raise the member's hard limit on open files, for example with LimitNOFILE in its systemd unit."))
@@ -137,44 +136,50 @@ CONNECTIONS: Final = _declare(Limit(
 
 TXN_OPERATIONS: Final = _declare(Limit(
     "txn_operations", GUARD, "Operations and compares of a transaction, over all levels",
-    limits.TXN_OPERATIONS_MAX, COUNT, amount=f"{{}}, or {limits.OPERATIONS_PER_TXN_OP} x `--max-txn-ops`",
+    Value(limits.TXN_OPERATIONS_MAX, COUNT, f"{{}}, or {limits.OPERATIONS_PER_TXN_OP} x `--max-txn-ops`"),
     etcd="`--max-txn-ops` on each level",
     effect="`too many operations in txn request`",
     remedy="Split the transaction, or raise --max-txn-ops."))
 TXN_DEPTH: Final = _declare(Limit(
-    "txn_depth", GUARD, "Nesting depth of a transaction", limits.MAX_TXN_LEVELS, COUNT,
+    "txn_depth", GUARD, "Nesting depth of a transaction",
+    Value(limits.MAX_TXN_LEVELS, COUNT),
     etcd="`--max-txn-ops`",
     effect="`too many operations in txn request`",
     remedy="Nest the transaction less deeply."))
 MEMBER_REQUEST: Final = _declare(Limit(
-    "member_request", GUARD, "Size of a `MemberAdd` or `MemberUpdate` request", limits.MEMBER_REQUEST_BYTES, BYTES,
+    "member_request", GUARD, "Size of a `MemberAdd` or `MemberUpdate` request",
+    Value(limits.MEMBER_REQUEST_BYTES, BYTES),
     etcd="the message size",
     effect="`given member URLs are invalid`",
     remedy="Give the member fewer or shorter peer URLs."))
 TIMES_OF: Final = _declare(Limit(
-    "times_of", GUARD, "Revisions in one `quorate.Insight/TimesOf` request", limits.TIMES_OF_MAX, COUNT,
+    "times_of", GUARD, "Revisions in one `quorate.Insight/TimesOf` request",
+    Value(limits.TIMES_OF_MAX, COUNT),
     etcd="no such method",
     effect="`INVALID_ARGUMENT`",
     remedy="Ask for fewer revisions in each call."))
 JSON_VALUES: Final = _declare(Limit(
-    "json_values", GUARD, "Names and values in one JSON request", limits.JSON_VALUES_MAX, COUNT,
-    amount=f"{{}}, or {limits.JSON_VALUES_PER_TXN_OP} x `--max-txn-ops`",
+    "json_values", GUARD, "Names and values in one JSON request",
+    Value(limits.JSON_VALUES_MAX, COUNT, f"{{}}, or {limits.JSON_VALUES_PER_TXN_OP} x `--max-txn-ops`"),
     etcd="none",
     effect="The request is refused.",
     remedy="Split the request, or raise --max-txn-ops."))
 JSON_SCALARS: Final = _declare(Limit(
-    "json_scalars", GUARD, "Scalars in one JSON list or object", limits.JSON_SCALARS_MAX, COUNT,
+    "json_scalars", GUARD, "Scalars in one JSON list or object",
+    Value(limits.JSON_SCALARS_MAX, COUNT),
     etcd="none",
     effect="The request is refused.",
     remedy="Split the request."))
 HEADERS: Final = _declare(Limit(
-    "headers", GUARD, "Size of a request's headers", _CONNECTION.max_header_list_bytes, BYTES,
+    "headers", GUARD, "Size of a request's headers",
+    Value(_CONNECTION.max_header_list_bytes, BYTES),
     etcd="16 MiB; 1 MiB with TLS or HTTP/1.1",
     effect="The request fails.",
     remedy="Send less metadata with each call."))
 HTTP_BODY: Final = _declare(Limit(
-    "http_body", GUARD, "Size of an HTTP body that is not streamed", _CONNECTION.max_body_bytes, BYTES,
-    amount=f"{{}}, or the gRPC message size; {limits.JSON_BODY_FACTOR} times that size for the JSON gateway",
+    "http_body", GUARD, "Size of an HTTP body that is not streamed",
+    Value(_CONNECTION.max_body_bytes, BYTES,
+          f"{{}}, or the gRPC message size; {limits.JSON_BODY_FACTOR} times that size for the JSON gateway"),
     etcd="none",
     effect="HTTP status 413",
     remedy="Send a smaller body, or raise --max-request-bytes."))
@@ -182,28 +187,32 @@ HTTP_BODY: Final = _declare(Limit(
 # Guards on a stream.
 
 UNREAD_REPLIES: Final = _declare(Limit(
-    "unread_replies", GUARD, "Unread replies to the requests of one Watch stream", limits.CONTROL_BACKLOG_BYTES, BYTES,
+    "unread_replies", GUARD, "Unread replies to the requests of one Watch stream",
+    Value(limits.CONTROL_BACKLOG_BYTES, BYTES),
     etcd="128 replies",
     effect="The stream's further requests wait. A JSON stream ends instead.",
     remedy="Make the client read the stream while it sends requests."))
 QUEUED_KEEPALIVES: Final = _declare(Limit(
-    "queued_keepalives", GUARD, "Queued requests of one `LeaseKeepAlive` stream", limits.KEEPALIVES_MAX, COUNT,
+    "queued_keepalives", GUARD, "Queued requests of one `LeaseKeepAlive` stream",
+    Value(limits.KEEPALIVES_MAX, COUNT),
     etcd="the stream's window",
     effect="The stream's further requests wait. A JSON stream ends instead.",
     remedy="If the cluster had a leader at that time, make the client read the stream while it sends requests."))
 SNAPSHOT_STALL: Final = _declare(Limit(
-    "snapshot_stall", GUARD, "Time that a `Snapshot` client may read nothing", limits.SNAPSHOT_STALL_NS, NS,
+    "snapshot_stall", GUARD, "Time that a `Snapshot` client may read nothing",
+    Value(limits.SNAPSHOT_STALL_NS, NS),
     etcd="none",
     effect="The call ends with `DEADLINE_EXCEEDED`.",
     remedy="Find out why the client has stopped reading, and take the snapshot again."))
 COMPACTION_WAIT: Final = _declare(Limit(
     "compaction_wait", GUARD, "Time that a compaction waits for a lagging watcher or a long read",
-    limits.COMPACTION_WAIT_NS, NS,
+    Value(limits.COMPACTION_WAIT_NS, NS),
     etcd="no wait; a read is held in memory",
     effect="The watch is canceled as compacted. The rest of a read moves into `responses` if it fits.",
     remedy="Make the client read faster, or compact to an older revision."))
 WATCH_RESPONSE: Final = _declare(Limit(
-    "watch_response", GUARD, "Size to which a watch response merges revisions", limits.WATCH_RESPONSE_BYTES, BYTES,
+    "watch_response", GUARD, "Size to which a watch response merges revisions",
+    Value(limits.WATCH_RESPONSE_BYTES, BYTES),
     etcd="none",
     effect="Further revisions go into the next response.",
     remedy=""))
@@ -211,82 +220,89 @@ WATCH_RESPONSE: Final = _declare(Limit(
 # Guards on a connection.
 
 HEADER_BLOCK: Final = _declare(Limit(
-    "header_block", GUARD, "Size of an HTTP/2 header block", _CONNECTION.max_header_block_bytes, BYTES,
-    amount=f"{{}} or {_CONNECTION.max_continuations} frames",
+    "header_block", GUARD, "Size of an HTTP/2 header block",
+    Value(_CONNECTION.max_header_block_bytes, BYTES, f"{{}} or {_CONNECTION.max_continuations} frames"),
     etcd="16 MiB; 1 MiB with TLS",
     effect=_CLOSED,
     remedy="Send less metadata with each call."))
 FRAME_SIZE: Final = _declare(Limit(
-    "frame_size", GUARD, "Size of an HTTP/2 frame", _CONNECTION.max_frame_bytes, BYTES,
+    "frame_size", GUARD, "Size of an HTTP/2 frame",
+    Value(_CONNECTION.max_frame_bytes, BYTES),
     etcd="the same; 1 MiB with TLS",
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
 SETTINGS: Final = _declare(Limit(
-    "settings", GUARD, "Settings in one HTTP/2 frame", limits.SETTINGS_MAX, COUNT,
+    "settings", GUARD, "Settings in one HTTP/2 frame",
+    Value(limits.SETTINGS_MAX, COUNT),
     etcd="none; 100 with TLS",
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
 RESETS: Final = _declare(Limit(
-    "resets", GUARD, "Streams that are reset before any response", _CONNECTION.reset_burst, COUNT,
-    amount=f"{{}}, then {_CONNECTION.resets_per_second} a second",
+    "resets", GUARD, "Streams that are reset before any response",
+    Value(_CONNECTION.reset_burst, COUNT, f"{{}}, then {_CONNECTION.resets_per_second} a second"),
     etcd="none",
     effect="The member stops reading from the connection until the rate allows more.",
     remedy="Make the client cancel fewer calls: give them longer deadlines, and pause before a retry."))
 CONTROL_FRAMES: Final = _declare(Limit(
-    "control_frames", GUARD, "HTTP/2 control frames beyond those that calls need", _CONNECTION.control_burst, COUNT,
-    amount=f"{{}}, then {_CONNECTION.controls_per_second} a second; "
-           f"{_CONNECTION.max_control_bytes // limits.KIB} KiB of unread replies",
+    "control_frames", GUARD, "HTTP/2 control frames beyond those that calls need",
+    Value(_CONNECTION.control_burst, COUNT,
+          f"{{}}, then {_CONNECTION.controls_per_second} a second; "
+          f"{_CONNECTION.max_control_bytes // limits.KIB} KiB of unread replies"),
     etcd="only unread replies",
     effect=_CLOSED,
     remedy=_BROKEN_CLIENT))
 PING_INTERVAL: Final = _declare(Limit(
-    "ping_interval", GUARD, "Minimum interval between a client's pings", _CONNECTION.min_ping_interval_ns, NS,
-    amount="{}, or `--grpc-keepalive-min-time`; none with TLS, unless `--listen-client-http-urls` is set",
+    "ping_interval", GUARD, "Minimum interval between a client's pings",
+    Value(_CONNECTION.min_ping_interval_ns, NS,
+          "{}, or `--grpc-keepalive-min-time`; none with TLS, unless `--listen-client-http-urls` is set"),
     etcd="the same",
     effect=f"After more than {_CONNECTION.max_ping_strikes} early pings, the connection is closed: `too_many_pings`.",
     remedy="Make the client ping less often, and only while it has calls, or lower --grpc-keepalive-min-time."))
 PING_TIMEOUT: Final = _declare(Limit(
     "ping_timeout", GUARD, "Wait for the reply to a ping, which the member sends after `--grpc-keepalive-interval`",
-    _CONNECTION.keepalive_timeout_ns, NS, amount="{}, or `--grpc-keepalive-timeout`",
+    Value(_CONNECTION.keepalive_timeout_ns, NS, "{}, or `--grpc-keepalive-timeout`"),
     etcd="the same; no ping with TLS",
     effect=_CLOSED,
     remedy="If the client is only suspended or slow, raise --grpc-keepalive-timeout."))
 HANDSHAKE: Final = _declare(Limit(
     "handshake", GUARD, "Time that a client may stall its handshake or an HTTP/1.1 header",
-    _CONNECTION.handshake_ns, NS,
+    Value(_CONNECTION.handshake_ns, NS),
     etcd="10 s for TLS, 120 s for gRPC, 300 s for a header",
     effect=_CLOSED,
     remedy="Make the client connect only when it has a request to send."))
 PARTIAL_INPUT: Final = _declare(Limit(
     "partial_input", GUARD, "Time that a client may stall a frame, a header block or an HTTP/1.1 body",
-    _CONNECTION.partial_ns, NS,
+    Value(_CONNECTION.partial_ns, NS),
     etcd="none",
     effect=_CLOSED,
     remedy="Find out why the client, or its network, stops in the middle of a request."))
 WEBSOCKET_CLOSE: Final = _declare(Limit(
-    "websocket_close", GUARD, "Wait for the reply to a WebSocket close frame", limits.WEBSOCKET_CLOSE_NS, NS,
+    "websocket_close", GUARD, "Wait for the reply to a WebSocket close frame",
+    Value(limits.WEBSOCKET_CLOSE_NS, NS),
     etcd="no wait",
     effect=_CLOSED,
     remedy="Make the client read its WebSocket to the end."))
 TLS_CHAIN: Final = _declare(Limit(
-    "tls_chain", GUARD, "Size of a TLS handshake that runs on the event loop", limits.QUICK_HANDSHAKE_BYTES, BYTES,
+    "tls_chain", GUARD, "Size of a TLS handshake that runs on the event loop",
+    Value(limits.QUICK_HANDSHAKE_BYTES, BYTES),
     etcd="none",
     effect="A larger or costlier one waits for [a shared thread](#tls-handshakes).",
     remedy="Make the client send a shorter certificate chain."))
 GZIP_REQUESTS: Final = _declare(Limit(
     "gzip_requests", GUARD, "Decompressed requests of one connection in one event-loop iteration",
-    limits.DECOMPRESSED_BYTES, BYTES,
+    Value(limits.DECOMPRESSED_BYTES, BYTES),
     etcd="none",
     effect="Further requests wait for the next iteration.",
     remedy=""))
 GZIP_RESPONSES: Final = _declare(Limit(
     "gzip_responses", GUARD, "Compressed responses of one listener in one event-loop iteration",
-    limits.COMPRESSED_BYTES, BYTES,
+    Value(limits.COMPRESSED_BYTES, BYTES),
     etcd="none",
     effect="Further responses are sent uncompressed.",
     remedy=""))
 GZIP_RESPONSE_SIZE: Final = _declare(Limit(
-    "gzip_response_size", GUARD, "Size of a response that is compressed", limits.COMPRESSED_RESPONSE_BYTES, BYTES,
+    "gzip_response_size", GUARD, "Size of a response that is compressed",
+    Value(limits.COMPRESSED_RESPONSE_BYTES, BYTES),
     etcd="none",
     effect="A larger one is sent uncompressed.",
     remedy=""))
