@@ -22,7 +22,10 @@ from quorate.auth.needs import CHECKS_REQUEST, CHECKS_USER, NEEDS_USER
 from quorate.base.protowire import scan_number
 from quorate.base.varint_writer import write_varint_field
 from quorate.errors import RpcError
+from quorate.interfaces import Timer
 from quorate.proto import rpc_pb2 as pb
+from quorate.sched.limit_actions import CANCELED, DELAY_NS, DELAYED
+from quorate.sched.limit_table import QUEUED_KEEPALIVES
 from quorate.sched.limits import BACKLOG_BYTES, KEEPALIVES_MAX, STEP_NS
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.core import Server
@@ -105,7 +108,10 @@ def scan_keep_alive(raw: bytes) -> int:
 
 
 class _KeepAlive:
-    """A LeaseKeepAlive call. At most one renewal is in flight, and further requests wait for it."""
+    """A LeaseKeepAlive call. At most one renewal is in flight, and further requests wait for it.
+
+    When KEEPALIVES_MAX of them wait, flow control stops the client.
+    """
 
     def __init__(self, server: Server, call: ServerCall) -> None:
         self._server = server
@@ -116,6 +122,7 @@ class _KeepAlive:
         self._renewing = False
         self._working = False
         self._half_closed = False
+        self._pause: Timer | None = None  # set while the call is paused
         call.on_message = self._on_message
         call.on_half_close = self._on_half_close
         call.on_end = self._on_end
@@ -127,11 +134,19 @@ class _KeepAlive:
         except DecodeError:
             self._end(stream_error(pb.LeaseKeepAliveRequest, raw))
             return
-        self._waiting.append(lease_id)
-        if len(self._waiting) > KEEPALIVES_MAX:
+        if len(self._waiting) >= KEEPALIVES_MAX:  # this transport cannot make the client wait
+            self._note(CANCELED)
             self._end(_TOO_MANY_WAITING)
             return
+        self._waiting.append(lease_id)
+        if len(self._waiting) >= KEEPALIVES_MAX and self._pause is None:
+            self._pause = self._server.loop.later(DELAY_NS, lambda: self._note(DELAYED))
+            self._call.pause()
         self._work()
+
+    def _note(self, action: str) -> None:
+        if not self._call.ended:
+            self._server.budgets.actions.note(QUEUED_KEEPALIVES, action, self._call.peer())
 
     def _on_half_close(self) -> None:
         self._half_closed = True
@@ -165,6 +180,10 @@ class _KeepAlive:
             self._renewing = True
             self._server.leasing.renew(self._current, self._call.guarded(self._renewed))
         self._working = False
+        if self._pause is not None and len(self._waiting) <= KEEPALIVES_MAX // 2:
+            self._pause.cancel()
+            self._pause = None
+            self._call.resume()
         if self._half_closed and not self._waiting and not self._renewing and not self._call.ended:
             self._call.finish()
 

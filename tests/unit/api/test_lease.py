@@ -5,6 +5,7 @@ import random
 import pytest
 
 from quorate import errors
+from quorate.api import lease
 from quorate.api.lease import scan_keep_alive
 from quorate.lease.lessor import Lease
 from quorate.proto import rpc_pb2 as pb
@@ -181,10 +182,25 @@ def test_keep_alive_waits_for_a_slow_client(api):
     assert take(call) == []
     call.drain()
     assert len(take(call)) == 10
-    call.waiting = 2 << 20
-    for _ in range(100_000):
+
+
+@pytest.mark.parametrize("pausable", [True, False])
+def test_many_queued_keep_alives_pause_the_stream_or_else_end_it(api, monkeypatch, pausable):
+    monkeypatch.setattr(lease, "KEEPALIVES_MAX", 100)
+    grant(api)
+    call, loop = api.stream(KEEP_ALIVE), api.server.loop
+    call.waiting, call.pausable = 2 << 20, pausable
+    for _ in range(250):
         call.receive(keep_alive(5))
-    assert call.error.code == errors.RESOURCE_EXHAUSTED
+    loop.run_until(lambda: api.server.budgets.actions.all)
+    assert list(api.server.budgets.actions.all) == [("queued_keepalives", "delayed" if pausable else "canceled")]
+    if pausable:
+        assert len(call.paused_requests) == 150
+        call.drain()
+        loop.run_until(lambda: len(call.messages) == 250)
+        assert (call.error, call.paused_requests) == (None, None)
+    else:
+        assert call.error.code == errors.RESOURCE_EXHAUSTED
 
 
 def test_burst_of_keep_alives_is_processed_in_batches_without_recursion(api):
