@@ -150,7 +150,11 @@ def budgets() -> list[str]:
             f"""While a budget is exhausted, a client still gets {size(CONNECTION.reserve_bytes)} of unread responses,
             {size(limits.RESERVE_BYTES + CONNECTION.max_receive_bytes)} of requests, responses of up to
             {size(limits.SHORT_RESPONSE_BYTES)}, and keys of up to {size(limits.SHORT_KEY_BYTES)}.""",
-            """`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists.""",
+            """Writes beyond `proposals` wait in the room that `requests` has left, or under a memory limit in the
+            [pool](#the-shared-pool). At twice the size of `proposals`, HTTP/2 flow control stops the connections that
+            hold the most. The wait counts toward the request timeout.""",
+            f"""`responses` holds sorted ranges, transactions, writes with `prev_kv` and lease lists. One client's reads
+            are guaranteed 1/{limits.RESPONSES_SHARES} of it.""",
             f"""A pending write is charged its size plus {size(limits.PENDING_WRITE_BYTES)}, and a call that waits for
             its token its size plus {size(limits.TOKEN_WAIT_CALL_BYTES)}.""",
             """During a leadership transfer or an apply backlog, a leader also holds the writes of its followers, up to
@@ -187,9 +191,7 @@ def pool() -> list[str]:
             ("Load", "What it needs from the pool", "If it does not fit"),
             ("A burst of writes",
              "About twice the size of the writes that wait. At most the size of `proposals` is replicated at a time. "
-             "While all writes exceed twice that size, and a client's waiting writes exceed it, "
-             "HTTP/2 flow control stops its connection from sending "
-             "more. The wait counts toward the request timeout. Partly received requests must fit too, and Go clients "
+             "Partly received requests must fit too, and Go clients "
              "send parts of all their concurrent requests in turn.",
              f"{TOO_MANY}, or a refusal that names `requests`"),
             ("A sorted range", "About twice its size, or three times if it is sorted by value",
@@ -314,7 +316,8 @@ def flow_control() -> list[str]:
             f"""A stream produces data only while less than {size(limits.BACKLOG_BYTES)} of it is unread. The backlog
             of watch streams never delays a get or a put on the same connection.""",
             f"""Up to {CONNECTION.free_streams} backlogged streams never delay any other call. If more streams have a
-            backlog, and it exceeds {size(CONNECTION.max_queued_bytes)} in total, further calls of the same kind wait
+            backlog, and it exceeds {size(CONNECTION.max_queued_bytes)} in total, or 1/{limits.UNSENT_SHARES} of a
+            larger `unsent_responses`, further calls of the same kind wait
             unless their response can be sent immediately.""",
             f"""Requests on a watch stream, such as a cancel, are served regardless of its backlog of events. They
             wait only if {size(limits.CONTROL_BACKLOG_BYTES)} of replies to such requests are unread.""",

@@ -101,6 +101,18 @@ class Server:
         self.limits = limits if limits is not None else Limits()
         self.conn = ServerConnection(self.router, self.limits, self.clock, "10.0.0.1:5", self.stats)
 
+    def wait(self, seconds: int) -> bytes:
+        """Let time pass as the runtime does, and return the output."""
+        output = b""
+        for _ in range(seconds):
+            self.clock.now_ns += SECOND
+            self.conn.tick(self.clock.now_ns)
+            output += self.conn.take_output()
+        return output
+
+    def actions(self) -> dict[tuple[str, str], int]:
+        return {key: action.count for key, action in self.stats.actions.all.items()}
+
     def method(self, name: str):
         return self.router.methods[f"/test.Echo/{name}".encode()]
 

@@ -162,7 +162,6 @@ def client_limits(
     """Return the transport limits of a client: large responses are allowed, and keepalive pings detect silence."""
     limits = Limits(2**31 - 1)
     limits.max_receive_bytes = max_receive_bytes
-    limits.max_assembly_bytes = 2**31 - 1
     limits.keepalive_ns = keepalive_ns
     limits.keepalive_timeout_ns = keepalive_timeout_ns
     return limits

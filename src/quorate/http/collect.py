@@ -89,10 +89,6 @@ FAMILIES = {
         "counter",
         "The total number of log lines dropped because a log output was blocked or failing.",
     ),
-    "quorate_limit_actions_total": (
-        "counter",
-        "The total number of times that each limit has refused, canceled, closed, or delayed for over a second.",
-    ),
     "quorate_loop_cpu_ratio": ("gauge", "The share of one core that the event loop has used in the last 5 minutes."),
     "quorate_loop_cpu_seconds_total": ("counter", "The total CPU time of the event loop, which serves all requests."),
     "quorate_loop_step_seconds": (
@@ -358,8 +354,7 @@ def _server(out: Exposition, server: Server) -> None:
         out.add("quorate_memory_budget_limit_bytes", budget.limit, named)
         out.add("quorate_memory_budget_used_bytes", budget.used, named)
         out.add("quorate_memory_budget_rejections_total", budget.rejections, named)
-    for (limit, name), action in server.budgets.actions.all.items():
-        out.add("quorate_limit_actions_total", action.count, (("action", name), ("limit", limit)))
+    out.limit_actions(server.budgets.actions)
     for reason, count in stats.learner_promote_failures.items():
         out.add("etcd_server_learner_promote_failures", count, (("Reason", reason),))
     for key, applied in stats.applies.items():

@@ -19,6 +19,7 @@ from typing import Final
 
 from quorate.base.histogram import Histogram
 from quorate.http.gofamilies import GO_FAMILIES
+from quorate.sched.limit_actions import LimitActions
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 
@@ -148,6 +149,10 @@ FAMILIES: Final[dict[str, tuple[str, str]]] = {
     "promhttp_metric_handler_requests_in_flight": ("gauge", "Current number of scrapes being served."),
     "promhttp_metric_handler_requests_total": ("counter", "Total number of scrapes by HTTP status code."),
     "python_info": ("gauge", "Python platform information."),
+    "quorate_limit_actions_total": (
+        "counter",
+        "The total number of times that each limit has refused, canceled, closed, or delayed for over a second.",
+    ),
     **GO_FAMILIES,
 }  # fmt: skip
 
@@ -183,6 +188,11 @@ class Exposition:
         assert name in self._families, name
         labels = tuple(labels)
         self._add(name, labels, f"{name}{_braces(labels)} {format_number(value)}\n")
+
+    def limit_actions(self, actions: LimitActions) -> None:
+        """Add the samples of the limits that have acted."""
+        for (limit, name), action in actions.all.items():
+            self.add("quorate_limit_actions_total", action.count, (("action", name), ("limit", limit)))
 
     def _add(self, name: str, labels: Labels, text: str) -> None:
         self._samples.setdefault(name, []).append((tuple([value for _, value in labels]), text))

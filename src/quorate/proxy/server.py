@@ -12,6 +12,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from quorate.base.start_error import StartError
+from quorate.base.units import SECOND
 from quorate.base.urls import UrlError, split_host_port
 from quorate.client.aio import Client
 from quorate.client.channel import Channel
@@ -37,7 +38,9 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.profile import Profiles
 from quorate.runtime.tls.contexts import ServerContext
 from quorate.runtime.tls.serve import TlsGate
-from quorate.sched.limits import Limits, streams_allowed
+from quorate.sched.budget import Budgets
+from quorate.sched.limit_actions import LimitActions
+from quorate.sched.limits import Limits
 from quorate.wire.rpc import Router
 
 _CALLER: Final = "etcdmain/grpc_proxy.go"
@@ -60,6 +63,7 @@ class GrpcProxy:
         self.log = log
         self.loop = loop
         self.router = Router()
+        self._actions = LimitActions()
         self._gate: ServerContext | None = None
         self._metrics_secure = urlsplit(settings.metrics_addr).scheme == "https"
 
@@ -105,7 +109,7 @@ class GrpcProxy:
         mux = Mux(self.loop.supervisor)
         context = settings.cluster_tls.context() if settings.cluster_tls is not None else None
         web = ProxyWeb(upstream, cluster, own, self.log)
-        web.register(mux, lambda: metrics_of(kv.cache, hub, self.router), settings.endpoints, context)
+        web.register(mux, lambda: metrics_of(kv.cache, hub, self.router, self._actions), settings.endpoints, context)
         if settings.pprof:
             Profiles(sys.argv, self.loop.aio.call_soon_threadsafe).register(mux)
             self.log.info(_CALLER, "gRPC proxy enabled pprof", path="/debug/pprof")
@@ -115,7 +119,12 @@ class GrpcProxy:
             self.log.info(_CALLER, "gRPC proxy server metrics URL serving")
         if settings.sync_interval_ns:
             upstream.spawn(_sync(cluster, channel, settings.sync_interval_ns / 1e9, self.log))
+        self._report_limits()
         self.log.info(_CALLER, "started gRPC proxy", address=settings.listen_addr)
+
+    def _report_limits(self) -> None:
+        self.loop.later(SECOND, self._report_limits)
+        self._actions.report(self.loop.monotonic_ns(), self.log.warn)
 
     async def _catch_up(self, kv: KvProxy) -> None:
         self.log.info(_CALLER, "waiting for linearized read from cluster to recover ordering")
@@ -158,13 +167,13 @@ class GrpcProxy:
 
     async def _serve(self, sock: socket.socket, router: Router, mux: Mux, secure: bool) -> None:
         settings = self.settings
-        limits = Limits(RECEIVE_BYTES, streams_allowed(settings.max_concurrent_streams))
+        limits = Limits(RECEIVE_BYTES, settings.max_concurrent_streams)
         limits.min_ping_interval_ns = settings.keepalive_min_ns
         limits.keep_alive(settings.keepalive_interval_ns, settings.keepalive_timeout_ns)
         gate = None
         if secure and self._gate is not None:
             gate = TlsGate(self.loop, self._gate, self.log, "rejected connection", True)
-        listener = Listener(self.loop, router, mux, limits)
+        listener = Listener(self.loop, router, mux, limits, Budgets(actions=self._actions))
         await listener.serve(sock, gate)
 
 

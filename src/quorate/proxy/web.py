@@ -29,6 +29,7 @@ from quorate.proxy.broadcast import WatchHub
 from quorate.proxy.cache import Cache
 from quorate.proxy.upstream import Upstream
 from quorate.runtime.usage import process_usage
+from quorate.sched.limit_actions import LimitActions
 from quorate.wire.rpc import Router
 
 READ_S: Final = 1.0
@@ -122,8 +123,9 @@ async def _read_and_watch(client: Client | None) -> str:
     return ""
 
 
-def metrics_of(cache: Cache, hub: WatchHub, router: Router) -> bytes:
+def metrics_of(cache: Cache, hub: WatchHub, router: Router, actions: LimitActions) -> bytes:
     out = Exposition()
+    out.limit_actions(actions)
     out.add("etcd_grpc_proxy_cache_hits_total", cache.hits)
     out.add("etcd_grpc_proxy_cache_misses_total", cache.misses)
     out.add("etcd_grpc_proxy_cache_keys_total", len(cache))

@@ -22,6 +22,8 @@ from quorate.runtime.loop import UvLoop
 from quorate.runtime.sockets import Socket, SocketGroup
 from quorate.runtime.tls.serve import ServerPipe, TlsGate
 from quorate.sched.budget import Budgets
+from quorate.sched.limit_actions import CLOSED, REFUSED, LimitActions
+from quorate.sched.limit_table import CONNECTIONS
 from quorate.sched.limits import Limits
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED
 from quorate.wire.frames import PREFACE
@@ -74,10 +76,10 @@ class Listener:
         if self._is_full() and not self._evict():
             if self.on_refused is not None:
                 self.on_refused()
-            return ExcessConnection()
+            return ExcessConnection(self.group.stats.actions)
         if self.gate is None:
             return self._socket()
-        return cast(asyncio.Protocol, ServerPipe(self.gate, self._socket, self.group.eager))
+        return cast(asyncio.Protocol, ServerPipe(self.gate, self._socket, self.group))
 
     def _socket(self) -> asyncio.Protocol:
         sock = Socket(self.group, None)
@@ -100,12 +102,15 @@ class Listener:
         candidates = [sock for each in listeners if (sock := each._eviction_candidate()) is not None]
         if candidates:
             candidate = min(candidates, key=lambda sock: _eviction_priority(sock) != UNUSED)
+            candidate.note(CONNECTIONS, CLOSED)
             candidate.abort()
             candidate.group.remove(candidate)
             return True
         for each in listeners:
             if each.gate is not None and each.gate.waiting:
-                next(iter(each.gate.waiting)).refuse("too many connections")
+                pipe = next(iter(each.gate.waiting))
+                self.group.stats.actions.note(CONNECTIONS, CLOSED, pipe.remote)
+                pipe.refuse("too many connections")
                 return True
         return False
 
@@ -202,6 +207,8 @@ class _Detector:
             return b""
         endpoint = self._listener.http2(peer) if data[:4] == PREFACE[:4] else self._listener.http1(peer)
         endpoint.common_name = transport.get_extra_info("common_name") if sock.secure else None
+        if sock.secure and isinstance(endpoint, ServerConnection) and not endpoint.limits.checks_tls_pings:
+            endpoint.pings = None
         sock.detect = None
         sock.adopt(endpoint)
         return data
@@ -210,7 +217,11 @@ class _Detector:
 class ExcessConnection(asyncio.Protocol):
     """Aborts a connection that exceeds the listener's limit."""
 
+    def __init__(self, actions: LimitActions) -> None:
+        self._actions = actions
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._actions.note(CONNECTIONS, REFUSED, address_text(transport.get_extra_info("peername")))
         cast(asyncio.Transport, transport).abort()
 
 

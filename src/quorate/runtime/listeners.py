@@ -33,7 +33,7 @@ from quorate.runtime.settings import MemberSettings
 from quorate.runtime.startup.probes import Probes
 from quorate.runtime.tls.serve import TlsGate
 from quorate.sched.budget import Budgets
-from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESERVED_DESCRIPTORS, Limits, streams_allowed
+from quorate.sched.limits import REQUEST_OVERHEAD_BYTES, RESERVED_DESCRIPTORS, UNSENT_SHARES, Limits
 from quorate.sched.scheduler import CONSENSUS
 from quorate.server.shared.state import ServingState
 from quorate.wire.endpoint import TransportStats
@@ -184,7 +184,9 @@ class Listeners:
             self._log_traffic(port, "http")
 
     def _serve(self, port: Port, router: Router, handler: HttpHandler | None, gate: TlsGate | None) -> Listener:
-        budgets = None if port in self.peers else self.budgets
+        budgets = self.budgets
+        if budgets is not None and port in self.peers:
+            budgets = Budgets(actions=budgets.actions)
         port.listener = Listener(self._loop, router, handler, self._limits(), budgets)
         ports = (*self.peers, *self.clients, *self.web, *self.metrics)
         self._share_descriptors({each: each.listener for each in ports if each.listener is not None})
@@ -218,10 +220,13 @@ class Listeners:
 
     def _limits(self) -> Limits:
         settings = self._settings
-        streams = streams_allowed(settings.max_concurrent_streams)
-        limits = Limits(settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES, streams)
+        limits = Limits(settings.server.max_request_bytes + REQUEST_OVERHEAD_BYTES, settings.max_concurrent_streams)
         limits.max_body_bytes = max(limits.max_body_bytes, limits.max_receive_bytes)
+        if self.budgets is not None:
+            limits.max_queued_bytes = max(limits.max_queued_bytes, self.budgets.unsent.limit // UNSENT_SHARES)
         limits.min_ping_interval_ns = settings.keepalive_min_ns
+        # etcd serves a TLS port with Go's HTTP server, which ignores that interval, unless the port has only gRPC.
+        limits.checks_tls_pings = bool(settings.listen_client_http_urls)
         if settings.keepalive_interval_ns > 0 and settings.keepalive_timeout_ns > 0:  # as in etcd, both must be set
             limits.keep_alive(settings.keepalive_interval_ns, settings.keepalive_timeout_ns)
         return limits

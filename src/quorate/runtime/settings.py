@@ -105,7 +105,7 @@ class MemberSettings:
 
     max_concurrent_streams: int = flag("max-concurrent-streams", "uint32", (1 << 32) - 1,
         "Maximum concurrent streams that each client can open at a time.",
-        note=f"capped at {STREAMS_BASE:,} per connection")
+        note=f"by default {STREAMS_BASE:,}, and more for watches and other lasting streams while memory is free")
     keepalive_min_ns: int = flag("grpc-keepalive-min-time", "duration", 5 * SECOND,
         "Minimum duration interval that a client should wait before pinging server.")
     keepalive_interval_ns: int = flag("grpc-keepalive-interval", "duration", 2 * HOUR,

@@ -20,10 +20,13 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from quorate.base.units import SECOND
+from quorate.runtime.bind import address_text
 from quorate.runtime.loop import UvLoop
 from quorate.runtime.steps import NOTABLE_NS
 from quorate.runtime.transports import prepare_socket, write
 from quorate.sched.budget import Budgets
+from quorate.sched.limit_actions import CLOSED
+from quorate.sched.limit_table import HANDSHAKE, Limit
 from quorate.sched.limits import BULK_WRITE_BYTES, ITERATION_NS, Limits
 from quorate.sched.scheduler import CLIENT
 from quorate.sched.supervisor import CONNECTION
@@ -203,6 +206,7 @@ class Socket:
         endpoint = self.endpoint
         if endpoint is None:
             if now_ns - self.started_ns > self.group.limits.handshake_ns:
+                self.note(HANDSHAKE, CLOSED)
                 self.abort()
             return
         endpoint.tick(now_ns)
@@ -223,6 +227,11 @@ class Socket:
         timeout_ns = self.group.limits.partial_ns if unsent_bytes and not endpoint.close_text else LINGER_NS
         if now_ns - self.unsent_changed_ns >= timeout_ns:
             self.abort()
+
+    def note(self, limit: Limit, action: str) -> None:
+        """Count an action of a limit on this socket's client."""
+        if self.transport is not None:
+            self.group.stats.actions.note(limit, action, address_text(self.transport.get_extra_info("peername")))
 
     def drain(self) -> None:
         if self.endpoint is not None:

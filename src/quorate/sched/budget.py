@@ -1,7 +1,8 @@
 """Memory budgets: how much memory clients can make a member hold, by purpose.
 
 An exhausted budget delays or refuses only requests that need more of that budget. /metrics reports each budget's use,
-limit and rejections. Under a memory limit the budgets are small, so some of them borrow from a `Pool`.
+limit and rejections. Under a memory limit the budgets are small, so some of them borrow from a `Pool`. Without one,
+the budget for proposals borrows from that for requests.
 """
 
 from __future__ import annotations
@@ -11,6 +12,16 @@ from quorate.errors import RESOURCE_EXHAUSTED, RpcError
 from quorate.sched import limit_table, limits
 from quorate.sched.limit_actions import REFUSED, LimitActions
 from quorate.sched.limit_table import Limit
+
+
+class Holder:
+    """A connection that holds requests, and can give some up for a connection that holds less."""
+
+    def __init__(self) -> None:
+        self.held_bytes = 0
+
+    def shed(self, size: int) -> None:
+        """Refuse the newest requests that are not being served, until `size` bytes are free or none is left."""
 
 
 class Budget:
@@ -26,10 +37,36 @@ class Budget:
         self.strict = False  # under a memory limit: clients may exceed this budget by less
         self.clients: dict[str, int] = {}  # bytes taken with `take`, by client address
         self.pool: Pool | None = None  # set if this budget may exceed its limit while the pool has free memory
+        self.lender: Budget | None = None  # the budget that covers what this one uses beyond its limit
+        self.borrower: Budget | None = None  # the budget whose lender this is
+        self.holders: dict[Holder, None] = {}  # those with more than RESERVE_BYTES
 
     def exhausted(self) -> bool:
-        """Return whether the limit is reached, and nothing more can be borrowed."""
-        return self.used >= self.limit and (self.pool is None or not self.pool.lends(1))
+        """Return whether the limit is reached, and the pool lends nothing more."""
+        return not self.has_room(1)
+
+    def has_room(self, size: int) -> bool:
+        """Return whether `size` more bytes fit into this budget or the pool."""
+        used, borrower = self.used, self.borrower
+        if borrower is not None and borrower.used > borrower.limit:
+            used += borrower.used - borrower.limit
+        return used + size <= self.limit or (self.pool is not None and self.pool.lends(size))
+
+    def may_hold(self, held: int, added: int, connection: limits.Limits) -> bool:
+        """Return whether a connection may keep `held` bytes of requests, of which it has just been charged `added`.
+
+        If the budget is exhausted, the connection that holds the most must give up as much.
+        """
+        if not self.exhausted() or held <= self.request_reserve(connection):
+            return True
+        largest: Holder | None = None
+        for holder in self.holders:
+            if holder.held_bytes > held:
+                largest, held = holder, holder.held_bytes
+        if largest is None:
+            return False
+        largest.shed(added)
+        return largest.held_bytes <= held - added
 
     def request_reserve(self, connection: limits.Limits) -> int:
         """Return the bytes of requests that a connection may hold although this budget is exhausted."""

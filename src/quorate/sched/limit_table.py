@@ -102,7 +102,7 @@ PROPOSALS: Final = _declare(Limit(
     "proposals", CAPACITY, "Memory for writes that are not applied yet",
     Value(limits.PROPOSALS_BYTES, BYTES),
     etcd="none",
-    effect="Further writes wait in `requests`. Without a leader, or if that is exhausted too, the largest holder's are "
+    effect="Further writes wait in borrowed memory. Without a leader, or if none is left, the largest holder's are "
            "refused with `too many requests`.",
     remedy=f"If the cluster had a leader at that time, send fewer writes at once, or {_MORE_MEMORY}."))
 TOKEN_WAITS: Final = _declare(Limit(
@@ -115,7 +115,7 @@ ADMISSION: Final = _declare(Limit(
     "admission", CAPACITY, "A write's wait for its turn, while more writes arrive than the cluster applies",
     Value(limits.ADMISSION_WAIT_NS, NS, f"{{}}, or 1/{limits.ADMISSION_DEADLINE_DIVISOR} of its deadline"),
     etcd="writes wait in the Raft log, in order",
-    effect="Connections take turns, so the one that writes the most waits the longest.",
+    effect=f"Connections take turns of {limits.QUANTUM_BYTES // limits.KIB} KiB, so the busiest one waits the longest.",
     remedy="If the cluster had a leader at that time, send fewer writes at once. "
            "`quorate clients --sort admission` shows the clients that wait."))
 STREAMS: Final = _declare(Limit(

@@ -33,6 +33,7 @@ WATCH_REVISIONS_BYTES: Final = 960 * MIB  # large revisions on their way to watc
 LONG_KEYS_BYTES: Final = 256 * MIB  # keys of watches and of waiting locks, which are held indefinitely
 PROPOSALS_BYTES: Final = 256 * MIB  # uncommitted writes, which pile up while there is no leader
 TOKEN_WAITS_BYTES: Final = 64 * MIB  # calls whose auth token this member has not applied yet
+UNSENT_SHARES: Final = 8  # beyond 1/8 of the budget for unsent responses, a connection's further calls wait
 RESPONSES_SHARES: Final = 2  # one client's reads may use 1/2 of the budget for responses, so that others get some
 LONG_KEYS_SHARES: Final = 4  # one client may use 1/4 of the budget for long keys
 MIN_TOTAL_BYTES: Final = 128 * MIB  # below this the smallest budget would not hold one request
@@ -59,7 +60,7 @@ JSON_BODY_FACTOR: Final = 8  # times the gRPC message size: base64 adds a third,
 TIMES_OF_MAX: Final = 10_000  # revisions that are looked up in one step
 SNAPSHOT_STALL_NS: Final = 600 * SECOND  # an open snapshot prevents the database from reusing pages
 MEMBER_REQUEST_BYTES: Final = 8 * KIB  # of MemberAdd and MemberUpdate, whose URLs are slow to validate
-KEEPALIVES_MAX: Final = 1 << 16  # queued renewals of one stream: more than a client has leases
+KEEPALIVES_MAX: Final = 1 << 16  # queued renewals at which a stream pauses: more than a client has leases
 QUEUED_CALL_BYTES: Final = 256  # charged for each queued request, however short
 TOKEN_WAIT_CALL_BYTES: Final = 16 * KIB  # charged for each call that waits for its token: bounds their number
 PENDING_WRITE_BYTES: Final = 2 * KIB  # charged for each write that is not applied yet: the objects of its call
@@ -74,7 +75,6 @@ DEFER_NS: Final = 4 * MILLISECOND  # a busy leader waits this long for one quoru
 QUANTUM_BYTES: Final = 16 * KIB  # of one connection are admitted in its turn: a few ordinary Kubernetes objects
 ADMISSION_WAIT_NS: Final = 2 * SECOND  # after this, a write is admitted although the window is full,
 ADMISSION_DEADLINE_DIVISOR: Final = 4  # or after this part of the time until its deadline
-PROPOSALS_MAX: Final = 1 << 16  # pending proposals, however small
 APPLY_BACKLOG: Final = 5_000  # unapplied entries at which writes are refused (etcd: maxGapBetweenApplyAndCommitIndex)
 PRIORITY_APPLY_BACKLOG: Final = 10_000  # the same for lease revocations with the PriorityRequest feature gate
 
@@ -87,22 +87,20 @@ STALLED_WATCH_NS: Final = 2 * SECOND  # but only this long for a watcher whose c
 # Connections.
 RESERVED_DESCRIPTORS: Final = 150  # for storage, logs and outgoing connections
 QUICK_HANDSHAKE_BYTES: Final = 12 * KIB  # enough for a chain of four certificates with 4096-bit RSA keys
+HANDSHAKE_NS: Final = 120 * SECOND  # each of: TLS; preface and first SETTINGS; a pause in an HTTP/1.1 header
 SETTINGS_MAX: Final = 64  # in one frame; HTTP/2 defines 6
-STREAMS_BASE: Final = 10_000  # per connection; etcd allows 2**32 - 1, but each open stream costs memory
+STREAMS_BASE: Final = 10_000  # of one connection are always allowed
 STREAM_BYTES: Final = 4 * KIB  # charged for each further one
-
-
-def streams_allowed(wanted: int) -> int:
-    """Return the streams per connection for a value of --max-concurrent-streams; 0 means no limit, as in grpc-go."""
-    return min(wanted or STREAMS_BASE, STREAMS_BASE)
 
 
 class Limits:
     """The limits of one connection. The defaults are etcd's where etcd has one (embed/config.go)."""
 
-    def __init__(self, max_receive_bytes: int = 2 * MIB, max_concurrent_streams: int = STREAMS_BASE) -> None:
+    def __init__(self, max_receive_bytes: int = 2 * MIB, max_concurrent_streams: int = 0) -> None:
         self.max_receive_bytes = max_receive_bytes  # one gRPC message, compressed or not
-        self.max_concurrent_streams = max_concurrent_streams
+        # 0 means no limit, as in grpc-go, and so does the flag's default. See `wire.stream_allowance`.
+        self.streams_grow = not 0 < max_concurrent_streams < (1 << 31) - 1
+        self.max_concurrent_streams = STREAMS_BASE if self.streams_grow else max_concurrent_streams
         # Receive windows. The stream's is larger than a usual message, so that a unary request waits for no update.
         self.stream_window = min(max(4 * MIB, max_receive_bytes + 64 * KIB), 16 * MIB)
         self.connection_window = 16 * MIB
@@ -112,19 +110,18 @@ class Limits:
         self.max_header_list_bytes = 64 * KIB
         self.max_header_block_bytes = MIB
         self.max_continuations = 80
-        self.max_assembly_bytes = REQUESTS_BYTES // 4  # one connection's share of the budget for requests
         self.max_body_bytes = 2 * MIB  # the body of an HTTP request that a handler needs complete
         self.output_high_bytes = 256 * KIB  # DATA beyond this waits in the streams' queues, served round-robin
         self.max_control_bytes = 256 * KIB  # unread replies to control frames
-        self.max_queued_bytes = UNSENT_BYTES // 8  # one connection's share of the budget for unsent responses
+        self.max_queued_bytes = UNSENT_BYTES // UNSENT_SHARES
         self.free_streams = 2  # this many backlogged streams never delay the other streams of their kind
         self.reserve_bytes = RESERVE_BYTES
         # A connection that holds more of an exhausted budget is closed unless it reads this much in this time.
         self.stall_bytes = 64 * KIB
         self.stall_ns = 10 * SECOND
         self.slice_ns = CLIENT_SLICE_NS
-        # Streams that the client resets before any response: it may cancel all of its calls at once.
-        self.reset_burst = max(max_concurrent_streams, 1000)
+        # Streams that are reset before any response. A client may cancel all of its calls at once, up to a bound.
+        self.reset_burst = min(max(self.max_concurrent_streams, 1000), 10_000)
         self.resets_per_second = 200
         # Frames without payload for a call: SETTINGS, PING, PRIORITY, WINDOW_UPDATE, empty DATA, unknown types.
         self.control_burst = 4096
@@ -134,12 +131,12 @@ class Limits:
         self.small_data_bytes = 256  # shorter DATA that does not complete a message counts as a control frame
         self.min_ping_interval_ns = 5 * SECOND
         self.max_ping_strikes = 2
+        self.checks_tls_pings = True  # whether that interval also applies to clients with TLS
         self.ping_without_calls = False
         self.keepalive_ns = 7200 * SECOND  # 0: no pings
         self.keepalive_timeout_ns = 20 * SECOND
-        self.handshake_ns = 10 * SECOND  # preface and first SETTINGS; the header of a first HTTP/1.1 request
-        self.partial_ns = 60 * SECOND  # to complete a frame or header block once it has begun
-        self.idle_http1_ns = 300 * SECOND
+        self.handshake_ns = HANDSHAKE_NS
+        self.partial_ns = 60 * SECOND  # to complete a frame or header block once it has begun; a pause in a body
         self.drain_ping_ns = SECOND
 
     def keep_alive(self, interval_ns: int, timeout_ns: int) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from quorate._typing import Callable, Final
 from quorate.base.units import SECOND
-from quorate.sched.limits import Limits
+from quorate.sched.limit_actions import CLOSED
+from quorate.sched.limit_table import CONTROL_FRAMES, HANDSHAKE, PARTIAL_INPUT, PING_INTERVAL, PING_TIMEOUT
+from quorate.sched.limits import RESERVE_BYTES, Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import TransportStats
 from quorate.wire.flow import FlowControl, Stream
@@ -24,11 +26,10 @@ class AbuseLimits(FlowControl):
     def __init__(self, limits: Limits, clock: Callable[[], int], stats: TransportStats) -> None:
         super().__init__(limits, stats)
         self.clock = clock
-        self.held_bytes = 0  # the sum of Stream.held over all streams
+        self._is_holder = False  # it is in `Budget.holders`; `held_bytes` is the sum of Stream.held over all streams
         self.opened = 0  # calls that the peer has started
         self._excused = 0  # control frames that were not charged, because calls and responses account for them
         self._controls = Bucket(limits.control_burst, limits.controls_per_second, clock)
-        self._resets = Bucket(limits.reset_burst, limits.resets_per_second, clock)
         self._settled = False  # the peer's first SETTINGS frame has arrived
         self._active = True  # bytes have arrived since the last tick
         self._active_ns = clock()
@@ -50,17 +51,21 @@ class AbuseLimits(FlowControl):
         """Charge bytes that a stream buffers. Return False if the connection is over its budget."""
         stream.held += size
         self.held_bytes += size
-        self.stats.requests.used += size
-        limits = self.limits
-        if self.stats.requests.exhausted():
-            return self.held_bytes <= self.stats.requests.request_reserve(limits)
-        return self.held_bytes <= limits.max_assembly_bytes
+        budget = self.stats.requests
+        budget.used += size
+        if self.held_bytes > RESERVE_BYTES and not self._is_holder:
+            self._is_holder = True
+            budget.holders[self] = None
+        return budget.may_hold(self.held_bytes, size, self.limits)
 
     def release(self, stream: Stream) -> None:
         """Release all bytes that were charged for a stream."""
         self.held_bytes -= stream.held
         self.stats.requests.used -= stream.held
         stream.held = 0
+        if self._is_holder and self.held_bytes <= RESERVE_BYTES:
+            self._is_holder = False
+            del self.stats.requests.holders[self]
 
     # Frames
 
@@ -69,12 +74,10 @@ class AbuseLimits(FlowControl):
         if count == 1 and self._excused < self.limits.controls_per_frame * self.sent_frames + 2 * self.opened:
             self._excused += 1
         elif not self._controls.take(count):
-            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many control frames")
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many control frames", CONTROL_FRAMES)
 
     def charge_reset(self) -> None:
-        """Charge a stream that the peer reset before any response was sent. Raises Http2Error."""
-        if not self._resets.take():
-            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many reset streams")
+        """Charge a stream that is reset before any response was sent. Server only."""
 
     # Time
 
@@ -92,13 +95,15 @@ class AbuseLimits(FlowControl):
         if self.deadline_ns and now_ns >= self.deadline_ns:
             self._expire(now_ns)
         if not self._settled:
-            if now_ns - self._started_ns > self.limits.handshake_ns:
+            if now_ns - self._started_ns > self.limits.handshake_ns and not self.reading_paused:
+                self.note(HANDSHAKE, CLOSED)
                 self.shut("timed out waiting for the connection preface")
             return
         if self.is_partial():
             if self._partial_ns == 0:
                 self._partial_ns = now_ns
             elif now_ns - self._partial_ns > self.limits.partial_ns:
+                self.note(PARTIAL_INPUT, CLOSED)
                 self.fail(frames.ENHANCE_YOUR_CALM, "unfinished frame")
                 return
         backlogged = self.streams.values() if self.queued_bytes else ()
@@ -132,6 +137,7 @@ class AbuseLimits(FlowControl):
             self._ping_ns = 0
         elif self._ping_ns:
             if now_ns - self._ping_ns >= limits.keepalive_timeout_ns:
+                self.note(PING_TIMEOUT, CLOSED)
                 self.shut("keepalive ping not answered in time")
         elif limits.keepalive_ns and now_ns - self._active_ns >= limits.keepalive_ns and self.keepalive_wanted():
             self._ping_ns = now_ns
@@ -189,4 +195,4 @@ class PingPolicy:
         if last_ns and now_ns - last_ns < (IDLE_PING_NS if idle else limits.min_ping_interval_ns):
             self._strikes += 1
             if self._strikes > limits.max_ping_strikes:
-                raise Http2Error(frames.ENHANCE_YOUR_CALM, "too_many_pings")
+                raise Http2Error(frames.ENHANCE_YOUR_CALM, "too_many_pings", PING_INTERVAL)

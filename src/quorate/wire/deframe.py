@@ -69,6 +69,10 @@ class GrpcStream(Stream):
         else:
             self.half_closed()
 
+    def is_receiving(self) -> bool:
+        """Return whether the stream buffers input that it has not delivered."""
+        return self._buffer is not None
+
     def pause(self) -> None:
         """Deliver no further messages, and grant no window for them."""
         self.paused = True

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from quorate._typing import Callable, Final
-from quorate.sched.budget import Budgets
+from quorate.sched.budget import Budgets, Holder
 from quorate.sched.limit_actions import CLOSED
+from quorate.sched.limit_table import Limit
 from quorate.sched.limits import Limits
 from quorate.wire.pieces import PieceQueue
 from quorate.wire.traffic import Traffic
@@ -32,7 +33,7 @@ class TransportStats:
         self.late = False  # the iteration's deadline has passed: further input waits for the next iteration
 
 
-class Endpoint:
+class Endpoint(Holder):
     """One connection: bytes enter through `receive`, leave through `take_output`, and time passes through `tick`.
 
     No method blocks, and no input from the peer makes one raise. When `closed` is set, the owner writes the remaining
@@ -40,6 +41,7 @@ class Endpoint:
     """
 
     def __init__(self) -> None:
+        super().__init__()
         self.peer = ""  # the client's "host:port"
         self.common_name: str | None = None  # from the client's verified certificate
         self.as_root = False  # whether the calls of this connection need no permission
@@ -126,6 +128,10 @@ class Sender(Endpoint):
     def backlog(self) -> int:
         """Return the number of unsent bytes."""
         return self.queued_bytes
+
+    def note(self, limit: Limit, action: str) -> None:
+        """Count an action of a limit on this client."""
+        self.stats.actions.note(limit, action, self.peer)
 
     def over_budget(self) -> bool:
         """Return whether the budget for unsent responses is exhausted and this peer holds more than its reserve."""

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from quorate._typing import Any, Final, deque
 from quorate.sched.budget import Allocation
+from quorate.sched.limit_table import CONTROL_FRAMES
 from quorate.sched.limits import Limits
 from quorate.wire import frames
 from quorate.wire.endpoint import Sender, TransportStats
@@ -50,7 +51,7 @@ class Stream:
         self.window_withheld = False  # grant no more window, but deliver what still arrives
         self.bidi = 0  # 1 for a bidirectional call, such as a watch
         self.deferred = False  # it has received messages that wait for the next iteration
-        self.held = 0  # received bytes that the stream keeps; counted against Limits.max_assembly_bytes
+        self.held = 0  # received bytes that the stream keeps; charged to the budget for requests
         self.deadline_ns = 0  # 0 = none
         self.queue: PieceQueue | None = None
         self.queued = 0
@@ -83,8 +84,12 @@ class Stream:
         raise NotImplementedError
 
     def reject_over_budget(self) -> None:
-        """Reject a complete request that cannot be served now and does not fit in the budget for waiting."""
+        """Reject a request that cannot be served now and does not fit in the budget for waiting."""
         raise NotImplementedError
+
+    def is_receiving(self) -> bool:
+        """Return whether the stream buffers input that it has not delivered."""
+        return False
 
 
 class FlowControl(Sender):
@@ -181,7 +186,7 @@ class FlowControl(Sender):
         """Queue a frame that responds to the peer. Raises Http2Error if too many such frames are unread."""
         self._control_bytes += len(frame)
         if self._control_bytes > self.limits.max_control_bytes:
-            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many unread control frames")
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many unread control frames", CONTROL_FRAMES)
         self.put(frame)
 
     def can_send(self, stream: Stream, size: int) -> bool:

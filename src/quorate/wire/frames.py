@@ -9,6 +9,7 @@ Frames are parsed in place in `http2`.
 from __future__ import annotations
 
 from quorate._typing import Final
+from quorate.sched.limit_table import Limit
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -68,8 +69,9 @@ RST_STREAM_HEAD: Final = b"\x00\x00\x04\x03\x00"
 class Http2Error(Exception):
     """A protocol violation that closes the connection. `code` and `text` are sent in the GOAWAY frame."""
 
-    def __init__(self, code: int, text: str) -> None:
+    def __init__(self, code: int, text: str, limit: Limit | None = None) -> None:
         super().__init__(text)
+        self.limit = limit  # the one that the peer has exceeded
         self.code = code
         self.text = text
 

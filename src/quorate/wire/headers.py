@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from quorate._typing import Any, Final, TypeVar
 from quorate.base.protowire import varint
+from quorate.sched.limit_table import HEADER_BLOCK
 from quorate.wire.frames import COMPRESSION_ERROR, ENHANCE_YOUR_CALM, Http2Error
 from quorate.wire.hpack_tables import STATIC_TABLE, huffman_states
 
@@ -153,7 +154,7 @@ class HeaderDecoder:
             if list_bytes <= self._max_list_bytes:
                 fields.append(entry.field)
             elif list_bytes > self._max_bytes:
-                raise Http2Error(ENHANCE_YOUR_CALM, "header list too large")
+                raise Http2Error(ENHANCE_YOUR_CALM, "header list too large", HEADER_BLOCK)
             else:
                 self.too_large = True
         return [] if self.too_large else fields

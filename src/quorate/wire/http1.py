@@ -18,6 +18,8 @@ from typing import Final
 
 import h11
 
+from quorate.sched.limit_actions import CLOSED, REFUSED
+from quorate.sched.limit_table import HANDSHAKE, HEADERS, HTTP_BODY, PARTIAL_INPUT
 from quorate.sched.limits import Limits
 from quorate.wire import endpoint
 from quorate.wire.chunks import ChunkReader
@@ -118,7 +120,7 @@ class Http1Connection(Http1Output):
         return data
 
     def tick(self, now_ns: int) -> None:
-        """Close the connection if it is idle for too long, or the client sends or reads too slowly."""
+        """Close the connection if the client never sends a request, or sends or reads too slowly."""
         if self.closed:
             return
         reason = self.eviction([self._out], now_ns)
@@ -132,15 +134,20 @@ class Http1Connection(Http1Output):
             return
         waited_ns = now_ns - self._since_ns
         limits = self.limits
+        if self._input_deferred and self.queued_bytes == 0:
+            return  # the input waits for the member
         if self._state == IDLE:
-            if waited_ns > (limits.idle_http1_ns if self._served else limits.handshake_ns):
+            if waited_ns > limits.handshake_ns and not self._served:
+                self.note(HANDSHAKE, CLOSED)
                 self.shut("")
         elif self._state == HEADER:
             if waited_ns > limits.handshake_ns:
+                self.note(HANDSHAKE, CLOSED)
                 self._refuse(408, "timed out reading the request headers")
         elif self._reply is not None and self._reply.started:
             return  # a bidirectional stream, such as a watch, may be silent indefinitely
         elif waited_ns > limits.partial_ns and not self.reading_paused:
+            self.note(PARTIAL_INPUT, CLOSED)
             self._refuse(408, "timed out reading the request body")
 
     def eviction_priority(self) -> int:
@@ -185,6 +192,7 @@ class Http1Connection(Http1Output):
         size = len(self._in) if blank is None else blank.end()
         cost = size if blank is None else size + ENTRY_OVERHEAD * self._in.count(b"\n", 0, size)
         if cost > self.limits.max_header_list_bytes:
+            self.note(HEADERS, REFUSED)
             self._refuse(431, "header too large")
         elif blank is None:
             self._searched = max(size - 2, 0)
@@ -243,7 +251,7 @@ class Http1Connection(Http1Output):
             self._limit = self.limits.max_body_bytes
         self._body_left = int(request.header(b"content-length") or 0)
         if self._limit != STREAMED and self._body_left > self._limit:
-            self._refuse(413, "request body too large")
+            self._refuse_body()
             return
         if not self.is_http10 and request.has_token(b"expect", b"100-continue"):
             self.write(b"HTTP/1.1 100 \r\n\r\n")
@@ -285,13 +293,17 @@ class Http1Connection(Http1Output):
                 except Exception as error:
                     self._failed(error)
         elif self._body_bytes > self._limit:
-            self._refuse(413, "request body too large")
+            self._refuse_body()
         else:
             self._body += data
             self.stats.requests.used += len(data)
             budget = self.stats.requests
-            if budget.exhausted() and len(self._body) > budget.request_reserve(self.limits):
+            if not budget.may_hold(len(self._body), len(data), self.limits):
                 self._refuse(503, budget.reject(self.peer).text)
+
+    def _refuse_body(self) -> None:
+        self.note(HTTP_BODY, REFUSED)
+        self._refuse(413, "request body too large")
 
     def _drop_body(self) -> None:
         self.stats.requests.used -= len(self._body)

@@ -26,6 +26,8 @@ Not implemented: priorities (parsed and ignored), server push (refused), and a d
 from __future__ import annotations
 
 from quorate._typing import Callable, Final
+from quorate.sched import limit_table
+from quorate.sched.limit_actions import CLOSED
 from quorate.sched.limits import SETTINGS_MAX, Limits
 from quorate.wire import frames
 from quorate.wire.abuse_limits import AbuseLimits
@@ -112,7 +114,7 @@ class Connection(AbuseLimits):
             at = self._take_preface(data) if self._preface_left else 0
             at = self._parse(data, at)
         except Http2Error as error:
-            self.fail(error.code, error.text)
+            self.violated(error)
             return
         if at:
             self._partial_ns = 0
@@ -147,6 +149,12 @@ class Connection(AbuseLimits):
             return
         self.put(frames.goaway(self.peer_last_id, code, text.encode()))
         self.shut(text)
+
+    def violated(self, error: Http2Error) -> None:
+        """End the connection because the peer has violated the protocol or exceeded a limit."""
+        if error.limit is not None:
+            self.note(error.limit, CLOSED)
+        self.fail(error.code, error.text)
 
     def is_partial(self) -> bool:
         """Return whether the peer has sent an incomplete frame or header block."""
@@ -196,6 +204,8 @@ class Connection(AbuseLimits):
 
     def reset_stream(self, stream: Stream, code: int) -> None:
         """Reset an open stream because of a protocol violation, and abort it locally."""
+        if not stream.began:
+            self.charge_reset()
         self.reset(stream.id, code)
         self.forget(stream)
         stream.aborted(code)
@@ -235,7 +245,7 @@ class Connection(AbuseLimits):
             start = at + HEAD_BYTES
             end = start + length
             if length > self._max_frame:
-                raise Http2Error(frames.FRAME_SIZE_ERROR, "frame too large")
+                raise Http2Error(frames.FRAME_SIZE_ERROR, "frame too large", limit_table.FRAME_SIZE)
             if end > size:
                 self._need = HEAD_BYTES + length
                 return at
@@ -353,7 +363,7 @@ class Connection(AbuseLimits):
         limits = self.limits
         most = limits.max_header_list_bytes if self.stats.requests.exhausted() else limits.max_header_block_bytes
         if block.size > most or len(block.parts) > limits.max_continuations:
-            raise Http2Error(frames.ENHANCE_YOUR_CALM, "header block too large")
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "header block too large", limit_table.HEADER_BLOCK)
         if flags & FLAG_END_HEADERS:
             self._drop_block()
             self.received_headers(block.stream_id, b"".join(block.parts), block.ended)
@@ -441,7 +451,7 @@ class Connection(AbuseLimits):
         if size % 6:
             raise Http2Error(frames.FRAME_SIZE_ERROR, "SETTINGS is not a multiple of 6 bytes")
         if size > 6 * SETTINGS_MAX:
-            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many settings")
+            raise Http2Error(frames.ENHANCE_YOUR_CALM, "too many settings", limit_table.SETTINGS)
         # Acknowledge before sending data that the new settings allow, because the peer enforces the old settings until
         # it reads the acknowledgment.
         self.put_control(frames.SETTINGS_ACK)

@@ -5,6 +5,8 @@ Upstream etcd serves these only over TLS, not on a plaintext port.
 
 from __future__ import annotations
 
+from quorate.sched.limit_actions import CANCELED, REFUSED
+from quorate.sched.limit_table import HTTP_BODY
 from quorate.wire import frames
 from quorate.wire.flow import Stream
 from quorate.wire.headers import encode_fields
@@ -51,6 +53,10 @@ class WebStream(Stream):
         if self.reply is not None:
             self.reply.error(503, self.conn.stats.requests.reject(self.conn.peer).text)
 
+    def is_receiving(self) -> bool:
+        """Return whether the stream buffers a part of its body."""
+        return len(self._body) > 0
+
     def _handle(self) -> None:
         reply = self.reply
         if reply is not None:
@@ -82,6 +88,7 @@ class WebStream(Stream):
         request = self.request
         if self._limit == STREAMED:
             if self.paused and not self.conn.hold(self, end - start):
+                self.conn.stats.requests.note_rejection(self.conn.peer, CANCELED)
                 self.conn.reset_stream(self, frames.ENHANCE_YOUR_CALM)
                 return
             try:
@@ -96,6 +103,7 @@ class WebStream(Stream):
             self._body += data[start:end]
             if self._body_bytes > self._limit:
                 if self.reply is not None:
+                    self.conn.note(HTTP_BODY, REFUSED)
                     self.reply.respond(413, [], b"")
                 return
             if not self.conn.hold(self, end - start):

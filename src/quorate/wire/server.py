@@ -9,6 +9,9 @@ time slice, or after the iteration's deadline. Waiting requests are charged to t
 While many of a client's writes wait for the budget for proposals, its connection gets no more receive window. Those
 writes are complete, so they end without further input. Each response, and each tick, checks the window again.
 
+While the bucket for resets is empty, the connection's input waits. A client that cancels many calls in an outage thus
+keeps its watches, and a flood of resets costs as little as if the connection were closed.
+
 grpc-go estimates the bandwidth-delay product (BDP): whenever it receives DATA and has no such ping outstanding, it
 sends a WINDOW_UPDATE and a PING. With one request in flight, that doubles the reads and writes of both sides. So the
 acknowledgment of this ping is delayed until BDP_SAMPLE_BYTES have been sent, data waits for window, or the next tick.
@@ -23,9 +26,11 @@ from typing import Final
 from quorate import errors
 from quorate.base.gotext import quote
 from quorate.errors import RpcError
+from quorate.sched.limit_actions import DELAY_NS, DELAYED, REFUSED
+from quorate.sched.limit_table import HEADERS, PROPOSALS, RESETS, STREAMS, UNSENT_RESPONSES, Limit
 from quorate.sched.limits import DECOMPRESSED_BYTES, QUEUED_CALL_BYTES, Limits
 from quorate.wire import frames
-from quorate.wire.abuse_limits import PingPolicy
+from quorate.wire.abuse_limits import Bucket, PingPolicy
 from quorate.wire.endpoint import BUSY, IDLE, UNUSED, TransportStats
 from quorate.wire.flow import Stream
 from quorate.wire.frames import Http2Error
@@ -35,11 +40,13 @@ from quorate.wire.http2rpc import RpcStream
 from quorate.wire.http2web import WebStream
 from quorate.wire.request import HTTP, MALFORMED, RequestHead, RequestReader, oversized
 from quorate.wire.rpc import NEVER_NS, Method, Router
+from quorate.wire.stream_allowance import StreamAllowance
 from quorate.wire.web import HttpHandler
 
 GAPS_KEPT: Final = 64
 BDP_PING: Final = b"\x02\x04\x10\x10\x09\x0e\x07\x07"  # grpc-go: bdpPing
 BDP_SAMPLE_BYTES: Final = 128 << 10
+_CHECK_NS: Final = DELAY_NS * 9 // 10  # the tick of each second may come slightly early
 
 
 class ServerConnection(Connection):
@@ -55,7 +62,13 @@ class ServerConnection(Connection):
         self._reader = RequestReader(router)
         self._heads: dict[bytes, RequestHead] = {}
         self._gaps: list[tuple[int, int]] = []  # ranges of ids that the client skipped
-        self._pings = PingPolicy(limits)
+        self.pings: PingPolicy | None = PingPolicy(limits)
+        self._allowance = StreamAllowance(limits, stats.requests)
+        self._resets = Bucket(limits.reset_burst, limits.resets_per_second, clock)
+        self._owes_reset = False  # the latest reset has found the bucket empty
+        self._checked_ns = clock()  # see `_check_limits`
+        self._delayed_by: Limit | None = None  # at that time
+        self._delayed_checks = 0
         self._bdp_left = 0  # bytes to send before the BDP ping is acknowledged; 0 if there is no such ping
         # Scheduling
         self._waiting: dict[int, tuple[Stream, bytes]] = {}  # by stream id, in order
@@ -81,7 +94,9 @@ class ServerConnection(Connection):
         if stream_id != self.peer_last_id + 2 and stream_id != 1:
             self._note_gap(self.peer_last_id + 2 - (self.peer_last_id + 1) % 2, stream_id - 2)
         self.peer_last_id = stream_id
-        if stream_id > self._refuse_after or len(self.streams) >= self.limits.max_concurrent_streams:
+        if stream_id > self._refuse_after or len(self.streams) >= self._allowance.count:
+            if stream_id <= self._refuse_after:
+                self.note(STREAMS, REFUSED)
             self.charge()
             self.reset(stream_id, frames.REFUSED_STREAM)
         elif head.method is not None:
@@ -93,7 +108,11 @@ class ServerConnection(Connection):
         decoder = self._decoder
         generation = decoder.generation
         fields = decoder.decode(block)
-        head = self._reader.read(fields) if not decoder.too_large else oversized()
+        if decoder.too_large:
+            self.note(HEADERS, REFUSED)
+            self._heads.clear()  # the table may have changed
+            return oversized()
+        head = self._reader.read(fields)
         decoder.keep(self._heads, block, head, generation)
         return head
 
@@ -196,11 +215,36 @@ class ServerConnection(Connection):
         else:
             stream.reject_over_budget()
 
+    def shed(self, size: int) -> None:
+        """Refuse the newest requests that are not being served, until `size` bytes are free or none is left."""
+        goal = self.held_bytes - size
+        try:
+            for stream in reversed(list(self.streams.values())):
+                if self.held_bytes <= goal:
+                    return
+                if stream.held and not stream.ending and (stream.is_receiving() or stream.id in self._waiting):
+                    stream.reject_over_budget()
+        except Http2Error as error:
+            self.violated(error)
+
+    def charge_reset(self) -> None:
+        """Charge a stream that is reset before any response was sent. If the bucket is empty, postpone the input."""
+        if not self._resets.take():
+            self._owes_reset = True
+            self._input_deferred = True
+            self.pause_reading(True)
+
+    def on_next_iteration(self) -> None:
+        """Parse the input that was postponed, unless it waits for the bucket of resets."""
+        if self._input_deferred and not self._owes_reset:
+            super().on_next_iteration()
+
     def grant_connection(self) -> None:
         """Replenish the receive window, unless the client's waiting writes would fill the budget for proposals."""
         proposals = self.stats.proposals
-        too_many = proposals.used > 2 * proposals.limit and proposals.clients.get(self.peer, 0) > proposals.limit
-        self._throttled = self.recv_window >= 0 and too_many
+        waiting = proposals.clients
+        is_large = waiting.get(self.peer, 0) * len(waiting) > proposals.limit
+        self._throttled = self.recv_window >= 0 and is_large and proposals.used > 2 * proposals.limit
         if not self._throttled:
             super().grant_connection()
 
@@ -250,6 +294,11 @@ class ServerConnection(Connection):
         if self._waiting:
             self._waiting.pop(stream.id, None)
 
+    def shut(self, text: str) -> None:
+        """Close the connection, and abort every open stream exactly once."""
+        self._allowance.charge(0)
+        super().shut(text)
+
     def sent_end(self, stream: Stream) -> None:
         """Close the stream once the response is complete, even if the client has more to send."""
         stream.send_open = False
@@ -292,10 +341,35 @@ class ServerConnection(Connection):
         """Run the timers."""
         super().tick(now_ns)
         self._acknowledge_bdp()
+        if now_ns - self._checked_ns > _CHECK_NS and not self.closed:
+            self._checked_ns = now_ns
+            self._check_limits()
+        if self._owes_reset and self._resets.take():
+            self._owes_reset = False
+            self.signal()
         if (self._waiting or self._throttled) and not self.closed:
             self.signal()  # requests may be waiting for budget that other connections have since released
         if self.draining and not self.closed and now_ns - self._drain_ns >= self.limits.drain_ping_ns:
             self.drain_acknowledged()
+
+    def _check_limits(self) -> None:
+        """Update the allowance of streams, and count a limit that has delayed the client since the previous check."""
+        if self._allowance.update(self.streams, self.peer_last_id):
+            self.put(frames.settings_frame([(frames.SET_MAX_CONCURRENT_STREAMS, self._allowance.count)]))
+        limit = self._delaying_limit()
+        self._delayed_checks = self._delayed_checks + 1 if limit is self._delayed_by else 0
+        self._delayed_by = limit
+        if limit is not None and self._delayed_checks == 1:
+            self.note(limit, DELAYED)
+
+    def _delaying_limit(self) -> Limit | None:
+        if self._owes_reset:
+            return RESETS
+        if self._throttled:
+            return PROPOSALS
+        if self.over_budget() or (self._waiting and self.queued_bytes > self.limits.max_queued_bytes):
+            return UNSENT_RESPONSES
+        return STREAMS if len(self.streams) >= self._allowance.count else None
 
     def pinged(self, payload: bytes) -> None:
         """Acknowledge a PING, now or later, and enforce the keepalive policy (grpc-go: handlePing)."""
@@ -304,7 +378,8 @@ class ServerConnection(Connection):
             self._bdp_left = BDP_SAMPLE_BYTES
         else:
             super().pinged(payload)
-        self._pings.pinged(self.clock(), self.sent_frames, bool(self.streams))
+        if self.pings is not None:
+            self.pings.pinged(self.clock(), self.sent_frames, bool(self.streams))
 
     def _acknowledge_bdp(self) -> None:
         if self._bdp_left and not self.closed:

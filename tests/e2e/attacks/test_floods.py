@@ -68,7 +68,7 @@ def test_flood_of_useless_frames_gets_goaway(member, name):
 
 
 def test_member_survives_http2_rapid_reset(member):
-    """Each call is reset immediately. When the server closes the connection, the client opens a new one."""
+    """Each call is reset immediately. When the server stops reading, the client opens a new connection."""
     request = RangeRequest(key=b"a").SerializeToString()
     calls = [
         call(stream, KV + b"Range", request) + frames.rst_stream(stream, frames.CANCEL)
@@ -80,7 +80,7 @@ def test_member_survives_http2_rapid_reset(member):
             client = RawConnection(member.client_port)
             client.discard_responses()
             for part in parts:
-                if not client.send(part):
+                if not client.send(part, within=0.5):
                     break
             client.close()
         monitor.wait_served()

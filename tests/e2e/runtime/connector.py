@@ -14,7 +14,6 @@ class Connector:
     def __init__(self, loop: UvLoop) -> None:
         self.loop = loop
         self.limits = Limits(max_receive_bytes=2**31 - 1)
-        self.limits.max_assembly_bytes = 2**31 - 1
         self.limits.keepalive_ns = 0
         self.group = SocketGroup(loop, self.limits)
 

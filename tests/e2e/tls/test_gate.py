@@ -22,8 +22,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 
 from quorate.base.dns import Names
-from quorate.runtime.tls import contexts, pipe, records
+from quorate.runtime.tls import contexts, records
 from quorate.runtime.tls.info import TlsInfo
+from quorate.sched import limits
 from tests.e2e.tls.certs import Authority, Pair
 from tests.e2e.tls.clients import ADDRESSES, ResumingClient, info
 from tests.e2e.tls.members import client_context, embedded, https_get, lines_of, raw, served
@@ -317,7 +318,7 @@ def test_peer_is_rejected_while_no_thread_can_look_up_its_name(authority, tmp_pa
 
 
 def test_unfinished_handshakes_time_out(authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pipe, "HANDSHAKE_S", 0.3)
+    monkeypatch.setattr(limits, "HANDSHAKE_NS", 300_000_000)
     with embedded(tmp_path, info(authority.issue("server"))) as member:
         half = ssl.MemoryBIO()
         hello = client_context(authority).wrap_bio(ssl.MemoryBIO(), half, server_hostname="localhost")

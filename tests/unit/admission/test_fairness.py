@@ -78,8 +78,28 @@ def test_one_connection_gets_the_same_results_with_any_window(monkeypatch, windo
     assert node.get(b"only") == bytes(3_000)
 
 
+def test_writes_beyond_the_budget_wait_in_that_for_requests(node):
+    budgets = node.server.budgets
+    budgets.proposals.limit, budgets.requests.limit = 500_000, 5_000_000
+    writes = flood(node, "loud")
+    assert budgets.proposals.used > 4 * budgets.proposals.limit
+    assert not budgets.requests.has_room(4_000_000)
+    finish(node)
+    assert [each.revision for each in writes] == list(range(2, 102))
+    assert budgets.requests.has_room(5_000_000)
+
+
+def test_small_writes_count_toward_the_budget_with_their_objects(node):
+    budgets = node.server.budgets
+    budgets.proposals.limit = budgets.requests.limit = 100_000
+    writes = flood(node, "loud", 1000, 1)
+    assert 900 < sum(each.error is TOO_MANY_REQUESTS for each in writes) < 920
+    finish(node)
+
+
 def test_full_budget_refuses_the_largest_holder(node):
-    node.server.budgets.proposals.limit = 1_000_000
+    node.server.budgets.proposals.limit = 500_000
+    node.server.budgets.requests.limit = 500_000
     modest, loud = flood(node, "modest", 15), flood(node, "loud")
     accepted = [each for each in loud if not each.done]
     quiet = Write(node, "quiet", 30_000)

@@ -21,7 +21,7 @@ INTERNAL = {
 }  # fmt: skip
 # These limits appear on the page, but its generator does not refer to them by name. It reads another constant
 # with the same value.
-INDIRECT = {"max_concurrent_streams", "slice_ns"}
+INDIRECT = {"HANDSHAKE_NS", "max_concurrent_streams", "streams_grow", "slice_ns", "checks_tls_pings"}
 
 
 def test_limits_page_matches_the_generator_output() -> None:

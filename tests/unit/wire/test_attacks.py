@@ -202,16 +202,41 @@ def test_sending_more_data_than_the_window_allows_is_a_flow_control_error():
     assert goaway_of(server.conn.take_output())[0] == frames.FLOW_CONTROL_ERROR
 
 
-def test_rapid_reset_attack_closes_the_connection():
-    server = connected_server()
-    for number in range(20_000):
-        server.conn.receive(call(2 * number + 1, b"/test.Echo/Hang") + frame(RST_STREAM, 0, 2 * number + 1, u32(8)))
-        if server.conn.closed:
-            break
-    assert number == server.limits.reset_burst
-    assert goaway_of(server.conn.take_output())[0] == frames.ENHANCE_YOUR_CALM
-    assert len(server.service.ended) == number + 1
-    assert server.conn.streams == {}
+RESETS = {
+    "by the client": lambda stream: frame(RST_STREAM, 0, stream, u32(8)),
+    "provoked by a window update": lambda stream: frame(WINDOW_UPDATE, 0, stream, u32(0)),
+    "provoked by a priority": lambda stream: frame(PRIORITY, 0, stream, u32(stream) + b"\0"),
+    "provoked by data after the end": lambda stream: frame(DATA, 0, stream, b"x"),
+}
+
+
+@pytest.mark.parametrize("how", RESETS)
+@pytest.mark.parametrize("streams", [0, 1_000_000])
+def test_rapid_reset_attack_pauses_reading(how, streams):
+    server = connected_server(Limits(max_concurrent_streams=streams))
+    conn, ended = server.conn, server.service.ended
+    flood = [call(stream, b"/test.Echo/Hang") + RESETS[how](stream) for stream in range(1, 22_000, 2)]
+    for start in range(0, len(flood), 1000):
+        conn.receive(b"".join(flood[start : start + 1000]))
+        conn.take_output()
+    assert (len(ended), conn.reading_paused) == (10_001, True)
+    for second in (1, 2, 3):
+        server.wait(1)
+        assert (len(ended), conn.reading_paused) == (10_001 + 200 * second, True)
+    assert server.actions() == {("resets", "delayed"): 1}
+    server.wait(2)
+    assert (len(ended), conn.reading_paused, conn.closed) == (11_000, False, False)
+
+
+def test_reading_pauses_if_the_last_frame_of_a_read_empties_the_bucket_of_resets():
+    server = connected_server(Limits(max_concurrent_streams=10))
+    for stream in range(1, 2002, 2):
+        assert not server.conn.reading_paused
+        server.conn.receive(call(stream, b"/test.Echo/Hang") + frame(RST_STREAM, 0, stream, u32(8)))
+        server.conn.take_output()
+    assert server.conn.reading_paused
+    server.wait(1)
+    assert not server.conn.reading_paused
 
 
 def test_stream_resets_at_a_moderate_rate_are_allowed():
@@ -327,10 +352,11 @@ def test_streams_beyond_max_concurrent_streams_are_refused():
 
 
 def test_incomplete_messages_share_a_memory_budget():
-    limits = Limits()
-    limits.max_assembly_bytes = 1_000_000
+    limits = Limits(max_receive_bytes=100_000)
+    limits.reserve_bytes = 0
     server = connected_server(limits)
-    half = b"\0" + u32(2_000_000) + b"x" * 16_000
+    server.stats.requests.limit = 1_000_000
+    half = b"\0" + u32(100_000) + b"x" * 16_000
     for number in range(100):
         stream = 2 * number + 1
         server.conn.receive(headers(stream) + frame(DATA, 0, stream, half))
@@ -374,7 +400,10 @@ def test_requests_are_paused_while_client_reads_no_responses():
 def test_incomplete_preface_or_frame_times_out():
     server = Server()
     server.conn.receive(frames.PREFACE[:10])
-    server.clock.now_ns += 11 * SECOND
+    server.clock.now_ns += 119 * SECOND
+    server.conn.tick(server.clock.now_ns)
+    assert not server.conn.closed
+    server.clock.now_ns += 2 * SECOND
     server.conn.tick(server.clock.now_ns)
     assert server.conn.closed
     for unfinished in (headers(1)[:20], frame(HEADERS, 0, 1, b"\x83")):

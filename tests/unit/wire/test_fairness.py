@@ -275,9 +275,8 @@ def test_only_one_large_gzip_message_is_served_per_loop_iteration(method, togeth
 
 @pytest.mark.parametrize("kind", ["unary", "server_stream"])
 def test_large_requests_count_toward_memory_budget_until_their_calls_finish(kind):
-    limits = Limits()
-    limits.max_assembly_bytes = 3_500_000
-    server = Server(limits)
+    server = Server()
+    server.stats.requests.limit = 3_500_000
     calls = []
     if kind == "unary":
         server.router.unary("/test.Echo/Wait", lambda call, message: calls.append(call))

@@ -267,15 +267,15 @@ def test_handler_exception_returns_500_and_is_reported():
     assert rig.conn.closed
 
 
-def test_idle_connections_and_incomplete_requests_time_out():
+def test_unused_connections_and_incomplete_requests_time_out():
     rig = Rig()
-    rig.wait(9)
+    rig.wait(119)
     assert not rig.conn.closed
     rig.wait(2)
     assert rig.conn.closed
     rig = Rig()
     rig.conn.receive(b"GET / HT")
-    rig.wait(11)
+    rig.wait(121)
     assert parse(rig.conn.take_output())[0] == 408
     rig = Rig()
     rig.conn.receive(post("/", b"12345")[:-1])
@@ -283,10 +283,14 @@ def test_idle_connections_and_incomplete_requests_time_out():
     assert parse(rig.conn.take_output())[0] == 408
     rig = Rig()
     rig.send(get("/"))
-    rig.wait(299)
+    rig.wait(100_000)
     assert not rig.conn.closed
-    rig.wait(2)
-    assert rig.conn.closed
+    rig = Rig()
+    rig.conn.receive(post("/", b"12345")[:-5])
+    for byte in b"12345":
+        rig.wait(59)
+        rig.conn.receive(bytes([byte]))
+    assert parse(rig.conn.take_output())[0] == 200
     rig = Rig()
     rig.send(get("/later"))
     rig.wait(100_000)

@@ -772,7 +772,7 @@ def test_memory_for_paused_uploads_is_bounded():
     peer = Peer()
     uploads = Uploads()
     peer.server.conn.http = uploads
-    peer.server.conn.limits.max_assembly_bytes = 3 * peer.server.conn.limits.stream_window
+    peer.server.stats.requests.limit = 3 * peer.server.conn.limits.stream_window + 1
     for _ in range(4):
         stream = peer.open(fields=get_fields("/up", "POST"))
         peer.turn()

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ClientContext
     from quorate.runtime.tls.engine import Session
 
-HANDSHAKE_S: Final = 10.0
+HANDSHAKE_S: Final = 10.0  # of an outgoing connection
 RECORD_HEAD_BYTES: Final = 5  # type, version, length
 USELESS_RECORDS: Final = 16  # the most consecutive records without data (Go: maxUselessRecords)
 HANDSHAKE_RECORDS_MAX: Final = 1024  # a chain of 100 KB in fragments of 512 bytes takes 200
@@ -68,6 +68,8 @@ class TlsPipe:
         self._inner: asyncio.Protocol | None = None
         self._state = _HANDSHAKING
         self._timer: asyncio.TimerHandle | None = None
+        self.timeout_s = HANDSHAKE_S
+        self._thread_ns = 0  # since when a step has waited for the thread; 0 if none does
         self._rest = b""  # not yet given to OpenSSL
         self._left = 0  # bytes of the current record that are still missing
         self._useless = 0
@@ -103,7 +105,7 @@ class TlsPipe:
         self._raw = cast(asyncio.Transport, transport)
         fd = prepare_socket(transport)
         self._fd = fd if self._eager else -1
-        self._timer = self._aio.call_later(HANDSHAKE_S, self._on_timeout)
+        self._timer = self._aio.call_later(self.timeout_s, self._on_timeout)
 
     def data_received(self, data: bytes) -> None:
         if self._state == _OPEN:
@@ -158,6 +160,7 @@ class TlsPipe:
             error = self._step(session, True)
         except OverBudgetError:
             raw.pause_reading()  # until the thread is done, only it uses the session and the buffered input
+            self._thread_ns = time.monotonic_ns()
             step = self._aio.run_in_executor(_THREAD, self._step_in_thread, session)
             step.add_done_callback(self._on_thread_done)
             return
@@ -182,7 +185,7 @@ class TlsPipe:
         return error
 
     def _on_thread_done(self, step: asyncio.Future[TlsError | None]) -> None:
-        error = step.result()
+        error, self._thread_ns = step.result(), 0
         if self._state == _HANDSHAKING and self._raw is not None and self.tls is not None:
             self._raw.resume_reading()
             self._finish_step(self.tls, error)

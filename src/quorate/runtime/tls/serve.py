@@ -11,20 +11,26 @@ Source: etcd's client/pkg/transport/listener_tls.go and server/embed/config_logg
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from quorate.base import tls_errors
 from quorate.base.gotext import quote, quote_all
+from quorate.base.units import SECOND
 from quorate.interfaces import Log
 from quorate.runtime.bind import address_text, host_text
 from quorate.runtime.lookups import Lookups, leads_to
 from quorate.runtime.loop import UvLoop
+from quorate.runtime.sockets import SocketGroup
 from quorate.runtime.tls.hello import KEPT_BYTES, server_name_of
 from quorate.runtime.tls.pipe import TlsPipe
+from quorate.sched.limit_actions import CLOSED
+from quorate.sched.limit_table import HANDSHAKE, TLS_CHAIN
 from quorate.sched.limits import CLIENT_SLICE_NS
 from quorate.sched.scheduler import CLIENT
+from quorate.tls import TlsError
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import ServerContext
@@ -148,8 +154,10 @@ class TlsGate:
 class ServerPipe(TlsPipe):
     """An accepted TLS connection."""
 
-    def __init__(self, gate: TlsGate, make: Callable[[], asyncio.Protocol], eager: bool) -> None:
-        super().__init__(gate.loop, make, eager)
+    def __init__(self, gate: TlsGate, make: Callable[[], asyncio.Protocol], group: SocketGroup) -> None:
+        super().__init__(gate.loop, make, group.eager)
+        self.timeout_s = group.limits.handshake_ns / SECOND
+        self._actions = group.stats.actions
         self.gate = gate
         self.certificates: Chain = []
         self.remote = ""
@@ -158,7 +166,8 @@ class ServerPipe(TlsPipe):
         """The first bytes of the client, until the connection is open."""
 
         self._local = ""
-        self._queued = False
+        self._queued_ns = 0  # since when a step has been in the gate's queue; 0 if none is
+        self._excused_ns = 0  # the time that steps have spent there, which does not count toward the timeout
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -183,13 +192,27 @@ class ServerPipe(TlsPipe):
 
     def advance_handshake(self) -> None:
         """Queue the handshake. Its next step processes all input that has arrived by then."""
-        if not self._queued:
-            self._queued = True
+        if not self._queued_ns:
+            self._queued_ns = time.monotonic_ns()
             self.gate.queue_handshake(self)
 
     def resume(self) -> None:
-        self._queued = False
+        self._excused_ns += time.monotonic_ns() - self._queued_ns
+        self._queued_ns = 0
         super().advance_handshake()
+
+    def _on_timeout(self) -> None:
+        if self._queued_ns or self._excused_ns:
+            self._timer = self._aio.call_later(self._excused_ns / SECOND or 1.0, self._on_timeout)
+            self._excused_ns = 0
+            return
+        self._actions.note(TLS_CHAIN if self._thread_ns else HANDSHAKE, CLOSED, self.remote)
+        super()._on_timeout()
+
+    def _on_thread_done(self, step: asyncio.Future[TlsError | None]) -> None:
+        if self in self.gate.waiting:
+            self._actions.waited(TLS_CHAIN, self.remote, time.monotonic_ns() - self._thread_ns)
+        super()._on_thread_done(step)
 
     def verify(self, session: Session, quick: bool) -> None:
         """Verify the client's certificates, if it was asked for any."""

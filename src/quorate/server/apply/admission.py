@@ -7,8 +7,9 @@ FQ-CoDel, a quiet connection does not wait at all. The wait counts toward a prop
 The window is only an estimate, so its harm is bounded: a proposal that is `overdue` is admitted although the window is
 full, after the earlier ones of its connection. With --fair-admission=false, every proposal is overdue when it arrives.
 
-The budget for proposals always holds. Under a memory limit it is small, and proposals wait in memory that is
-borrowed from the pool. Only then is their connection slowed (`wire.server.grant_connection`), which delays its reads.
+The budget for proposals always bounds those that are admitted. Further ones wait in memory that is borrowed from the
+pool, or from the budget for requests. Only then is their connection slowed (`wire.server.grant_connection`),
+which delays its reads.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Final
 
 from quorate.interfaces import Loop
 from quorate.sched.budget import Budget
+from quorate.sched.limit_table import ADMISSION, PROPOSALS
 from quorate.sched.limits import ADMISSION_WAIT_NS, COUNTED_REQUEST_BYTES, PENDING_WRITE_BYTES, QUANTUM_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.overdue import Overdue
@@ -87,10 +89,10 @@ class Admission:
             flow.deficit -= cost
             pending.position = self.window.position
             return True
-        size = len(pending.data)
-        if self._budget.pool is not None and self._budget.used >= self._budget.limit:
+        size = len(pending.data) + PENDING_WRITE_BYTES
+        if self._budget.used >= self._budget.limit:
             # The call keeps the request too, and has charged it to the budget for requests only if it is long.
-            size = PENDING_WRITE_BYTES + (size if size >= COUNTED_REQUEST_BYTES else 2 * size)
+            size += 0 if len(pending.data) >= COUNTED_REQUEST_BYTES else len(pending.data)
             if pending.kind in (PUT, TXN) and not isinstance(pending.request, KeyWrite):
                 pending.request = None  # it can be many times larger than its bytes, so it is parsed again
         flow.waiting[pending] = size
@@ -136,11 +138,15 @@ class Admission:
         flow = self._flows[pending.done.peer()]
         size = flow.waiting.pop(pending)
         flow.cost -= _cost(pending)
+        budget, now_ns = self._budget, self._loop.monotonic_ns()
+        if flow.client:
+            limit = PROPOSALS if budget.used - self._waiting_bytes >= budget.limit else ADMISSION
+            budget.actions.waited(limit, flow.client, now_ns - pending.arrived_ns)
         self._waiting_bytes -= size
-        self._budget.release(flow.client, size)
+        budget.release(flow.client, size)
         self.overdue.remove(pending)
         pending.waits = False
-        pending.done.admitted(self._loop.monotonic_ns())
+        pending.done.admitted(now_ns)
 
     def forget_idle(self) -> None:
         """Drop the flows that have nothing waiting. While the window is closed, they get no turn that would."""

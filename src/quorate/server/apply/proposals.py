@@ -32,7 +32,7 @@ from quorate.interfaces import Completion, Loop
 from quorate.raft.core import ProposalDropped
 from quorate.raft.node import RawNode
 from quorate.sched.budget import Budget
-from quorate.sched.limits import PROPOSALS_MAX
+from quorate.sched.limits import PENDING_WRITE_BYTES
 from quorate.sched.thresholds import thresholds
 from quorate.server.apply.admission import ENTRY_COST, Admission
 from quorate.server.apply.pending import Pending
@@ -67,9 +67,12 @@ class Proposals:
     def __len__(self) -> int:
         return len(self._pending)
 
-    def full(self) -> bool:
-        """Return whether new writes must be refused. Without a leader, nothing else would limit them."""
-        return len(self._pending) >= PROPOSALS_MAX or self.budget.exhausted()
+    def full(self, has_leader: bool) -> bool:
+        """Return whether new writes must be refused. With a leader, they can wait in borrowed memory."""
+        if not self.budget.exhausted():
+            return False
+        lender = self.budget.lender
+        return not has_leader or lender is None or lender.exhausted()
 
     def offer(self, node: RawNode, forwards: bool, marked: bool) -> bool:
         """Propose the front of the queue. False if Raft drops it, for example during a leadership transfer.
@@ -182,14 +185,14 @@ class Proposals:
         pending.origin, pending.unix_ms = origin, unix_ms
         done.waits(arrived_ns)
         if leading:
-            self.budget.used += len(data)
+            self.budget.used += len(data) + PENDING_WRITE_BYTES
             self.leading.append(data)
         elif (kind == ALARM and not done.peer()) or self.admission.enter(pending):
             self._enqueue(pending)
         return True
 
     def _enqueue(self, pending: Pending) -> None:
-        self.budget.used += len(pending.data)
+        self.budget.used += len(pending.data) + PENDING_WRITE_BYTES
         self.queue.append(pending.data)
 
     def admit(self) -> None:
@@ -202,7 +205,7 @@ class Proposals:
         if pending.waits:
             self.admission.remove(pending)
         else:
-            self.budget.used -= len(pending.data)
+            self.budget.used -= len(pending.data) + PENDING_WRITE_BYTES
 
     def fail(self, pendings: list[Pending], error: RpcError) -> None:
         """Fail proposals that are in neither `queue` nor `leading`."""
@@ -231,7 +234,7 @@ class Proposals:
             self._window.note_foreign(len(data) + ENTRY_COST)
             return None
         del self._pending[suffix]
-        self.budget.used -= len(data)
+        self.budget.used -= len(data) + PENDING_WRITE_BYTES
         if self._window.acknowledge(pending.position):
             self._window.end_round(self._loop.monotonic_ns())
         if self.admission.contended:

@@ -14,16 +14,18 @@ from __future__ import annotations
 from quorate.raft.core import LEADER, Raft
 from quorate.raft.log import entries_size
 from quorate.raft.types import NONE, Message
+from quorate.sched.budget import Budget
 
 
 class HeldProposals:
     """The forwarded proposals that wait, oldest first."""
 
-    def __init__(self, raft: Raft, own_bytes: int) -> None:
-        """`own_bytes` of Raft's limit on unapplied entries are left for this member's writes."""
+    def __init__(self, raft: Raft, budget: Budget) -> None:
+        """Of Raft's limit on unapplied entries, the size of `budget` is left for this member's writes."""
         self.messages: list[Message] = []
         self._raft = raft
-        self._limit = raft.config.max_uncommitted_size - own_bytes  # of the unapplied bytes, and of the held ones
+        self._budget = budget
+        self._limit = raft.config.max_uncommitted_size - budget.limit  # of the unapplied bytes, and of the held ones
         self._term = 0  # in which the first of them arrived
         self._bytes = 0
 
@@ -35,6 +37,8 @@ class HeldProposals:
                 return False
             self._term = self._raft.term
         elif self._bytes >= self._limit:
+            if not self._can_append(size):
+                self._budget.note_rejection(f"member {message.frm:x}", count=len(message.entries))
             return False
         self.messages.append(message)
         self._bytes += size

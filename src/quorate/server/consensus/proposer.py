@@ -2,7 +2,7 @@
 
 not stopping -> no commit or apply backlog -> authenticated user -> `delayed_writes` -> size limit -> `apply.admission`
 
-If the budget for proposals is full, a write displaces waiting ones of a connection that holds more, or is refused.
+If no memory is left for proposals, a write displaces waiting ones of a connection that holds more, or is refused.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.auth.store import NOBODY, AuthStore, check_name
 from quorate.errors import RpcError
 from quorate.interfaces import Callback, Completion
 from quorate.proto.rpc_pb2 import AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, TxnRequest
-from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG, PROPOSALS_MAX
+from quorate.sched.limits import APPLY_BACKLOG, PRIORITY_APPLY_BACKLOG
 from quorate.server.apply.applier import Applier
 from quorate.server.audit.origin import OnBehalf
 from quorate.server.consensus.delayed_writes import DelayedWrite, DelayedWrites
@@ -30,6 +30,7 @@ from quorate.server.shared.components import ServerComponents
 from quorate.wire.rpc import ServerCall
 
 _NO_LIMIT: Final = (1 << 63) - 1
+_REFUSED_MAX: Final = 1 << 16  # calls that wait for the NOSPACE alarm; further ones get their error at once
 
 
 def _ignore(error: RpcError | None) -> None:
@@ -109,9 +110,9 @@ class Proposer:
             done.fail(self._state.stop_error())
             return
         proposals, info = self._proposals, NOBODY
-        full = proposals.full()
+        full = proposals.full(self._raft.leader != 0)
         displaced = proposals.admission.displaced_by(done.peer(), len(raw)) if full else None
-        if self._overloaded(kind, full and not displaced):
+        if self._overloaded(kind, done, full and not displaced):
             done.fail(errors.TOO_MANY_REQUESTS)
             return
         if self._auth.enabled and kind != kinds.AUTHENTICATE:
@@ -129,7 +130,7 @@ class Proposer:
             return
         self._raft.schedule()
         if displaced:
-            proposals.budget.rejections += len(displaced)
+            proposals.budget.note_rejection(displaced[0].done.peer(), count=len(displaced))
             proposals.fail(displaced, errors.TOO_MANY_REQUESTS)
 
     def _release(self, write: DelayedWrite) -> None:
@@ -148,7 +149,7 @@ class Proposer:
                 return
         self.submit(kind, request, raw, done)
 
-    def _overloaded(self, kind: int, budget_full: bool) -> bool:
+    def _overloaded(self, kind: int, done: Completion, budget_full: bool) -> bool:
         """Return whether too much waits to be committed or applied. Entries can outlive their clients' timeouts.
 
         A leader refuses writes while Raft can still accept the ones that are already queued. Under a memory limit that
@@ -157,7 +158,7 @@ class Proposer:
         budget, raft = self._proposals.budget, self._node.raft
         log_full = budget.pool is None and raft.uncommitted_size + budget.limit >= raft.config.max_uncommitted_size
         if log_full or budget_full:
-            budget.rejections += 1  # the error stays etcd's, because clients recognize it by its text
+            budget.note_rejection(done.peer())  # the error stays etcd's, because clients recognize it by its text
             return True
         urgent = kind == kinds.LEASE_REVOKE and self._config.priority_request
         backlog = self._raft.committed_index - self._applier.applied_index
@@ -173,7 +174,7 @@ class Proposer:
 
     def refuse_no_space(self, done: Completion) -> None:
         """Fail a call with NO_SPACE. As in etcd, that waits for the alarm, so that the client can list it at once."""
-        if self._raising_alarm and len(self._refused) < PROPOSALS_MAX:
+        if self._raising_alarm and len(self._refused) < _REFUSED_MAX:
             self._refused.append(done)
         else:
             done.resolve(errors.NO_SPACE)

@@ -157,7 +157,7 @@ class RaftLoop(SnapshotEvents):
         self._led_since_tick = 0  # when the current leader was elected
         self._term_ns = 0  # when the term or the leader last changed
         self._applied_term = 0  # as of the last `_note_applied`
-        self._held = HeldProposals(components.node.raft, proposals.budget.limit)
+        self._held = HeldProposals(components.node.raft, proposals.budget)
         self._tick_due = False  # Raft gets a tick in the next run; several ticks during one fsync count as one
         self.term = 0
         self.leader = 0  # 0: no known leader
